@@ -16,10 +16,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Payloads stay slices of the buffer they came in.
         .bytes(".")
         // Equal states have equal encodings.
+        .btree_map(".tessaridb.peer.v1.AppendClockRow")
         .btree_map(".tessaridb.peer.v1.LogRow")
         .btree_map(".tessaridb.peer.v1.ProducerRow")
         .btree_map(".tessaridb.peer.v1.ReaderRow")
         .btree_map(".tessaridb.peer.v1.StatusReport.copied")
+        .message_attribute(".tessaridb.peer.v1.EntryId", "#[derive(PartialOrd, Ord)]")
         .compile_fds(files)?;
     Ok(())
 }

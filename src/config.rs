@@ -171,7 +171,7 @@ pub struct Kafka {
     #[arg(long, env = "TESSARIDB_KAFKA_PLAIN_NAMES")]
     pub kafka_plain_names: bool,
 
-    /// Create a topic when a client that may create it first asks for it.
+    /// Create a topic when a client that may create it first asks for it, or appends to it with XADD.
     #[arg(long, env = "TESSARIDB_KAFKA_AUTO_CREATE")]
     pub kafka_auto_create: bool,
 

@@ -19,6 +19,14 @@ pub use super::access::TopicPath;
 /// The database of plain names, unless `--kafka-database` names another.
 const DEFAULT_DATABASE: (&str, &str) = ("main", "main");
 
+/// Kafka keeps its own state in these topics. A tool that reads one must not find an empty topic instead.
+pub const INTERNAL_TOPICS: [&str; 4] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    "__cluster_metadata",
+];
+
 /// Why a name does not identify a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {

@@ -8,6 +8,7 @@
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result};
+use broker::AppendClockRow;
 use broker::queues::QueuePartition;
 use bytes::Bytes;
 use crc_fast::crc32_iscsi;
@@ -119,6 +120,9 @@ pub(crate) struct PartitionUpdate {
     pub replaces_to: i64,
     #[prost(message, repeated, tag = "6")]
     pub runs: Vec<Run>,
+    /// The partition's clock after the upload. The ids of Redis entries depend on it.
+    #[prost(message, required, tag = "7")]
+    pub clock: AppendClockRow,
 }
 
 /// Consecutive offsets of one partition, in one object.

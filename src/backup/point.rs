@@ -7,6 +7,7 @@ use crate::manifest::{
 };
 use crate::messages::UploadTask;
 use crate::status::Contents;
+use broker::AppendClockRow;
 use broker::StoredReader;
 use broker::queues::QueuePartition;
 use bytes::Bytes;
@@ -40,6 +41,8 @@ pub(crate) struct SavedPartition {
     pub runs: Vec<Run>,
     /// How often it was replaced as a whole since it was read from the bucket.
     pub replacements: u64,
+    /// The clock at its end, or a little later.
+    pub clock: AppendClockRow,
 }
 
 impl SavedPartition {
@@ -52,6 +55,10 @@ impl SavedPartition {
     }
 
     fn apply(&mut self, update: &PartitionUpdate) {
+        // A rewrite may be older than the newest runs.
+        if update.replaces_to >= self.end() {
+            self.clock = update.clock.clone();
+        }
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
         // A run begins with a batch. If all replaced offsets are deleted, they end at the start, which may be within one.
@@ -193,6 +200,7 @@ impl Point {
             index: id.index,
             start: partition.start,
             runs: partition.runs.clone(),
+            clock: partition.clock.clone(),
             ..PartitionUpdate::default()
         });
         let readers = self.readers.iter().map(|((database, name), reader)| SavedReader {

@@ -8,7 +8,7 @@ use crate::manifest::{BatchStamp, PartitionUpdate};
 use crate::messages::{UploadRequest, UploadTask, Uploaded};
 use crate::pack::{LogChunk, Packer};
 use crate::{Backup, blocking};
-use broker::LedRange;
+use broker::{LedRange, encode_clock};
 use futures::future::join_all;
 use partition_log::{Offset, PartitionLog, UNKNOWN_TIME, decode_chunk};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,10 @@ pub(crate) async fn upload(backup: &Backup, request: UploadRequest) -> Result<Up
     };
     for source in &sources {
         match upload.run(source).await {
-            Ok(update) => {
+            Ok(mut update) => {
+                if let Some(log) = &source.log {
+                    update.clock = encode_clock(&log.clock());
+                }
                 if source.task.rewrite.is_none() && update.replaces_to < source.offsets.end {
                     uploaded.problem = Some(format!("{member} is still uploading earlier records"));
                 }
@@ -175,7 +178,7 @@ impl<'l> Source<'l> {
             start,
             replaces_from: from,
             replaces_to: from.max(start),
-            runs: Vec::new(),
+            ..PartitionUpdate::default()
         }
     }
 }

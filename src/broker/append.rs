@@ -187,12 +187,14 @@ fn read_answers(range: RangeId, answer: &[u8], slots: &[AnswerSlot], answers: &m
             BatchVerdict::Stored {
                 base_offset,
                 append_ms,
+                id_ms,
                 log_start,
                 repeat: _,
             } => Ok(Appended {
                 base_offset,
                 log_append_time: if slot.log_append_time { append_ms } else { -1 },
                 append_ms,
+                id_ms,
                 log_start,
             }),
             BatchVerdict::OutOfOrder { expected, got } => Err(AppendError::OutOfOrderSequence { expected, got }),

@@ -3,10 +3,10 @@
 use super::command::{RangeAnswer, RangeCommand, RestoreBatches};
 use super::positions::store::changed;
 use super::ranges::{LocalRange, Ranges, not_leader};
-use super::{Position, PositionError, ReaderChange, StoredReader};
+use super::{Position, PositionError, ReaderChange, StoredReader, encode_clock};
 use cluster::catalog::Account;
 use cluster::raft::ProposeError;
-use partition_log::{Offset, PartitionLog, StampedBatch};
+use partition_log::{AppendClock, Offset, PartitionLog, StampedBatch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{DatabaseId, PartitionId, RangeId};
@@ -122,6 +122,7 @@ impl ArchiveAccess {
         id: PartitionId,
         start: Offset,
         min_term: u64,
+        clock: &AppendClock,
         batches: Vec<StampedBatch>,
     ) -> Result<impl Future<Output = Result<Offset, ProposeError>> + Send + use<>, ProposeError> {
         let range = self
@@ -133,6 +134,7 @@ impl ArchiveAccess {
             index: id.index,
             start: start.0,
             min_term,
+            clock: Some(encode_clock(clock)),
             append_ms: batches.iter().map(|batch| batch.append_ms).collect(),
         });
         let parts: Vec<_> = batches.into_iter().flat_map(|batch| [batch.head, batch.rest]).collect();

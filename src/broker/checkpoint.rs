@@ -21,9 +21,9 @@ use super::positions::{Positions, StoredReader};
 use super::producers::ProducerTable;
 use crate::queues::{QueuePartition, Window, WindowTable};
 use bytes::{Buf, Bytes};
-use cluster::peer::proto::{LogRow, RangeSnapshot, SplitRow, range_snapshot};
+use cluster::peer::proto::{AppendClockRow, LogRow, RangeSnapshot, SplitRow, range_snapshot};
 use cluster::raft::RangeHost;
-use partition_log::{LogCheckpoint, Logs, Offset};
+use partition_log::{AppendClock, LogCheckpoint, Logs, Offset};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -194,12 +194,20 @@ pub(super) fn save_fetched_logs(
             let found = meta.scan_when_space(table, &rows.partition_key(*id), stop, &format_args!("range {range}"));
             found.map(|mut found| found.pop().map(|(_, value)| value))
         };
-        let end = match (stored(APPLIED_ENDS)?, stored(LOGS)?) {
-            (Some(end), _) => Offset(i64::decode(&end[..])?),
-            (None, Some(log)) => decode_log(&log)?.log_end,
-            (None, None) => Offset(0),
+        let applied = stored(LOGS)?
+            .map(|row| decode_log(&row))
+            .transpose()?
+            .unwrap_or_default();
+        let end = match stored(APPLIED_ENDS)? {
+            Some(end) => Offset(i64::decode(&end[..])?),
+            None => applied.log_end,
         };
-        rows.log(*id, checkpoint);
+        // A replay begins with the clock of the last checkpoint.
+        let fetched = LogCheckpoint {
+            clock: applied.clock,
+            ..checkpoint.clone()
+        };
+        rows.log(*id, &fetched);
         rows.applied_end(*id, end, checkpoint.log_end);
     }
     rows.write(meta, stop)
@@ -356,6 +364,7 @@ fn encode_log(log: &LogCheckpoint) -> Vec<u8> {
         last_append_ms: log.last_append_ms,
         epochs: log.epochs.iter().map(|(epoch, start)| (*epoch, start.0)).collect(),
         extent_bytes: log.extent_bytes.iter().map(|(base, bytes)| (base.0, *bytes)).collect(),
+        clock: Some(encode_clock(&log.clock)),
     };
     row.encode_to_vec()
 }
@@ -370,5 +379,22 @@ fn decode_log(row: &[u8]) -> io::Result<LogCheckpoint> {
         last_append_ms: row.last_append_ms,
         epochs: row.epochs.iter().map(|(epoch, at)| (*epoch, Offset(*at))).collect(),
         extent_bytes: row.extent_bytes.iter().map(|(at, n)| (Offset(*at), *n)).collect(),
+        clock: decode_clock(&row.clock.unwrap_or_default()),
     })
+}
+
+/// A partition's clock as checkpoints and backups store it.
+pub fn encode_clock(clock: &AppendClock) -> AppendClockRow {
+    AppendClockRow {
+        last_ms: clock.last_ms,
+        setbacks: clock.setbacks.iter().map(|(first, ms)| (first.0, *ms)).collect(),
+    }
+}
+
+/// The reverse of [`encode_clock`].
+pub fn decode_clock(row: &AppendClockRow) -> AppendClock {
+    AppendClock {
+        last_ms: row.last_ms,
+        setbacks: row.setbacks.iter().map(|(first, ms)| (Offset(*first), *ms)).collect(),
+    }
 }

@@ -234,6 +234,7 @@ pub(super) enum BatchVerdict {
     Stored {
         base_offset: Offset,
         append_ms: i64,
+        id_ms: i64,
         log_start: Offset,
         repeat: bool,
     },
@@ -264,10 +265,12 @@ impl From<BatchVerdict> for proto::BatchVerdict {
             BatchVerdict::Stored {
                 base_offset,
                 append_ms,
+                id_ms,
                 log_start,
                 repeat,
             } => {
                 (message.base_offset, message.append_ms, message.log_start) = (base_offset.0, append_ms, log_start.0);
+                message.id_ms = id_ms;
                 (if repeat { Outcome::Repeat } else { Outcome::Stored }, 0, 0)
             }
             BatchVerdict::OutOfOrder { expected, got } => (Outcome::OutOfOrder, expected, got),
@@ -290,6 +293,7 @@ impl From<proto::BatchVerdict> for BatchVerdict {
             outcome @ (Outcome::Stored | Outcome::Repeat) => Self::Stored {
                 base_offset: Offset(message.base_offset),
                 append_ms: message.append_ms,
+                id_ms: message.id_ms,
                 log_start: Offset(message.log_start),
                 repeat: outcome == Outcome::Repeat,
             },

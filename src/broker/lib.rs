@@ -26,6 +26,7 @@ mod checkpoint;
 mod command;
 mod declare;
 mod deleter;
+pub mod entry_ids;
 mod hosting;
 mod machine;
 mod positions;
@@ -74,8 +75,8 @@ use upkeep::space::SpaceWatch;
 
 pub use append::{AppendTotals, Appender};
 pub use archive::{ArchiveAccess, ChangedReaders, LedRange};
-pub use checkpoint::{forget_range, given_up, log_checkpoints, range_marker, replay_trims};
-pub use cluster::peer::proto::{GroupMetadata, Position};
+pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_checkpoints, range_marker, replay_trims};
+pub use cluster::peer::proto::{AppendClockRow, GroupMetadata, Position, StoredBatch};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
 pub use deleter::Deleter;
 pub use hosting::Hosting;
@@ -124,6 +125,8 @@ pub struct Appended {
     pub log_append_time: i64,
     /// The append time, in milliseconds since the epoch.
     pub append_ms: i64,
+    /// The time in the [ids](entry_ids) of its records.
+    pub id_ms: i64,
     /// The partition's log start.
     pub log_start: Offset,
 }

@@ -202,6 +202,7 @@ impl PartitionMachine {
         for (id, (checkpoint, producers)) in state.partitions {
             let log = self.parts.logs.partition(id);
             let end = state.applied_ends.get(&id).copied().unwrap_or(checkpoint.log_end);
+            log.set_clock(checkpoint.clock.clone());
             logs.push((id, log.clone(), checkpoint));
             self.partitions.insert(id, Partition::new(log, producers, end));
         }
@@ -328,8 +329,11 @@ impl Machine for PartitionMachine {
             .partitions
             .iter()
             .filter(|(_, partition)| partition.end > Offset(0));
-        let partitions =
-            stored.map(|(id, p)| hash([id.topic.0, id.index.into(), p.end.0 as u64, p.producers.len() as u64]));
+        let partitions = stored.map(|(id, p)| {
+            let clock = p.log.clock();
+            let state = hash([id.topic.0, id.index.into(), p.end.0 as u64, p.producers.len() as u64]);
+            hash([state, clock.last_ms as u64, clock.id_ms(p.end, 0) as u64, 0])
+        });
         let dropped: u64 = self
             .view
             .dropped

@@ -23,11 +23,12 @@ mod table;
 mod tests;
 mod window;
 
+pub use cluster::peer::proto::GroupCursor;
 pub(crate) use command::WindowCommand;
 pub use command::{
     Acknowledgement, Acknowledgements, Acquisition, Claim, OffsetRun, QueuePartition, Reset, WindowChange, Worker,
 };
-pub use messages::{AcquireLimits, Inspection, QueueAnswer, QueueRecord, TimedBatch, WindowSummary};
+pub use messages::{AcquireLimits, Inspection, QueueAnswer, QueueRecord, WindowSummary};
 pub use spans::{KnownWorker, RecordState, Span};
 pub use status::QueueStatus;
 pub(crate) use table::WindowTable;

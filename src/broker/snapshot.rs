@@ -81,6 +81,7 @@ impl Transfer {
     /// Only if the range is stopping or its files can't be written.
     pub fn fetch_missing(&mut self, log: &Arc<PartitionLog>, wanted: &LogCheckpoint) -> io::Result<()> {
         let to = wanted.log_end;
+        log.set_clock(wanted.clock.clone());
         while log.log_end() < to {
             let at = log.log_end();
             // The other copies may not know of the drop: the range may need this copy to commit it.

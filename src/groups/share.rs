@@ -190,6 +190,7 @@ impl Coordinator {
                 group: address.group.clone(),
                 kind: QueueKind::Share(database),
                 starts: self.starts(topic, reset.unwrap_or_default()).await?,
+                stream_start: None,
                 account: address.account,
             })));
         }

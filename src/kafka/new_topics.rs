@@ -7,7 +7,7 @@ use super::access::Access;
 use super::call::KafkaCall;
 use super::errors::AdminError;
 use auth::Action;
-use auth::topic_names::TopicPath;
+use auth::topic_names::{INTERNAL_TOPICS, TopicPath};
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
@@ -21,13 +21,6 @@ use uuid::Uuid;
 const MAX_TOPICS_PER_REQUEST: usize = 100;
 /// How long a Metadata request waits for the catalog.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Kafka keeps its own state in these topics. A tool that reads one must not find an empty topic instead.
-pub(crate) const INTERNAL_TOPICS: [&str; 4] = [
-    "__consumer_offsets",
-    "__transaction_state",
-    "__share_group_state",
-    "__cluster_metadata",
-];
 
 /// What to do if a topic exists already.
 #[derive(Clone, Copy, PartialEq, Eq)]

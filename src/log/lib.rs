@@ -15,6 +15,7 @@
 //! The records of a large batch stay in the write-ahead log's file, as an [`Extent`]. Its segment gets only the header
 //! and a reference. Small batches are copied, which sorts them by partition.
 
+mod append_clock;
 mod compaction;
 mod epochs;
 mod extent;
@@ -42,6 +43,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub use append_clock::AppendClock;
 pub use compaction::Compaction;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
@@ -90,7 +92,7 @@ pub struct StampedBatch {
     pub last_offset: Offset,
     /// Leader epoch: the Raft term of the entry.
     pub leader_epoch: i32,
-    /// Append time by the leader's clock, in milliseconds since the epoch; stored exactly for each batch.
+    /// Append time by the partition's [`AppendClock`], in milliseconds since the epoch; stored exactly for each batch.
     pub append_ms: i64,
     /// Largest timestamp in the batch, milliseconds since the epoch.
     pub max_timestamp: i64,
@@ -176,6 +178,8 @@ pub struct LogCheckpoint {
     pub epochs: Vec<(i32, Offset)>,
     /// The segments with extents: base offset, and how many more bytes readers get than the segment file has.
     pub extent_bytes: Vec<(Offset, u64)>,
+    /// The clock at the applied state, even if the log is ahead of that.
+    pub clock: AppendClock,
 }
 
 /// Why a read failed.

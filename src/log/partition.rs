@@ -6,7 +6,7 @@ use super::format::{FileId, FileKind, SegmentId};
 use super::segment::Segment;
 use super::shared::{LogContext, Removal};
 use super::tail::{Tail, TailBatch};
-use super::{COMPACTED_SEGMENT_BYTES, LogCheckpoint, Offset, StampedBatch, UNKNOWN_TIME};
+use super::{AppendClock, COMPACTED_SEGMENT_BYTES, LogCheckpoint, Offset, StampedBatch, UNKNOWN_TIME};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -63,6 +63,7 @@ pub(super) struct PartitionLogState {
     /// Since the log was opened, no rewrite has removed a tombstone from this offset on.
     pub purged_end: Offset,
     pub epochs: Epochs,
+    pub clock: AppendClock,
     /// Contiguous; all but the last are closed.
     pub segments: VecDeque<Segment>,
     /// Bytes of batches in all segments.
@@ -358,6 +359,7 @@ impl PartitionLog {
                 .map_or(UNKNOWN_TIME, |times| times.last_append_ms),
             epochs: state.epochs.list.clone(),
             extent_bytes: with_extents.map(|s| (s.base, s.extent_bytes)).collect(),
+            clock: state.clock.clone(),
         }
     }
 

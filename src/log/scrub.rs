@@ -80,6 +80,22 @@ impl PartitionLog {
         is_damaged
     }
 
+    /// Reports that a reader needs the lost append time of `offset`. If the index is damaged, its repair then need not wait
+    /// for the scrubber. Blocks.
+    pub fn note_lost_time(&self, offset: Offset) {
+        let (Some(id), _) = self.segment_around(offset) else {
+            return;
+        };
+        let is_first = self
+            .state
+            .lock()
+            .segment(id)
+            .is_some_and(|segment| !std::mem::replace(&mut segment.has_lost_time, true));
+        if is_first && let Err(damage) = self.verify_files(id) {
+            self.note_damage(offset, &damage);
+        }
+    }
+
     /// Remembers that `offset` can't be read. Logs the first damage of each segment.
     pub(super) fn note_damage(&self, offset: Offset, error: &ReadError) {
         let base = self

@@ -32,6 +32,8 @@ pub(super) struct Segment {
     pub last_entry: u64,
     /// The index file can't be read; batches are found by their headers.
     pub index_damaged: bool,
+    /// Whether a reader has missed an append time. The index is then verified once.
+    pub has_lost_time: bool,
     /// The segment takes no more batches.
     pub closed: bool,
     /// Bytes were written since the last sync.

@@ -22,7 +22,7 @@ use storage::meta::{Change, MetaStore};
 use storage::wal::Wal;
 
 /// The format of all files in a folder. Raise it with any change to them: folders of other formats are refused.
-const FORMAT: u32 = 7;
+const FORMAT: u32 = 8;
 
 /// The folder of a store, locked by this process.
 pub struct Folder {

@@ -157,6 +157,10 @@ pub fn resp(config: &Config, shared: &PortLimits) -> RespConfig {
     let (limits, defaults) = (&config.limits, RespConfig::default());
     RespConfig {
         names: names(config).with_full_names(),
+        auto_create_limit: config
+            .kafka
+            .kafka_auto_create
+            .then_some(config.kafka.kafka_auto_create_limit),
         limits: CommandLimits {
             bytes: limits.max_request_bytes as usize,
             ..defaults.limits

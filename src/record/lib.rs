@@ -32,5 +32,5 @@ pub use fault::RecordFault;
 pub use filter::{empty_batch, filter_batch};
 pub use header::{BatchHeader, Compression, HEADER_LEN, HeaderError, TimestampType, split_batches};
 pub use offset::Offset;
-pub use stamp::{Restamped, restamp_time};
+pub use stamp::{Restamped, restamp_header, restamp_time};
 pub use validate::{BatchLimits, RecordBatchError, Validated, batch_crc, validate};

@@ -35,11 +35,16 @@ pub fn restamp_time(batch: &Bytes, kind: TimestampType, max_timestamp: i64) -> R
     let mut head = [0; HEADER_LEN];
     head.copy_from_slice(&batch[..HEADER_LEN]);
     head[21..23].copy_from_slice(&attributes.to_be_bytes());
-    head[35..43].copy_from_slice(&max_timestamp.to_be_bytes());
     let rest = batch.slice(HEADER_LEN..);
+    restamp_header(&mut head, &rest, max_timestamp);
+    Ok(Restamped { head, rest })
+}
+
+/// Sets the largest timestamp (ms since the epoch) in the header of these records, and updates the CRC.
+pub fn restamp_header(head: &mut [u8; HEADER_LEN], records: &[u8], max_timestamp: i64) {
+    head[35..43].copy_from_slice(&max_timestamp.to_be_bytes());
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(&head[21..]);
-    digest.update(&rest);
+    digest.update(records);
     head[17..21].copy_from_slice(&(digest.finalize() as u32).to_be_bytes());
-    Ok(Restamped { head, rest })
 }

@@ -38,5 +38,5 @@ fn knows_stream(call: &RespCall<'_>, key: &[u8]) -> bool {
     let Ok(Some(topic)) = call.topic(Action::Read, key) else {
         return false;
     };
-    Key::parse(key).is_ok_and(|key| key.stream_of(&topic).is_ok())
+    Key::parse(key).stream_of(&topic).is_ok()
 }

@@ -182,7 +182,7 @@ impl RespCall<'_> {
         let subject = self.peer.subject();
         let access_rights = auth::access_rights(&view, &subject)?;
         let names = self.shared.config.names.for_scope(&view, access_rights.scope());
-        match names.resolve(&view, Some(&access_rights), action, Key::parse(key)?.name) {
+        match names.resolve(&view, Some(&access_rights), action, &Key::parse(key).name) {
             Ok(topic) => Ok(Some(topic.clone())),
             Err(TopicAccessError::Name(NameError::Unknown)) => Ok(None),
             Err(TopicAccessError::Name(error)) => Err(error.into()),

@@ -9,6 +9,8 @@ use connections::PortLimits;
 pub struct RespConfig {
     /// Resolves keys to topics.
     pub names: TopicNames,
+    /// XADD creates a missing topic, unless its database has so many. Default `None`: it creates none.
+    pub auto_create_limit: Option<u32>,
     /// Size limits of a command. Default 100 MiB and 65,536 arguments.
     pub limits: CommandLimits,
     /// Limits of the port's connections and of their memory.
@@ -25,6 +27,7 @@ impl Default for RespConfig {
     fn default() -> Self {
         Self {
             names: TopicNames::default(),
+            auto_create_limit: None,
             limits: CommandLimits {
                 bytes: 100 << 20,
                 arguments: 65_536,

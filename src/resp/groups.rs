@@ -14,19 +14,19 @@ use crate::call::RespCall;
 use crate::decode::Command;
 use crate::entries;
 use crate::errors::{ErrorWord, RespError};
-use crate::id::{Id, Ids};
+use crate::id;
 use crate::keys::{Key, shown};
 use crate::number::integer;
 use crate::reply::Reply;
 use crate::stream::StreamPartition;
 use auth::Action;
+use broker::entry_ids::EntryId;
 use broker::queues::{
-    Acknowledgement, Inspection, MAX_RECORDS, MAX_WORKER_NAME, QueueAnswer, QueueError, QueuePartition, QueueResult,
-    WindowChange, Worker,
+    Inspection, MAX_RECORDS, MAX_WORKER_NAME, QueueAnswer, QueueError, QueuePartition, QueueResult, WindowChange,
+    Worker,
 };
 use cluster::catalog::Queue;
 use connections::ResponsePermit;
-use partition_log::Offset;
 use ql::exec::{check_writable, retry_without_leader};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ fn find_stream(
     if action != Action::Describe {
         check_writable(&call.shared.broker)?;
     }
-    StreamPartition::new(&Key::parse(key)?, topic).map(Some)
+    StreamPartition::new(&Key::parse(key), topic).map(Some)
 }
 
 /// Whether the local catalog has the group, and lets the caller work in it.
@@ -123,10 +123,6 @@ impl<'c> StreamGroup<'c> {
         QueuePartition::new(&self.queue, self.stream.index)
     }
 
-    fn id(&self, offset: i64) -> Reply {
-        Reply::text(self.stream.ids().of(Offset(offset)))
-    }
-
     /// Repeats a request during an election. Workers of Redis expect no error that passes.
     async fn retry<F: Future<Output = QueueResult>>(&self, request: impl Fn() -> F) -> Result<QueueAnswer, RespError> {
         let attempt = || async {
@@ -163,13 +159,10 @@ impl<'c> StreamGroup<'c> {
     }
 
     /// Returns how many of the entries were pending.
-    async fn accept(&self, offsets: &[i64]) -> Result<i64, RespError> {
+    async fn accept(&self, ids: &[EntryId]) -> Result<i64, RespError> {
         let mut count = 0;
-        for offsets in offsets.chunks(MAX_RECORDS) {
-            let change = WindowChange::acknowledge(
-                Acknowledgement::Accept,
-                offsets.iter().map(|offset| *offset..offset + 1),
-            );
+        for ids in ids.chunks(MAX_RECORDS) {
+            let change = WindowChange::accept_ids(ids);
             count += self.change(&Worker::default(), change).await?.count;
         }
         Ok(count)
@@ -187,34 +180,37 @@ impl<'c> StreamGroup<'c> {
 
 /// The records of an answer as entries.
 struct Encoded {
-    /// With their offsets.
-    entries: Vec<(i64, Vec<u8>)>,
+    /// With their ids.
+    entries: Vec<(EntryId, Vec<u8>)>,
     bytes: usize,
     /// The offsets that were left out.
     rest: Vec<Range<i64>>,
 }
 
 /// Encodes entries until they have `max_bytes`.
-async fn encode(ids: Ids, answer: QueueAnswer, max_bytes: usize) -> Result<Encoded, RespError> {
+async fn encode(answer: QueueAnswer, max_bytes: usize) -> Result<Encoded, RespError> {
     let work = move || {
         let mut entries = Vec::new();
         let mut bytes = 0;
+        let mut lost_id = None;
         let rest = answer.visit(|found| {
             if bytes >= max_bytes {
                 return ControlFlow::Break(());
             }
+            let id = match id::of_record(found.id_ms, found.record.offset) {
+                Ok(id) => id,
+                Err(error) => {
+                    lost_id = Some(error);
+                    return ControlFlow::Break(());
+                }
+            };
             let mut entry = Vec::new();
-            entries::write(
-                &found.record,
-                found.header.is_documents(),
-                &ids.of(found.record.offset),
-                &mut entry,
-            );
+            entries::write(&found.record, found.header.is_documents(), &id::text(id), &mut entry);
             bytes += entry.len();
-            entries.push((found.record.offset.0, entry));
+            entries.push((id, entry));
             ControlFlow::Continue(())
         })?;
-        Ok(Encoded { entries, bytes, rest })
+        lost_id.map_or(Ok(Encoded { entries, bytes, rest }), Err)
     };
     tokio::task::spawn_blocking(work)
         .await
@@ -226,9 +222,6 @@ pub(crate) async fn xack(call: &RespCall<'_>, command: &Command) -> Result<Reply
     let Some(group) = StreamGroup::find(call, Action::Read, command.argument(1), command.argument(2))? else {
         return Ok(Reply::Int(0));
     };
-    let mut offsets = Vec::new();
-    for id in command.from(3) {
-        offsets.extend(group.stream.ids().exact(Id::parse(id, 0)?).map(|offset| offset.0));
-    }
-    group.accept(&offsets).await.map(Reply::Int)
+    let ids = command.from(3).map(id::parse).collect::<Result<Vec<_>, _>>()?;
+    group.accept(&ids).await.map(Reply::Int)
 }

@@ -3,40 +3,32 @@
 //! ```text
 //!   shop.orders.payments          the topic; a stream if it has one partition
 //!   shop.orders.payments/2        partition 2 of it, always a stream
+//!   jobs:mail                     the topic jobs_x3A_mail, because Kafka allows no colon
 //! ```
 
 use super::errors::RespError;
-use cluster::catalog::Topic;
+use super::number::integer;
+use cluster::catalog::{MAX_TOPIC_NAME, Topic};
+use std::borrow::Cow;
 
 /// Bytes of a key that an error message repeats.
 const MAX_SHOWN_BYTES: usize = 200;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Key<'a> {
-    /// The topic's name, as sent.
-    pub name: &'a str,
+    /// The topic's name.
+    pub name: Cow<'a, str>,
     /// The partition, if the key has one.
     pub partition: Option<u32>,
 }
 
 impl<'a> Key<'a> {
-    pub(crate) fn parse(key: &'a [u8]) -> Result<Self, RespError> {
-        let text = std::str::from_utf8(key)
-            .map_err(|_| RespError::invalid("invalid key: it must be a topic name in UTF-8"))?;
-        let Some((name, number)) = text.split_once('/') else {
-            return Ok(Self {
-                name: text,
-                partition: None,
-            });
-        };
-        let wrong = || RespError::invalid("invalid key: it must be TOPIC, or TOPIC/N for partition N");
-        // Only the canonical form of a number is valid, so that each stream has one key.
-        let plain = number.bytes().all(|byte| byte.is_ascii_digit()) && (number == "0" || !number.starts_with('0'));
-        let partition = number.parse().ok().filter(|_| plain).ok_or_else(wrong)?;
-        Ok(Self {
-            name,
-            partition: Some(partition),
-        })
+    pub(crate) fn parse(key: &'a [u8]) -> Self {
+        let (name, partition) = split_partition(key).unzip();
+        Self {
+            name: topic_name(name.unwrap_or(key)),
+            partition,
+        }
     }
 
     /// The partition in the key, if the topic has it; `None` if the key has none.
@@ -65,6 +57,47 @@ impl<'a> Key<'a> {
     }
 }
 
+fn split_partition(key: &[u8]) -> Option<(&[u8], u32)> {
+    let slash = key.iter().rposition(|byte| *byte == b'/')?;
+    // Only the canonical form of a number counts, so that each partition has one key.
+    let number = integer(&key[slash + 1..])?;
+    Some((&key[..slash], number.try_into().ok()?))
+}
+
+fn is_legal(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"._-".contains(&byte)
+}
+
+/// Writes each byte that Kafka forbids as `_xHH_`. An underscore that would look like the start of such an escape is
+/// escaped itself, so different keys have different names.
+fn topic_name(key: &[u8]) -> Cow<'_, str> {
+    // Any name of this length is refused, so the rest needs no memory.
+    let key = &key[..key.len().min(4 * MAX_TOPIC_NAME)];
+    let is_escaped = |at: usize| match key[at..] {
+        [
+            b'_',
+            b'x',
+            b'0'..=b'9' | b'A'..=b'F',
+            b'0'..=b'9' | b'A'..=b'F',
+            next,
+            ..,
+        ] => next == b'_' || !is_legal(next),
+        _ => !is_legal(key[at]),
+    };
+    if !(0..key.len()).any(is_escaped) {
+        return String::from_utf8_lossy(key);
+    }
+    let mut name = String::new();
+    for (at, byte) in key.iter().enumerate() {
+        if is_escaped(at) {
+            name += &format!("_x{byte:02X}_");
+        } else {
+            name.push(char::from(*byte));
+        }
+    }
+    name.into()
+}
+
 /// A key as shown in error messages and the audit log.
 pub(crate) fn shown(key: &[u8]) -> String {
     String::from_utf8_lossy(&key[..key.len().min(MAX_SHOWN_BYTES)]).into_owned()
@@ -75,15 +108,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_or_a_name_and_a_number() {
-        let key = |name, partition| Ok(Key { name, partition });
-        assert_eq!(Key::parse(b"a.b.c"), key("a.b.c", None));
-        assert_eq!(Key::parse(b"c/0"), key("c", Some(0)));
-        assert_eq!(Key::parse(b"c/12"), key("c", Some(12)));
-        assert_eq!(Key::parse(b""), key("", None));
-        for wrong in ["c/", "c/01", "c/00", "c/+1", "c/1/2", "c/x", "c/4294967296"] {
-            assert!(Key::parse(wrong.as_bytes()).is_err(), "{wrong}");
+    fn a_key_is_a_name_or_a_name_and_a_number() {
+        for (key, name, partition) in [
+            ("a.b.c_d", "a.b.c_d", None),
+            ("c/0", "c", Some(0)),
+            ("jobs:mail/12", "jobs_x3A_mail", Some(12)),
+            ("jobs_x3A_mail", "jobs_x5F_x3A_mail", None),
+            ("c/01", "c_x2F_01", None),
+            ("c/-0", "c_x2F_-0", None),
+            ("é/x", "_xC3__xA9__x2F_x", None),
+        ] {
+            let parsed = Key::parse(key.as_bytes());
+            assert_eq!((&*parsed.name, parsed.partition), (name, partition));
         }
-        assert!(Key::parse(b"\xff").is_err());
+    }
+
+    #[test]
+    fn two_keys_never_share_a_name() {
+        use itertools::Itertools;
+        let keys = (1..=6).flat_map(|length| {
+            vec![["_", ":", "x3A", "x5F"]; length]
+                .into_iter()
+                .multi_cartesian_product()
+        });
+        assert!(
+            keys.map(|parts| topic_name(parts.concat().as_bytes()).into_owned())
+                .all_unique()
+        );
     }
 }

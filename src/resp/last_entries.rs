@@ -71,8 +71,8 @@ impl StreamPartition {
 
 /// Goes back from `end` by up to `count` records. Returns the offset reached, and how many records are still missing.
 fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, usize), BatchDecodeError> {
-    for (_, batch) in run.batches.iter().rev() {
-        let reader = || RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
+    for batch in run.batches.iter().rev() {
+        let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
         let (mut records, mut held) = (reader()?, 0);
         while records.next()?.is_some_and(|record| record.offset < end) {
             held += 1;

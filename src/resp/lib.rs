@@ -9,14 +9,15 @@
 //!     +----------- connection <---- reply <-+
 //! ```
 //!
-//! A key is a topic name, a partition is a stream, and an entry's id is its position. docs/use/redis.md is the user
-//! documentation.
+//! A key is a topic name, a partition is a stream, and an entry's id is its time and position. docs/use/redis.md is the
+//! user documentation.
 
 mod barrier;
 mod call;
 mod command_metrics;
 mod config;
 mod connection;
+mod declare;
 mod decode;
 mod dispatch;
 mod entries;

@@ -5,7 +5,7 @@ use super::call::RespCall;
 use super::decode::Command;
 use super::errors::RespError;
 use super::groups;
-use super::id::Ids;
+use super::id;
 use super::keys::Key;
 use super::number::integer;
 use super::reply::Reply;
@@ -34,7 +34,7 @@ pub(crate) fn kind(call: &RespCall<'_>, command: &Command) -> Result<Reply, Resp
 }
 
 fn key_exists(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
-    let key = Key::parse(raw)?;
+    let key = Key::parse(raw);
     let topic = call.topic(Action::Describe, raw)?;
     Ok(topic.is_some_and(|topic| key.partition_of(&topic).is_ok()))
 }
@@ -43,7 +43,7 @@ fn key_exists(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
 /// of them.
 pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
-    let key = Key::parse(raw)?;
+    let key = Key::parse(raw);
     let Some(topic) = call.topic(Action::Read, raw)? else {
         return Ok(Reply::Int(0));
     };
@@ -53,7 +53,7 @@ pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply
     };
     let mut queries = Vec::with_capacity(indexes.len());
     for index in indexes {
-        wait_for_leader(call, &topic, index).await?;
+        wait_for_leader(&call.shared.broker, &topic, index).await?;
         queries.push(PartitionQuery::new(&topic, index, OffsetQuery::Offsets));
     }
     let mut length = 0;
@@ -72,7 +72,7 @@ pub(crate) async fn xrange(
 ) -> Result<Reply, RespError> {
     let backwards = call.row.kind == CommandKind::Xrevrange;
     let part = |at| command.argument(at);
-    let key = Key::parse(part(1))?;
+    let key = Key::parse(part(1));
     let (start, end) = if backwards {
         (part(3), part(2))
     } else {
@@ -85,17 +85,23 @@ pub(crate) async fn xrange(
     };
     let topic = call.topic(Action::Read, part(1))?;
     let stream = topic.map(|topic| StreamPartition::new(&key, topic)).transpose()?;
-    let ids = stream.as_ref().map_or_else(Ids::default, StreamPartition::ids);
-    let (from, to) = ids.range(start, end)?;
-    let Some(stream) = stream.filter(|_| count > 0) else {
+    let (min_id, end_id) = (id::parse_start(start)?, id::parse_end(end)?);
+    let Some(stream) = stream else {
         return Ok(Reply::Array(Vec::new()));
     };
-    let now = stream.offsets(call).await?;
-    let (from, to) = (from.max(now.log_start), to.min(now.high_watermark));
+    if count == 0 {
+        return Ok(Reply::NullArray);
+    }
+    let (to, now) = stream.find(call, end_id).await?;
+    let from = stream
+        .lower_bound(&call.shared.broker, min_id)
+        .await?
+        .max(now.log_start);
     let bytes = call.answer_bytes();
     let span = EntryRange {
         from,
         to,
+        min_id,
         count,
         bytes,
         first_whole: false,
@@ -146,12 +152,13 @@ pub(crate) async fn xinfo(
     }
     let raw = command.argument(2);
     let topic = call.topic(Action::Read, raw)?.ok_or(NameError::Unknown)?;
-    let stream = StreamPartition::new(&Key::parse(raw)?, topic)?;
-    let now = stream.offsets(call).await?;
+    let stream = StreamPartition::new(&Key::parse(raw), topic)?;
+    let (last_id, now) = stream.id_before(call, Offset::MAX).await?;
     let (start, end) = (now.log_start, now.high_watermark);
     let entry_at = |offset: Offset| EntryRange {
         from: offset.max(Offset(0)),
         to: end,
+        min_id: id::MIN,
         count: 1,
         bytes: call.answer_bytes(),
         first_whole: true,
@@ -161,13 +168,13 @@ pub(crate) async fn xinfo(
         .read_entries(call, entry_at(end - 1), first.size(), permit)
         .await?;
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
-    let id = |offset: Offset| Reply::text(stream.ids().before(offset + 1));
     let facts = [
         ("length", Reply::Int(end - start)),
-        ("last-generated-id", id(end - 1)),
-        ("max-deleted-entry-id", id(start - 1)),
+        ("last-generated-id", last_id.into()),
+        // In Redis, only XDEL raises it.
+        ("max-deleted-entry-id", id::MIN.into()),
         ("entries-added", Reply::Int(end.0)),
-        ("recorded-first-entry-id", id(first.first_offset.unwrap_or(Offset::MIN))),
+        ("recorded-first-entry-id", first.first_id.unwrap_or(id::MIN).into()),
         ("groups", Reply::Int(groups::groups_of(call, &stream)?.len() as i64)),
         ("first-entry", shown(first)),
         ("last-entry", shown(last)),

@@ -3,11 +3,11 @@
 use super::call::RespCall;
 use super::entries;
 use super::errors::RespError;
-use super::id::Ids;
+use super::id;
 use super::keys::Key;
 use super::reply::array;
-use broker::{OffsetQuery, PartitionOffsets};
-use bytes::Bytes;
+use broker::entry_ids::{EntryId, entry_id};
+use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionOffsets, StoredBatch};
 use cluster::catalog::Topic;
 use connections::{ResponsePermit, SMALL_RESPONSE_BYTES};
 use partition_log::Offset;
@@ -33,6 +33,8 @@ pub(crate) struct StreamPartition {
 pub(crate) struct EntryRange {
     pub from: Offset,
     pub to: Offset,
+    /// Entries with lower ids are left out.
+    pub min_id: EntryId,
     pub count: usize,
     pub bytes: usize,
     /// Return the first entry whatever its size.
@@ -45,8 +47,8 @@ pub(crate) struct EncodedEntries {
     bytes: Vec<u8>,
     /// Start of each entry in `bytes`.
     starts: Vec<usize>,
-    /// The offset of the first entry.
-    pub first_offset: Option<Offset>,
+    /// The id of the first entry.
+    pub first_id: Option<EntryId>,
     /// The offset after the last one read.
     pub next: Offset,
     /// The byte limit ended the read.
@@ -90,10 +92,10 @@ impl EncodedEntries {
 }
 
 /// Waits briefly until the partition has a leader: a new topic may have none for a moment.
-pub(crate) async fn wait_for_leader(call: &RespCall<'_>, topic: &Topic, index: u32) -> Result<(), RespError> {
+pub(crate) async fn wait_for_leader(broker: &Broker, topic: &Topic, index: u32) -> Result<(), RespError> {
     let range = topic.partitions.get(index as usize);
     let range = range.ok_or_else(|| RespError::try_again("the topic has changed"))?;
-    call.shared.broker.ranges.leader(*range).await?;
+    broker.ranges.leader(*range).await?;
     Ok(())
 }
 
@@ -107,18 +109,42 @@ impl StreamPartition {
         PartitionId::new(self.topic.id.0, self.index)
     }
 
-    pub(crate) fn ids(&self) -> Ids {
-        Ids::new(&self.topic, self.index)
+    async fn query(&self, broker: &Broker, query: OffsetQuery) -> Result<OffsetQueryResult, RespError> {
+        wait_for_leader(broker, &self.topic, self.index).await?;
+        Ok(broker.queries.query_offset(&self.topic, self.index, query).await?)
     }
 
     /// The partition's offsets, according to its leader.
     pub(crate) async fn offsets(&self, call: &RespCall<'_>) -> Result<PartitionOffsets, RespError> {
-        wait_for_leader(call, &self.topic, self.index).await?;
-        let queries = &call.shared.broker.queries;
-        let found = queries
-            .query_offset(&self.topic, self.index, OffsetQuery::Offsets)
-            .await;
-        Ok(found?.offsets)
+        Ok(self.query(&call.shared.broker, OffsetQuery::Offsets).await?.offsets)
+    }
+
+    /// The first offset whose id is at least `id`, or the end. Also returns the partition's offsets.
+    pub(crate) async fn find(&self, call: &RespCall<'_>, id: EntryId) -> Result<(Offset, PartitionOffsets), RespError> {
+        let result = self.query(&call.shared.broker, OffsetQuery::FromId(id)).await?;
+        Ok((result.found.map_or(Offset(0), |found| found.offset), result.offsets))
+    }
+
+    /// An offset before which all ids are below `id`. It needs no read barrier, and is exact unless the leader is outdated.
+    pub(crate) async fn lower_bound(&self, broker: &Broker, id: EntryId) -> Result<Offset, RespError> {
+        if id.ms == 0 {
+            return Ok(Offset(0));
+        }
+        let result = self.query(broker, OffsetQuery::UnconfirmedFromId(id)).await?;
+        Ok(result.found.map_or(Offset(0), |found| found.offset))
+    }
+
+    /// The id of the last entry before an offset, or `0-0`. Also returns the partition's offsets.
+    pub(crate) async fn id_before(
+        &self,
+        call: &RespCall<'_>,
+        end: Offset,
+    ) -> Result<(EntryId, PartitionOffsets), RespError> {
+        let result = self.query(&call.shared.broker, OffsetQuery::IdBefore(end)).await?;
+        let id = result
+            .found
+            .and_then(|found| Some(entry_id(found.timestamp?, found.offset)));
+        Ok((id.unwrap_or(id::MIN), result.offsets))
     }
 
     /// Reads a span. `before` is the size of the response so far. The memory for the entries is added to `permit`.
@@ -151,9 +177,8 @@ impl StreamPartition {
                 break;
             }
             let begun = taken.next;
-            let (ids, batches) = (self.ids(), run.batches);
             // Batches may have to be decompressed.
-            let work = move || taken.add(ids, batches, span).map(|()| taken);
+            let work = move || taken.add(run.batches, span).map(|()| taken);
             taken = tokio::task::spawn_blocking(work)
                 .await
                 .map_err(|_| RespError::invalid("internal error: the read failed"))??;
@@ -179,13 +204,13 @@ impl StreamPartition {
 }
 
 impl EncodedEntries {
-    fn add(&mut self, ids: Ids, batches: Vec<(i64, Bytes)>, span: EntryRange) -> Result<(), RespError> {
+    fn add(&mut self, batches: Vec<StoredBatch>, span: EntryRange) -> Result<(), RespError> {
         let unreadable = |error: &dyn std::fmt::Display| {
-            tracing::error!(?ids, %error, "can't read a stored batch");
+            tracing::error!(%error, "can't read a stored batch");
             RespError::invalid("the stored entries cannot be read")
         };
-        for (_, batch) in batches {
-            let mut records = RecordReader::new(&batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)
+        for batch in batches {
+            let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)
                 .map_err(|error| unreadable(&error))?;
             let header = *records.header();
             while let Some(record) = records.next().map_err(|error| unreadable(&error))? {
@@ -198,15 +223,18 @@ impl EncodedEntries {
                     return Ok(());
                 }
                 let start = self.bytes.len();
-                let id = ids.of(record.offset);
-                entries::write(&record, header.is_documents(), &id, &mut self.bytes);
+                let id = id::of_record(batch.id_ms, record.offset)?;
+                if id < span.min_id {
+                    continue;
+                }
+                entries::write(&record, header.is_documents(), &id::text(id), &mut self.bytes);
                 if self.bytes.len() > span.bytes && !(span.first_whole && start == 0) {
                     self.bytes.truncate(start);
                     self.is_cut = true;
                     return Ok(());
                 }
                 self.starts.push(start);
-                self.first_offset.get_or_insert(record.offset);
+                self.first_id.get_or_insert(id);
                 self.next = record.offset + 1;
             }
             self.next = self.next.max(header.base_offset + header.offset_count());
@@ -220,7 +248,7 @@ mod tests {
     use super::*;
     use record::{BatchBuilder, NewRecord};
 
-    fn batch(values: &[&str]) -> (i64, Bytes) {
+    fn batch(values: &[&str]) -> StoredBatch {
         let mut builder = BatchBuilder::new();
         for value in values {
             let record = NewRecord {
@@ -229,12 +257,17 @@ mod tests {
             };
             builder.push(record).unwrap();
         }
-        (0, builder.build().unwrap())
+        StoredBatch {
+            append_ms: 7,
+            id_ms: Some(7),
+            bytes: builder.build().unwrap(),
+        }
     }
 
     const ALL: EntryRange = EntryRange {
         from: Offset(0),
         to: Offset::MAX,
+        min_id: id::MIN,
         count: usize::MAX,
         bytes: usize::MAX,
         first_whole: false,
@@ -246,7 +279,7 @@ mod tests {
             ..EncodedEntries::default()
         };
         let batches = vec![batch(&["{}", "{}", "{}"])];
-        taken.add(Ids::default(), batches, span).unwrap();
+        taken.add(batches, span).unwrap();
         taken
     }
 
@@ -258,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_span_is_respected_and_can_be_read_backwards() {
-        let one = |position: u32| format!("*2\r\n$3\r\n{position}-0\r\n*0\r\n");
+        let one = |position: u32| format!("*2\r\n$3\r\n7-{position}\r\n*0\r\n");
         let all = taken(ALL);
         assert_eq!((all.len(), all.next, all.is_cut), (3, Offset(3), false));
         assert_eq!(

@@ -21,6 +21,9 @@ use tokio::net::{TcpListener, TcpStream};
 /// Timeout for expected events.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Stands for the time of an id in an expected reply.
+const TIME: &str = "#############";
+
 /// The port of member 1.
 async fn open(trio: &SpreadCluster, config: RespConfig) -> RespServer {
     let broker = trio.get(1).broker.clone();
@@ -52,10 +55,10 @@ impl Client {
         self.0.write_all(out.as_bytes()).await.unwrap();
     }
 
-    /// Reads as many bytes as expected and compares. Spaces in `expected` stand for line ends.
+    /// Reads as many bytes as expected and compares. Spaces in `expected` stand for line ends, and `#` for a digit.
     async fn answer(&mut self, expected: &str) {
         let expected = expected.replace(' ', "\r\n") + "\r\n";
-        let mut got = Vec::new();
+        let mut got: Vec<u8> = Vec::new();
         let read = async {
             while got.len() < expected.len() {
                 let left = expected.len() - got.len();
@@ -64,7 +67,14 @@ impl Client {
                 if n == 0 {
                     break;
                 }
-                got.extend_from_slice(&part[..n]);
+                let pairs = part[..n].iter().zip(&expected.as_bytes()[got.len()..]);
+                got.extend(pairs.map(|(byte, wanted)| {
+                    if *wanted == b'#' && byte.is_ascii_digit() {
+                        wanted
+                    } else {
+                        byte
+                    }
+                }));
                 if !expected.as_bytes().starts_with(&got) {
                     break;
                 }
@@ -89,7 +99,7 @@ impl Client {
 }
 
 fn entry(id: &str, value: &str) -> String {
-    format!("*2 $3 {id} *2 $1 a ${} {value}", value.len())
+    format!("*2 $15 {id} *2 $1 a ${} {value}", value.len())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,12 +111,12 @@ async fn one_member_appends_to_and_reads_the_streams_of_all() {
     let key = |index: u32| format!("{}/{index}", topic.full_name());
     for index in 0..6 {
         for (position, value) in [(1, "x"), (2, "y")] {
-            let id = format!("{position}-{index}");
+            let id = format!("{TIME}-{position}");
             client
-                .ask(&format!("XADD {} * a {value}", key(index)), &format!("$3 {id}"))
+                .ask(&format!("XADD {} * a {value}", key(index)), &format!("$15 {id}"))
                 .await;
         }
-        let two = [entry(&format!("1-{index}"), "x"), entry(&format!("2-{index}"), "y")];
+        let two = [entry(&format!("{TIME}-1"), "x"), entry(&format!("{TIME}-2"), "y")];
         client
             .ask(
                 &format!("XRANGE {} - +", key(index)),
@@ -121,7 +131,7 @@ async fn one_member_appends_to_and_reads_the_streams_of_all() {
             .await;
         client
             .ask(
-                &format!("XREAD STREAMS {} 1-{index}", key(index)),
+                &format!("XREAD STREAMS {} +", key(index)),
                 &format!("*1 *2 ${} {} *1 {}", key(index).len(), key(index), two[1]),
             )
             .await;
@@ -144,9 +154,9 @@ async fn blocked_reads_wake_for_appends_on_any_member() {
         reader.send(&format!("XREAD BLOCK 0 STREAMS {keys} $ $ $ $ $ $")).await;
         // Only a wait at the leader can be woken by the append.
         until("the read waits at its leader", || broker.local.waiting() > 0).await;
-        let id = format!("1-{index}");
+        let id = format!("{TIME}-1");
         let key = format!("{}/{index}", topic.full_name());
-        writer.ask(&format!("XADD {key} * a x"), &format!("$3 {id}")).await;
+        writer.ask(&format!("XADD {key} * a x"), &format!("$15 {id}")).await;
         let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&id, "x"));
         reader.answer(&reported).await;
         until("no client waits", || {
@@ -193,7 +203,6 @@ async fn appends_sent_together_are_stored_and_answered_in_order() {
     for member in [1, 2] {
         let mut client = Client::new(&server).await;
         let key = format!("{}/{}", topic.full_name(), trio.partition_of(&topic, member));
-        let partition = trio.partition_of(&topic, member);
         for n in 1..=9 {
             client.send(&format!("XADD {key} * a {n}")).await;
         }
@@ -201,21 +210,16 @@ async fn appends_sent_together_are_stored_and_answered_in_order() {
         client.send(&format!("XADD {key} 5-1 a x")).await;
         client.send(&format!("XLEN {key}")).await;
         for n in 1..=9 {
-            client.answer(&format!("$3 {n}-{partition}")).await;
+            client.answer(&format!("$15 {TIME}-{n}")).await;
         }
         let refusal = "-ERR the store assigns the ids: use * as the id of XADD\r\n";
         let mut reported = vec![0; refusal.len()];
         client.0.read_exact(&mut reported).await.unwrap();
         assert_eq!(String::from_utf8_lossy(&reported), refusal);
         client.answer(":9").await;
+        client.ask(&format!("XRANGE {key} - +"), "*9").await;
         for n in 1..=9 {
-            let id = format!("{n}-{partition}");
-            client
-                .ask(
-                    &format!("XRANGE {key} {id} {id}"),
-                    &format!("*1 {}", entry(&id, &n.to_string())),
-                )
-                .await;
+            client.answer(&entry(&format!("{TIME}-{n}"), &n.to_string())).await;
         }
     }
     server.port.stop().await;

@@ -6,10 +6,14 @@
 
 use super::decode::Command;
 use super::errors::RespError;
-use super::id::{Id, Ids};
+use super::id;
 use super::number::integer;
+use super::stream::StreamPartition;
+use broker::Broker;
+use broker::entry_ids::EntryId;
 use cluster::catalog::{CleanupPolicy, Topic};
 use partition_log::Offset;
+use std::ops::Range;
 
 /// With `~`, XADD trims only when this many entries can go, because each trim is a replicated and synced command.
 const MIN_TRIM_ENTRIES: i64 = 100;
@@ -28,7 +32,7 @@ enum TrimThreshold {
     /// Keep this many of the newest entries.
     Newest(i64),
     /// Keep the entries from this id on.
-    From(Id),
+    From(EntryId),
 }
 
 impl Trim {
@@ -46,7 +50,7 @@ impl Trim {
             _ => (false, at + 1),
         };
         let keep = if by_id {
-            TrimThreshold::From(Id::parse(argument(at), 0)?)
+            TrimThreshold::From(id::parse(argument(at))?)
         } else {
             TrimThreshold::Newest(count(argument(at), "The MAXLEN argument must be >= 0.")?)
         };
@@ -80,32 +84,44 @@ impl Trim {
     }
 
     /// The threshold, as a command names it.
-    pub(crate) fn threshold(&self, ids: Ids) -> String {
+    pub(crate) fn threshold(&self) -> String {
         match self.keep {
             TrimThreshold::Newest(count) => format!("MAXLEN {count}"),
-            TrimThreshold::From(id) => format!("MINID at offset {}", ids.at_or_after(id)),
+            TrimThreshold::From(id) => format!("MINID {}", id::text(id)),
         }
     }
 
-    /// The new start offset of a stream with these offsets; `None` if nothing is to be removed.
-    pub(crate) fn start(&self, ids: Ids, (start, end): (Offset, Offset)) -> Option<Offset> {
-        let to = match self.keep {
-            TrimThreshold::Newest(count) => end - count,
-            TrimThreshold::From(id) => ids.at_or_after(id),
-        };
-        let limit = self.limit.unwrap_or(i64::MAX);
-        let to = to.min(end).min(start.saturating_add(limit));
-        (to > start).then_some(to)
+    /// The count of MAXLEN.
+    pub(crate) fn max_length(&self) -> Option<i64> {
+        match self.keep {
+            TrimThreshold::Newest(count) => Some(count),
+            TrimThreshold::From(_) => None,
+        }
     }
 
-    /// The same after an XADD, which also applies [`MIN_TRIM_ENTRIES`].
-    pub(crate) fn start_behind_append(&self, ids: Ids, (start, end): (Offset, Offset)) -> Option<Offset> {
-        let min_entries = match (self.is_approximate, self.limit) {
+    /// The new start of a stream with these offsets; `None` if nothing is to be removed.
+    pub(crate) async fn start(
+        &self,
+        broker: &Broker,
+        stream: &StreamPartition,
+        stored: Range<Offset>,
+    ) -> Result<Option<Offset>, RespError> {
+        let to = match self.keep {
+            TrimThreshold::Newest(count) => stored.end - count,
+            TrimThreshold::From(id) => stream.lower_bound(broker, id).await?,
+        };
+        let limit = self.limit.unwrap_or(i64::MAX);
+        let to = to.min(stored.end).min(stored.start.saturating_add(limit));
+        Ok((to > stored.start).then_some(to))
+    }
+
+    /// An XADD trims only if it can remove so many entries.
+    pub(crate) fn min_entries(&self) -> i64 {
+        match (self.is_approximate, self.limit) {
             (false, _) => 1,
             (true, None) => MIN_TRIM_ENTRIES,
             (true, Some(limit)) => MIN_TRIM_ENTRIES.min(limit),
-        };
-        self.start(ids, (start, end)).filter(|to| *to - start >= min_entries)
+        }
     }
 }
 
@@ -134,32 +150,19 @@ mod tests {
     }
 
     #[test]
-    fn a_clause_says_where_the_stream_begins() {
-        // For offsets 10 to 499, with ids 11-0 to 500-0.
-        for (line, arguments, exactly, behind_append) in [
-            ("MAXLEN 20", 2, Some(480), Some(480)),
-            ("maxlen = 489", 3, Some(11), Some(11)),
-            ("MAXLEN ~ 489", 3, Some(11), None),
-            ("MAXLEN ~ 390", 3, Some(110), Some(110)),
-            ("MAXLEN ~ 0 LIMIT 7", 5, Some(17), Some(17)),
-            ("MAXLEN ~ 489 LIMIT 7", 5, Some(11), None),
-            ("MAXLEN ~ 0 LIMIT 0", 5, Some(500), Some(500)),
-            ("MAXLEN 490", 2, None, None),
-            ("MAXLEN 9223372036854775807", 2, None, None),
-            ("MINID 12", 2, Some(11), Some(11)),
-            ("MINID 12-1", 2, Some(12), Some(12)),
-            ("MINID 3", 2, None, None),
-            ("MINID 9999", 2, Some(500), Some(500)),
+    fn a_clause_has_a_threshold_and_a_limit() {
+        for (line, threshold, limit, min_entries) in [
+            ("maxlen = 489", "MAXLEN 489", None, 1),
+            ("MAXLEN ~ 0 LIMIT 7", "MAXLEN 0", Some(7), 7),
+            ("MAXLEN ~ 0 LIMIT 0", "MAXLEN 0", None, 100),
+            ("MINID 12", "MINID 12-0", None, 1),
         ] {
             let (trim, behind) = parsed(line).unwrap();
-            assert_eq!(behind, 2 + arguments, "{line}");
+            assert_eq!(behind, 2 + line.split(' ').count(), "{line}");
             assert_eq!(
-                trim.start(Ids::default(), (Offset(10), Offset(500))),
-                exactly.map(Offset),
-                "{line}"
+                (&*trim.threshold(), trim.limit, trim.min_entries()),
+                (threshold, limit, min_entries)
             );
-            let started = trim.start_behind_append(Ids::default(), (Offset(10), Offset(500)));
-            assert_eq!(started, behind_append.map(Offset), "{line}");
         }
     }
 

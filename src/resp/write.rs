@@ -1,6 +1,7 @@
 //! XADD and XTRIM.
 
 use super::call::{RespCall, RespContext, RespPeer};
+use super::declare::create_stream;
 use super::decode::Command;
 use super::dispatch::Request;
 use super::errors::RespError;
@@ -10,8 +11,9 @@ use super::stream::StreamPartition;
 use super::trim::Trim;
 use auth::Action;
 use auth::AuditEntry;
-use broker::AppendBatch;
-use broker::DeleteError;
+use auth::topic_names::NameError;
+use broker::entry_ids::entry_id;
+use broker::{AppendBatch, Appended, Broker, DeleteError};
 use cluster::raft::ProposeError;
 use partition_log::Offset;
 use ql::exec::{check_writable, too_large};
@@ -48,7 +50,7 @@ pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<Pr
 async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<PreparedEntry>, RespError> {
     let peer = call.peer;
     let raw = command.argument(1);
-    let key = Key::parse(raw)?;
+    let key = Key::parse(raw);
     let mut at = 2;
     let mut declared_only = false;
     let mut trim = None;
@@ -75,7 +77,16 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     let topic = match call.topic(Action::Write, raw)? {
         Some(topic) => topic,
         None if declared_only => return Ok(None),
-        None => return Err(auth::topic_names::NameError::Unknown.into()),
+        None => {
+            let max_topics = call.shared.config.auto_create_limit.ok_or(NameError::Unknown)?;
+            // A command that is refused must leave no topic.
+            object(command.from(at + 1))?;
+            if trim.is_some() {
+                call.topic(Action::Delete, raw)?;
+            }
+            Box::pin(create_stream(call, raw, Some(max_topics))).await?;
+            call.topic(Action::Write, raw)?.ok_or(NameError::Unknown)?
+        }
     };
     let partition = match trim {
         None => key.partition_of(&topic)?,
@@ -95,10 +106,9 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     let batch = writer.prepare(&topic, partition, value, byte_names).await?;
     let index = batch.partition.index;
     let stream = StreamPartition { topic, index };
-    let line = trim
-        .map(|trim| audit_line("xadd", &stream, &trim))
-        .filter(|line| peer.logged.is_new(line));
-    let audit = line.map(|line| peer.begin_audit(line));
+    let audit = trim
+        .filter(|trim| peer.logged.is_new((stream.partition(), trim.max_length())))
+        .map(|trim| peer.begin_audit(audit_line("xadd", &stream, &trim)));
     Ok(Some(PreparedEntry {
         stream,
         batch,
@@ -121,8 +131,7 @@ pub(crate) async fn append(
     let appended = shared.broker.appender.append(batches).await;
     let shared = shared.clone();
     async move {
-        // If several entries trim one stream, the last one trims most.
-        let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
+        let mut trims = Vec::new();
         let mut answers = Vec::with_capacity(targets.len());
         for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
             // After any error, a repeat may succeed without a line of its own.
@@ -131,25 +140,47 @@ pub(crate) async fn append(
             }
             answers.push(match appended {
                 Ok(appended) => {
-                    let ids = stream.ids();
-                    let held = (appended.log_start, appended.base_offset + 1);
-                    if let Some(to) = trim.and_then(|trim| trim.start_behind_append(ids, held)) {
-                        starts.insert(stream.partition(), (stream, to));
-                    }
-                    Reply::text(ids.of(appended.base_offset))
+                    trims.extend(trim.map(|trim| (stream, trim, appended)));
+                    entry_id(appended.id_ms, appended.base_offset).into()
                 }
                 Err(error) => RespError::from(ErrorKind::from(error)).into(),
             });
         }
-        let deleter = &shared.broker.deleter;
-        for (stream, to) in starts.into_values() {
-            let removed = deleter.delete_records(&stream.topic, stream.index, Some(to)).await;
-            // The entry is stored, so its id is returned. The next XADD repeats the trim.
-            if let Err(error) = removed {
-                tracing::debug!(error = %RespError::from(error), "a stream could not be trimmed");
-            }
+        if !trims.is_empty() {
+            Box::pin(trim_after_append(&shared.broker, trims)).await;
         }
         answers
+    }
+}
+
+/// Trims each stream once. The entries are stored, so a failure is no error of their XADD. The next one repeats the trim.
+async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, Appended)>) {
+    let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
+    for (stream, trim, appended) in trims {
+        match trim
+            .start(broker, &stream, appended.log_start..appended.base_offset + 1)
+            .await
+        {
+            Ok(Some(to)) if to - appended.log_start >= trim.min_entries() => {
+                let (_, start) = starts.entry(stream.partition()).or_insert((stream, to));
+                *start = to.max(*start);
+            }
+            Ok(_) => {}
+            Err(error) => {
+                tracing::debug!(%error, "a stream could not be trimmed");
+                // Each further search could wait for the same election.
+                break;
+            }
+        }
+    }
+    for (stream, to) in starts.into_values() {
+        if let Err(error) = broker
+            .deleter
+            .delete_records(&stream.topic, stream.index, Some(to))
+            .await
+        {
+            tracing::debug!(error = %RespError::from(error), "a stream could not be trimmed");
+        }
     }
 }
 
@@ -158,7 +189,7 @@ fn audit_line(command: &str, stream: &StreamPartition, trim: &Trim) -> String {
         "{command}: {}/{} {}",
         stream.topic.full_name(),
         stream.index,
-        trim.threshold(stream.ids())
+        trim.threshold()
     )
 }
 
@@ -197,7 +228,7 @@ fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec
 /// XTRIM key and a [`Trim`]: moves the start of the stream, always exactly. Needs the right to delete records.
 pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
-    let key = Key::parse(raw)?;
+    let key = Key::parse(raw);
     let (trim, end) = Trim::parse(command, 2)?;
     if end != command.len() {
         return Err(RespError::syntax());
@@ -209,7 +240,8 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     check_writable(&call.shared.broker)?;
     let stream = StreamPartition::new(&key, topic)?;
     let offsets = stream.offsets(call).await?;
-    let Some(to) = trim.start(stream.ids(), (offsets.log_start, offsets.high_watermark)) else {
+    let stored = offsets.log_start..offsets.high_watermark;
+    let Some(to) = trim.start(&call.shared.broker, &stream, stored).await? else {
         return Ok(Reply::Int(0));
     };
     let deleter = &call.shared.broker.deleter;

@@ -9,13 +9,14 @@
 use super::call::RespCall;
 use super::decode::Command;
 use super::errors::RespError;
-use super::id::Id;
+use super::id;
 use super::keys::Key;
 use super::number::integer;
 use super::read::count;
 use super::reply::{Reply, RespVersion, bulk};
 use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader};
 use auth::Action;
+use broker::entry_ids::{EntryId, successor};
 use broker::{OffsetQuery, PartitionQuery};
 use connections::ResponsePermit;
 use partition_log::Offset;
@@ -44,7 +45,7 @@ pub(crate) struct XreadArguments<'c> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
     /// After this id.
-    After(Id),
+    After(EntryId),
     /// `$`: only new entries. `>`: those that are new to the group.
     New,
     /// `+`: the last entry.
@@ -113,7 +114,7 @@ impl<'c> XreadArguments<'c> {
             b">" => Err(RespError::invalid(
                 "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
             )),
-            id => Id::parse(id, 0).map(Start::After),
+            id => id::parse(id).map(Start::After),
         };
         let ids = command.from(at + 1 + half).map(start).collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
@@ -209,7 +210,7 @@ async fn has_more(call: &RespCall<'_>, cursors: &[StreamCursor<'_>]) -> Result<b
 impl StreamCursor<'_> {
     /// Resolves the topic and checks the right to read it. If `first`, also resolves `$` and `+`.
     async fn look_up(&mut self, call: &RespCall<'_>, first: bool) -> Result<(), RespError> {
-        let key = Key::parse(self.key)?;
+        let key = Key::parse(self.key);
         let Some(topic) = call.topic(Action::Read, self.key)? else {
             self.at = None;
             return Ok(());
@@ -218,7 +219,7 @@ impl StreamCursor<'_> {
         let stream = StreamPartition::new(&key, topic)?;
         let next = match (known, self.start) {
             (Some((_, next)), _) => *next,
-            (None, Start::After(id)) => stream.ids().after(id),
+            (None, Start::After(id)) => stream.lower_bound(&call.shared.broker, successor(id)).await?,
             // The topic was declared after the command arrived, so all its entries are new.
             (None, Start::New | Start::Last) if !first => Offset(0),
             (None, Start::New) => stream.offsets(call).await?.high_watermark,
@@ -248,10 +249,15 @@ async fn read<'c>(
             break;
         }
         let Some((stream, next)) = &mut cursor.at else { continue };
-        wait_for_leader(call, &stream.topic, stream.index).await?;
+        wait_for_leader(&shared.broker, &stream.topic, stream.index).await?;
         let span = EntryRange {
             from: *next,
             to: Offset::MAX,
+            // The id may lie in the future.
+            min_id: match cursor.start {
+                Start::After(id) => successor(id),
+                Start::New | Start::Last => id::MIN,
+            },
             count: max_entries,
             // A share of the remaining size, so that the first streams don't use up the reply.
             bytes: max_bytes.saturating_sub(size) / (count - at),
@@ -306,7 +312,7 @@ mod tests {
         assert_eq!(
             requested.streams,
             [
-                (&b"a"[..], Start::After(Id::parse(b"5-1", 0).unwrap())),
+                (&b"a"[..], Start::After(id::parse(b"5-1").unwrap())),
                 (b"b/2", Start::New),
                 (b"c", Start::Last)
             ]

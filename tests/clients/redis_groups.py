@@ -1,13 +1,14 @@
-"""Sends generated sequences of group commands to Redis and to tessaridb, and compares the answers.
+"""Sends generated sequences of stream commands to Redis and to tessaridb, and compares the answers.
 
     redis_groups.py REDIS_PORT TESSARIDB_PORT SEQUENCES
 
-Not compared: the texts of errors after their first word, and fields that Redis only estimates. Times are rounded.
+Not compared: the texts of errors after their first word, and fields about Redis's own memory. Idle times are rounded.
 """
 
 import random
 import socket
 import sys
+import time
 
 HOUR = 3_600_000
 
@@ -37,9 +38,9 @@ class Connection:
         return line.split()[0]
 
 
-def generate(rng, lengths):
-    """One command. `lengths` has the number of entries that each stream has ever had."""
-    key = rng.choice(list(lengths))
+def generate(rng, streams):
+    """One command. `streams` has the ids that each stream has ever had."""
+    key = rng.choice(list(streams))
     group = rng.choice("ggggggh")
     consumer = rng.choice("abc")
 
@@ -47,23 +48,36 @@ def generate(rng, lengths):
         return parts if rng.random() < share else ()
 
     def known():
-        return f"{rng.randint(0, lengths[key])}-0"
+        return rng.choice(streams[key][-rng.choice([5, 100]) :] or ["0-1"])
 
     def any_id():
-        return f"{rng.randint(0, lengths[key] + 1)}{rng.choice(['-0'] * 6 + ['', '-1'])}"
+        """The id of an entry, one beside it, or one that is made from a time."""
+        ms, position = map(int, known().split("-"))
+        now = time.time_ns() // 1_000_000
+        times = [ms, ms + 1, max(ms - 1, 0), now, now + 20, now - HOUR, now + HOUR, 0]
+        made = f"{rng.choice(times)}{rng.choice(['', '', '-0', f'-{position}', f'-{position + 1}', f'-{2**64 - 1}'])}"
+        return rng.choice([known(), made])
 
-    ids = [f"{number}-0" for number in rng.sample(range(lengths[key] + 3), rng.randint(1, 3))]
+    # Redis claims an id that is repeated twice.
+    ids = {id if "-" in id else f"{id}-0": id for id in [known(), any_id(), *maybe(known())]}.values()
+    entries_read = maybe("ENTRIESREAD", rng.randint(-2, 20))
+    trim = rng.choice([["MAXLEN", rng.randint(0, 9)], ["MINID", any_id()]])
     idle = rng.choice([0, 0, HOUR])
     count = maybe("COUNT", rng.randint(0, 4), share=0.8)
     read = ["XREADGROUP", "GROUP", group, consumer, *count]
     claim = [*maybe("IDLE", 2 * HOUR), *maybe("RETRYCOUNT", 7, share=0.2), *maybe("FORCE", share=0.2), *maybe("JUSTID")]
-    bounds = [rng.choice(["-", any_id(), "(" + any_id()]), rng.choice(["+", "+", any_id()]), rng.randint(-1, 9)]
+    bounds = [rng.choice(["-", any_id(), "(" + any_id()]), rng.choice(["+", "+", any_id(), "(" + any_id()]), rng.randint(-1, 9)]
     weights, commands = zip(
         (25, ["XADD", key, "*", "n", rng.randint(0, 99)]),
-        (1, ["XTRIM", key, "MAXLEN", rng.randint(0, 9)]),
+        (1, ["XADD", key, *trim, "*", "n", 0]),
+        (1, ["XTRIM", key, *trim]),
+        (4, ["XRANGE", key, bounds[0], bounds[1], *count]),
+        (4, ["XREVRANGE", key, bounds[1], bounds[0], *count]),
+        (4, ["XREAD", *count, "STREAMS", key, any_id()]),
+        (2, ["XINFO", "STREAM", key]),
         (10, [*read, *maybe("BLOCK", 1, share=0.1), *maybe("NOACK", share=0.1), "STREAMS", key, ">"]),
         (5, [*read, "STREAMS", key, any_id()]),
-        (3, [*read, "STREAMS", *lengths, ">", rng.choice([">", 0, "$", "x"])]),
+        (3, [*read, "STREAMS", *streams, ">", rng.choice([">", 0, "$", "x"])]),
         (8, ["XACK", key, group, *ids, any_id(), *maybe("x", share=0.05)]),
         (8, ["XCLAIM", key, group, consumer, idle, *ids, *claim]),
         (6, ["XAUTOCLAIM", key, group, consumer, idle, bounds[0], *count, *maybe("JUSTID")]),
@@ -71,9 +85,9 @@ def generate(rng, lengths):
         (8, ["XPENDING", key, group, *maybe("IDLE", idle), *bounds, *maybe(consumer)]),
         (4, ["XINFO", "GROUPS", key]),
         (4, ["XINFO", "CONSUMERS", key, group]),
-        (3, ["XGROUP", "CREATE", key, group, rng.choice(["$", 0, known()])]),
-        (1, ["XGROUP", "SETID", key, group, rng.choice(["$", known()])]),
-        (0.3, ["XGROUP", "DESTROY", key, group]),
+        (3, ["XGROUP", "CREATE", key, group, rng.choice(["$", 0, any_id()]), *entries_read]),
+        (1, ["XGROUP", "SETID", key, group, rng.choice(["$", any_id()]), *entries_read]),
+        (1, ["XGROUP", "DESTROY", key, group]),
         (2, ["XGROUP", rng.choice(["CREATECONSUMER", "DELCONSUMER"]), key, group, consumer]),
     )
     command = rng.choices(commands, weights)[0]
@@ -81,15 +95,22 @@ def generate(rng, lengths):
     return ["missing" if part == key and is_missing else part for part in command]
 
 
-def normalise(command, answer, trims):
+def as_map(row):
+    return row if isinstance(row, dict) else dict(zip(row[::2], row[1::2]))
+
+
+def normalise(command, answer, excluded):
     # A command with two faults may be refused for either.
     is_malformed = command[0] == "XREADGROUP" and command[-1] in ("$", "x") or command[0] == "XAUTOCLAIM" and command[6:8] == ["COUNT", 0]
+    is_malformed |= "(0-0" in command or command[-2:] == ["ENTRIESREAD", -2]
     if is_malformed and answer == "-NOGROUP":
         return "-ERR"
-    if isinstance(answer, list) and command[0] == "XINFO":
-        rows = (row if isinstance(row, dict) else dict(zip(row[::2], row[1::2])) for row in answer)
-        ignored = {"idle", "inactive", "entries-read", "lag"} | ({"last-delivered-id"} if trims else set())
-        return [row | dict.fromkeys(ignored & row.keys()) for row in rows]
+    if command[:2] == ["XINFO", "STREAM"] and answer != "-ERR":
+        return {name: value for name, value in as_map(answer).items() if not name.startswith(("radix", "idmp", "pids", "iids"))}
+    if command[:2] == ["XINFO", "CONSUMERS"] and isinstance(answer, list):
+        rows = [row | {name: row[name] // HOUR for name in ("idle", "inactive")} for row in map(as_map, answer)]
+        # A known difference: Redis does not count a read with NOACK as activity.
+        return rows if "NOACK" in excluded else [row | {"inactive": None} for row in rows]
     if isinstance(answer, list) and command[0] == "XPENDING" and len(command) > 3:
         return [[id, consumer, idle // HOUR, deliveries] for id, consumer, idle, deliveries in answer]
     return answer
@@ -97,21 +118,21 @@ def normalise(command, answer, trims):
 
 def compare(seed, redis, ours):
     rng = random.Random(seed)
-    lengths = {f"s{seed}": 0, f"t{seed}": 0}
-    first = [["XGROUP", "CREATE", key, "g", "$", "MKSTREAM"] for key in lengths]
+    streams = {f"s{seed}": [], f"t{seed}": []}
+    first = [["XGROUP", "CREATE", key, "g", "$", "MKSTREAM"] for key in streams]
     history = []
-    # A known difference: FORCE and SETID leave entries pending ahead of the group. Passing them undelivered finishes them.
-    excluded = {"FORCE", "SETID"} if seed % 4 < 2 else {"NOACK", "XTRIM"}
+    # A known difference: FORCE and SETID leave entries pending ahead of the group. A read with NOACK finishes them.
+    excluded = {"FORCE", "SETID"} if seed % 4 < 2 else {"NOACK"}
 
     for _ in range(300):
-        command = first.pop() if first else generate(rng, lengths)
+        command = first.pop() if first else generate(rng, streams)
         if excluded.intersection(command):
             continue
-        answer = normalise(command, ours.ask(command), "XTRIM" not in excluded)
+        answer = normalise(command, ours.ask(command), excluded)
         if command[0] == "XADD":
-            lengths[command[1]] += 1
-            command[2] = f"{lengths[command[1]]}-0"
-        expected = normalise(command, redis.ask(command), "XTRIM" not in excluded)
+            streams[command[1]].append(answer)
+            command[-3] = answer
+        expected = normalise(command, redis.ask(command), excluded)
         history.append(f"{' '.join(map(str, command))} -> {expected}")
         if answer != expected:
             sys.exit("\n".join([*history, f"seed {seed}: tessaridb answers {answer}"]))

@@ -2,11 +2,14 @@
 //! other ports.
 //!
 //! * [`streams`]: appends and reads; [`users`]: rights; [`tls`]: the port with TLS;
+//! * [`ids`]: ids as times; [`libraries`]: FastStream and Watermill;
 //! * [`greedy`]: clients that request too much, or read too little; [`ending`]: shutdown and kill -9;
 //! * [`python`] and [`wire`]: the clients.
 
 mod ending;
 mod greedy;
+mod ids;
+mod libraries;
 pub(crate) mod python;
 mod streams;
 mod tls;
@@ -28,4 +31,9 @@ fn node() -> Process {
     let process = Process::start(&["--kafka-database", "shop.orders"]);
     declare(&process, None);
     process
+}
+
+/// A node on which XADD creates its stream.
+fn creating_node() -> Process {
+    Process::start(&["--kafka-plain-names", "--kafka-auto-create"])
 }

@@ -95,9 +95,6 @@ pub struct Topic {
     /// Set while a restore fills it. Its name is taken, but it can be found only by [`Self::id`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restoring: bool,
-    /// Of a restored topic: the [generation](Self::generation) of its original.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub saved_generation: Option<u64>,
 }
 
 /// A dropped topic whose clients continue with the next topic of its name.
@@ -110,12 +107,6 @@ pub struct PreviousTopic {
 }
 
 impl Topic {
-    /// 0 for the first topic of a name, and higher for each later one. It is part of the ids that Redis clients see.
-    pub fn generation(&self) -> u64 {
-        self.saved_generation
-            .unwrap_or_else(|| self.previous.map_or(0, |_| self.id.0))
-    }
-
     /// `<namespace>.<database>.<topic>`. It is unique, because only the last part may contain dots.
     pub fn full_name(&self) -> String {
         format!("{}.{}.{}", self.namespace_name, self.database_name, self.name)

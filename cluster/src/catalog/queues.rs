@@ -23,8 +23,23 @@ pub struct Queue {
     pub kind: QueueKind,
     /// The first offset in each partition. Partitions beyond the list begin at 0, so added ones skip nothing (KAFKA-20742).
     pub starts: Vec<i64>,
+    /// Set if a Redis client has created it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream_start: Option<StreamStart>,
     /// Who pays for the declaration, and for the unfinished records.
     pub account: Account,
+}
+
+/// The arguments of Redis's XGROUP CREATE.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StreamStart {
+    /// The partition that they apply to.
+    pub partition: u32,
+    /// The two numbers of the id after which the group begins.
+    pub last_id: (u64, u64),
+    /// The value of ENTRIESREAD.
+    pub entries_read: Option<i64>,
 }
 
 /// Which clients use a queue. The two kinds have separate names.

@@ -121,6 +121,9 @@ impl Mapping<'_> {
         let mut queue = Queue {
             topic: topic.id,
             starts: (0..saved.partitions(topic).end).map(start).collect(),
+            stream_start: saved
+                .stream_start
+                .filter(|stream| start(stream.partition) == saved.start(stream.partition)),
             account: self.account(saved.account),
             ..saved.clone()
         };

@@ -5,6 +5,7 @@ use crate::Backup;
 use crate::error::{BackupError, Result, within};
 use crate::manifest::Run;
 use crate::point::{Point, SavedPartition};
+use broker::decode_clock;
 use cluster::catalog::{Restore, RestoreSpec};
 use futures::TryStreamExt;
 use futures::future::OptionFuture;
@@ -139,13 +140,14 @@ impl PartitionCopy<'_> {
 
     /// Submits all commands before it waits for any. Returns the end of the partition.
     async fn store(&self, start: i64, commands: Vec<Vec<StampedBatch>>) -> Result<i64> {
+        let clock = decode_clock(&self.saved.clock).truncated(Offset(self.saved.end()));
         let mut answers = Vec::new();
         for batches in commands {
             let submitted =
                 self.backup
                     .broker
                     .archive
-                    .restore_batches(self.id, Offset(start), self.spec.min_term, batches);
+                    .restore_batches(self.id, Offset(start), self.spec.min_term, &clock, batches);
             answers.push(within(COMMAND_TIMEOUT, &self.name, submitted).await?);
         }
         let mut end = 0;

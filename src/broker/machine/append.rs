@@ -6,7 +6,7 @@ use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use bytes::{Bytes, BytesMut};
 use metrics::BrokerMetrics;
 use partition_log::{ClientTraffic, Offset, StampedBatch};
-use record::{BatchHeader, HEADER_LEN};
+use record::{BatchHeader, HEADER_LEN, TimestampType, restamp_header};
 use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::PartitionId;
 use storage::machine::{EntryPosition, Payload, StoredParts};
@@ -70,6 +70,7 @@ impl PartitionMachine {
                     BatchVerdict::Stored {
                         base_offset,
                         append_ms,
+                        id_ms: known.map_or(append_ms, |partition| partition.log.id_ms(base_offset, append_ms)),
                         log_start: known.map_or(Offset(0), |partition| partition.log.log_start()),
                         repeat: true,
                     }
@@ -87,13 +88,17 @@ impl PartitionMachine {
         )
     }
 
-    fn store(&mut self, batch: IncomingBatch, context: &mut AppendContext<'_>) -> BatchVerdict {
-        let (id, append_ms) = (batch.id, context.append.append_ms);
+    fn store(&mut self, mut batch: IncomingBatch, context: &mut AppendContext<'_>) -> BatchVerdict {
+        let id = batch.id;
         let partition = self
             .partitions
             .entry(id)
             .or_insert_with(|| Partition::create(id, &self.parts.logs, &self.view));
         let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
+        let append_ms = partition.log.advance_clock(base_offset, context.append.append_ms);
+        if append_ms != context.append.append_ms {
+            batch.correct_time(append_ms);
+        }
         partition.end += batch.header.offset_count();
         if let Some(claim) = batch.claim {
             let before = partition.producers.len();
@@ -117,6 +122,7 @@ impl PartitionMachine {
         BatchVerdict::Stored {
             base_offset,
             append_ms,
+            id_ms: partition.log.id_ms(base_offset, append_ms),
             log_start,
             repeat: false,
         }
@@ -192,6 +198,14 @@ impl IncomingBatch {
             id: PartitionId::new(item.topic, item.index),
             claim: Some(claim).filter(|claim| claim.producer_id >= 0),
         })
+    }
+
+    /// Replaces the append time that the receiving member has written into the header, if it has.
+    fn correct_time(&mut self, append_ms: i64) {
+        if self.header.timestamp_type() == TimestampType::LogAppendTime {
+            restamp_header(&mut self.head, &self.rest, append_ms);
+            self.header.max_timestamp = append_ms;
+        }
     }
 
     /// Fills in the fields of the header that the broker assigns. `heads` provides the memory.

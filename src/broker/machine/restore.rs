@@ -2,6 +2,7 @@
 
 use super::append::IncomingBatch;
 use super::{Partition, PartitionMachine};
+use crate::checkpoint::decode_clock;
 use crate::command::{AppendItem, RestoreBatches};
 use bytes::BytesMut;
 use partition_log::{Offset, StampedBatch};
@@ -54,6 +55,12 @@ impl PartitionMachine {
                 // Its last filler may end within this one.
                 StampedBatch::fillers(missing, *append_ms).for_each(|filler| partition.log.append(filler));
             }
+        }
+        // A late repeat must not set the clock back.
+        if partition.end > end
+            && let Some(clock) = &restore.clock
+        {
+            partition.log.set_clock(decode_clock(clock));
         }
         partition.log.trim(start.min(partition.end));
         self.unsaved.partitions.entry(id).or_default();

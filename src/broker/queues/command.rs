@@ -1,7 +1,8 @@
 //! The commands of a window, as they are in a range's log. Times are milliseconds since the epoch, by the leader's clock.
 
+use crate::entry_ids::{EntryId, offset_of};
 use cluster::catalog::Queue;
-use cluster::peer::proto::Account;
+use cluster::peer::proto::{Account, GroupCursor};
 use crc_fast::CrcAlgorithm;
 use prost::{Enumeration, Message, Oneof};
 use std::ops::Range;
@@ -72,9 +73,11 @@ pub(crate) struct WindowCommand {
     pub term: u64,
     #[prost(int64, tag = "3")]
     pub now_ms: i64,
-    /// The first offset and the account of the window, if it does not exist yet.
+    /// The first offset, the cursor and the account of the window, if it does not exist yet.
     #[prost(int64, tag = "4")]
     pub start: i64,
+    #[prost(message, optional, tag = "11")]
+    pub cursor: Option<GroupCursor>,
     #[prost(message, required, tag = "5")]
     pub account: Account,
     /// The limit on the memory of the range's windows.
@@ -128,6 +131,23 @@ impl WindowChange {
     pub fn acknowledge(outcome: Acknowledgement, offsets: impl IntoIterator<Item = Range<i64>>) -> Self {
         Self::Acknowledge(Acknowledgements::of(outcome, offsets))
     }
+
+    /// Accepts the held records that have these ids.
+    pub fn accept_ids(ids: &[EntryId]) -> Self {
+        let runs = ids.iter().filter_map(|id| {
+            let start = offset_of(*id)?.0;
+            Some(AcknowledgedRun {
+                start,
+                end: start + 1,
+                outcome: Acknowledgement::Accept.into(),
+                id_ms: Some(id.ms.try_into().ok()?),
+            })
+        });
+        Self::Acknowledge(Acknowledgements {
+            runs: runs.collect(),
+            delay_ms: 0,
+        })
+    }
 }
 
 /// What the leader has found in its log.
@@ -136,6 +156,11 @@ pub struct Acquisition {
     /// Ascending.
     #[prost(message, repeated, tag = "1")]
     pub(super) runs: Vec<OffsetRun>,
+    /// The offsets of the log.
+    #[prost(int64, tag = "2")]
+    pub(super) log_start: i64,
+    #[prost(int64, tag = "3")]
+    pub(super) log_end: i64,
 }
 
 /// Consecutive offsets of a log, `start..end`.
@@ -149,6 +174,9 @@ pub struct OffsetRun {
     /// Retention or compaction has removed their records.
     #[prost(bool, tag = "3")]
     pub is_gone: bool,
+    /// See [`Span::id_ms`](super::Span::id_ms).
+    #[prost(int64, tag = "4")]
+    pub id_ms: i64,
 }
 
 impl OffsetRun {
@@ -193,6 +221,9 @@ pub(super) struct AcknowledgedRun {
     pub end: i64,
     #[prost(enumeration = "Acknowledgement", tag = "3")]
     pub outcome: i32,
+    /// If it is set, records with another id time are left as they are.
+    #[prost(int64, optional, tag = "4")]
+    pub id_ms: Option<i64>,
 }
 
 impl Acknowledgements {
@@ -211,6 +242,7 @@ impl Acknowledgements {
                 start,
                 end,
                 outcome: outcome.into(),
+                id_ms: None,
             }),
         }
     }
@@ -220,8 +252,8 @@ impl Acknowledgements {
 #[derive(Clone, PartialEq, Message)]
 pub struct Claim {
     /// The records, in any order.
-    #[prost(int64, repeated, tag = "1")]
-    pub offsets: Vec<i64>,
+    #[prost(message, repeated, tag = "1")]
+    pub ids: Vec<EntryId>,
     /// Only records that were delivered at least so many milliseconds ago.
     #[prost(int64, tag = "2")]
     pub min_idle_ms: i64,
@@ -248,7 +280,8 @@ pub struct Reset {
     /// The next new offset.
     #[prost(int64, tag = "1")]
     pub to: i64,
-    /// Whether workers keep their records. Other unfinished records are forgotten in any case.
-    #[prost(bool, tag = "2")]
-    pub keeps_held: bool,
+    /// Set by Redis's XGROUP SETID, after which workers keep their records. Other unfinished records are forgotten in any
+    /// case.
+    #[prost(message, optional, tag = "2")]
+    pub cursor: Option<GroupCursor>,
 }

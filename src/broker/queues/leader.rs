@@ -193,6 +193,7 @@ impl QueueLeader {
         let mut next_due_ms = None;
         for (_, held) in self.local.ranges.led_here() {
             let term = held.leadership().term;
+            held.view.windows.lock().note_lead(term);
             for (target, window) in held.view.windows.lock().iter() {
                 next_due_ms = next_due_ms.into_iter().chain(window.spans.next_due_ms()).min();
                 if catalog.was_queue_dropped(target.partition().topic, target.queue()) {

@@ -6,8 +6,9 @@ use super::selection::Selection;
 use super::spans::{ALL, RecordState};
 use super::table::WindowTable;
 use super::window::Window;
-use super::{MAX_RECORDS, QueueError, QueueResult};
+use super::{GroupCursor, MAX_RECORDS, QueueError, QueueResult};
 use crate::command::{RangeCommand, encode_account};
+use crate::entry_ids::EntryId;
 use crate::ranges::{LocalRange, Ranges};
 use partition_log::PartitionLog;
 use prost::Message;
@@ -37,11 +38,20 @@ impl LedWindow {
         let queue = catalog.queue(id.topic, target.queue()).ok_or(QueueError::NotLeader)?;
         let (_, held) = ranges.holder_of(id).ok_or(QueueError::NotLeader)?;
         let rules = catalog.queue_rules(queue);
+        let stream_start = queue.stream_start.filter(|start| start.partition == id.index);
         let command = WindowCommand {
             target,
             term: held.leadership().term,
             now_ms,
             start: queue.start(id.index),
+            cursor: stream_start.map(|start| GroupCursor {
+                last_id: Some(EntryId {
+                    ms: start.last_id.0,
+                    position: start.last_id.1,
+                }),
+                is_requested: true,
+                entries_read: start.entries_read,
+            }),
             account: encode_account(queue.account),
             max_bytes: MAX_WINDOW_BYTES,
             lock_ms: rules.lock_ms,
@@ -82,6 +92,16 @@ impl LedWindow {
         self.look(|window, _| window.has_expired(self.command.term, self.command.now_ms))
     }
 
+    /// Notes that the worker has asked for records.
+    pub fn note_seen(&self) {
+        let WindowCommand {
+            target, worker, now_ms, ..
+        } = &self.command;
+        if worker.is_listed {
+            self.held.view.windows.lock().note_seen(*target, worker, *now_ms);
+        }
+    }
+
     fn log(&self) -> Option<Arc<PartitionLog>> {
         self.held
             .view
@@ -114,6 +134,10 @@ impl LedWindow {
 
     /// Applies a change. Those that idle clients repeat write nothing.
     pub async fn change(&self, mut change: Option<WindowChange>) -> QueueResult {
+        if matches!(change, Some(WindowChange::Claim(_))) {
+            self.note_seen();
+        }
+        let is_new = self.look(|window, _| window.known(&self.command.worker).is_none());
         if self.has_no_effect(change.as_ref()) {
             // A newer leader may know other workers.
             self.held.range.read_barrier().await?;
@@ -124,14 +148,18 @@ impl LedWindow {
         if let Some(WindowChange::Reset(reset)) = &mut change {
             reset.to = reset.to.clamp(0, self.stored().end);
         }
-        self.submit(change).await?.await
+        let answer = self.submit(change).await?.await;
+        if is_new {
+            self.note_seen();
+        }
+        answer
     }
 
     fn has_no_effect(&self, change: Option<&WindowChange>) -> bool {
         let is_known = || self.look(|window, _| window.known(&self.command.worker).is_some());
         match change {
             Some(WindowChange::EndSession(())) => !is_known(),
-            Some(WindowChange::Claim(claim)) => claim.offsets.is_empty() && is_known(),
+            Some(WindowChange::Claim(claim)) => claim.ids.is_empty() && is_known(),
             _ => false,
         }
     }
@@ -140,8 +168,9 @@ impl LedWindow {
     pub async fn read(&self, query: RecordQuery, more: impl FnOnce(&mut Selection) + Send + 'static) -> QueueResult {
         let mut answer = QueueAnswer::default();
         if let Some(log) = self.log() {
+            let has_ids = self.command.worker.session.is_none();
             let read = threads::blocking(move || {
-                let mut selection = Selection::new(log, query.limits);
+                let mut selection = Selection::new(log, query.limits, has_ids);
                 query.spans.into_iter().for_each(|span| selection.take(span));
                 more(&mut selection);
                 selection.finish()
@@ -154,10 +183,15 @@ impl LedWindow {
     pub fn inspect(&self, inspection: Inspection) -> QueueResult {
         let stored = self.stored();
         let now_ms = self.command.now_ms;
-        let answer = self.look(|window, _| QueueAnswer {
+        let mut answer = self.look(|window, _| QueueAnswer {
             summary: summary(window, stored, now_ms),
             ..list(window, inspection, now_ms)
         });
+        // Any worker may have asked the last leader just before the election.
+        let led_for = self.held.view.windows.lock().note_lead(self.command.term).elapsed();
+        for known in &mut answer.workers {
+            known.seen_ms = known.seen_ms.max(now_ms - led_for.as_millis() as i64);
+        }
         self.check_lead().map(|()| answer)
     }
 }
@@ -201,7 +235,8 @@ fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> Window
         last_held: spans
             .in_state(RecordState::Held, ALL)
             .next_back()
-            .map(|span| span.end - 1),
+            .and_then(|span| span.ids().next_back()),
+        cursor: window.cursor,
         now_ms,
     }
 }
@@ -210,7 +245,7 @@ fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> Window
 fn list(window: &Window, inspection: Inspection, now_ms: i64) -> QueueAnswer {
     let mut answer = QueueAnswer::default();
     let most = inspection.records.min(MAX_RECORDS as u64) as i64;
-    for mut span in window.spans.in_state(RecordState::Held, inspection.from..ALL.end) {
+    for mut span in window.spans.held_from(inspection.from) {
         if answer.count == most {
             break;
         }

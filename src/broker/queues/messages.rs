@@ -2,8 +2,9 @@
 
 use super::command::{OffsetRun, QueuePartition, WindowChange, Worker};
 use super::spans::{KnownWorker, Span};
-use super::{QueueError, QueueResult};
-use bytes::Bytes;
+use super::{GroupCursor, QueueError, QueueResult};
+use crate::StoredBatch;
+use crate::entry_ids::EntryId;
 use prost::{Message, Oneof};
 use record::{BatchDecodeError, BatchHeader, BatchLimits, RecordReader, RecordView};
 use std::ops::{ControlFlow, Range};
@@ -102,9 +103,9 @@ pub struct Inspection {
     /// Lists up to so many held records, at most [`MAX_RECORDS`](super::MAX_RECORDS).
     #[prost(uint64, tag = "2")]
     pub records: u64,
-    /// Only from this offset on.
-    #[prost(int64, tag = "3")]
-    pub from: i64,
+    /// Only from this id on.
+    #[prost(message, required, tag = "3")]
+    pub from: EntryId,
     /// Only those of the worker with this [key](Worker::key).
     #[prost(fixed64, optional, tag = "4")]
     pub holder: Option<u64>,
@@ -137,12 +138,15 @@ pub struct WindowSummary {
     /// The number of known workers.
     #[prost(int64, tag = "7")]
     pub workers: i64,
-    /// The offset of the last held record.
-    #[prost(int64, optional, tag = "8")]
-    pub last_held: Option<i64>,
+    /// The id of the last held record.
+    #[prost(message, optional, tag = "8")]
+    pub last_held: Option<EntryId>,
     /// The leader's time, in milliseconds since the epoch.
     #[prost(int64, tag = "9")]
     pub now_ms: i64,
+    /// The progress as Redis clients see it.
+    #[prost(message, required, tag = "10")]
+    pub cursor: GroupCursor,
 }
 
 impl WindowSummary {
@@ -150,17 +154,6 @@ impl WindowSummary {
     pub fn lag(&self) -> i64 {
         self.waiting + self.held + self.unwritten
     }
-}
-
-/// A stored batch.
-#[derive(Clone, Message)]
-pub struct TimedBatch {
-    /// Milliseconds since the epoch.
-    #[prost(int64, tag = "1")]
-    pub append_ms: i64,
-    /// The whole batch.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub bytes: Bytes,
 }
 
 /// The answer for one partition.
@@ -176,7 +169,7 @@ pub struct QueueAnswer {
     pub spans: Vec<Span>,
     /// The batches with the records that were acquired or read. They may have others, too.
     #[prost(message, repeated, tag = "4")]
-    pub batches: Vec<TimedBatch>,
+    pub batches: Vec<StoredBatch>,
     /// Of a read: the offsets that it has looked at.
     #[prost(message, repeated, tag = "5")]
     pub runs: Vec<OffsetRun>,
@@ -198,6 +191,8 @@ pub struct QueueRecord<'a> {
     pub header: BatchHeader,
     /// Milliseconds since the epoch.
     pub append_ms: i64,
+    /// See [`StoredBatch::id_ms`].
+    pub id_ms: Option<i64>,
     pub span: Span,
 }
 
@@ -244,6 +239,7 @@ impl QueueAnswer {
                         record,
                         header,
                         append_ms: batch.append_ms,
+                        id_ms: batch.id_ms,
                         span,
                     })
                     .is_break()

@@ -127,6 +127,7 @@ impl Planner {
         if worker.is_listed && led.look(|window, _| window.known(worker).is_none()) {
             led.change(Some(WindowChange::AddWorker(()))).await?;
         }
+        led.note_seen();
         let candidates = self.candidates(led, limits.records);
         if candidates.is_empty() && candidates.lacks_memory {
             return Err(QueueError::NoRoom);
@@ -136,9 +137,18 @@ impl Planner {
         if found.runs.is_empty() {
             return Ok(ok(found).boxed());
         }
+        // Redis clients can't get records without their ids.
+        if worker.is_listed && found.batches.iter().any(|batch| batch.id_ms.is_none()) {
+            return Err(QueueError::Unreadable);
+        }
         place.reserve(&found, next);
-        let runs = std::mem::take(&mut found.runs);
-        let applied = led.submit(Some(WindowChange::Acquire(Acquisition { runs }))).await?;
+        let stored = led.stored();
+        let acquisition = Acquisition {
+            runs: std::mem::take(&mut found.runs),
+            log_start: stored.start,
+            log_end: stored.end,
+        };
+        let applied = led.submit(Some(WindowChange::Acquire(acquisition))).await?;
         limits.subtract(&found);
         Ok(Box::pin(async move {
             let QueueAnswer { count, spans, .. } = applied.await?;
@@ -202,9 +212,13 @@ async fn select(led: &LedWindow, mut candidates: Candidates, mut limits: Acquire
         spans: candidates.available,
         limits,
     };
+    let cursor = led.look(|window, _| window.cursor);
     let found = led.read(query, move |selection| {
         selection.limits.records = selection.limits.records.min(candidates.room);
-        selection.take(Span::new(candidates.next..i64::MAX));
+        match cursor.last_id {
+            Some(id) if cursor.is_requested => selection.take_after(candidates.next, id),
+            _ => selection.take(Span::new(candidates.next..i64::MAX)),
+        }
     });
     Ok(QueueAnswer {
         is_isolated: suspects.is_some(),

@@ -1,11 +1,12 @@
 //! Finds the records with given offsets in the leader's log, and the offsets that have no record any more.
 
 use super::command::OffsetRun;
-use super::messages::{AcquireLimits, QueueAnswer, TimedBatch};
+use super::messages::{AcquireLimits, QueueAnswer};
 use super::spans::Span;
 use super::{MAX_RECORDS, QueueError, QueueResult};
-use bytes::Bytes;
-use partition_log::{Offset, PartitionLog, ReadError, UNKNOWN_TIME};
+use crate::StoredBatch;
+use crate::entry_ids::{EntryId, first_from, successor, with_times};
+use partition_log::{Offset, PartitionLog, ReadError};
 use record::{BatchHeader, BatchLimits, RecordReader, split_batches};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,8 +17,10 @@ pub(super) struct Selection {
     log: Arc<PartitionLog>,
     /// What may still be taken.
     pub limits: AcquireLimits,
+    /// Whether runs get their id times. Without them, a run may cover many batches.
+    has_ids: bool,
     /// Batches that were read, and the offset after them.
-    ahead: VecDeque<(BatchHeader, Bytes)>,
+    ahead: VecDeque<(BatchHeader, StoredBatch)>,
     read_to: i64,
     /// The offsets with records in the last batch that was taken.
     present: Vec<Range<i64>>,
@@ -27,10 +30,11 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub fn new(log: Arc<PartitionLog>, limits: AcquireLimits) -> Self {
+    pub fn new(log: Arc<PartitionLog>, limits: AcquireLimits, has_ids: bool) -> Self {
         Self {
             log,
             limits,
+            has_ids,
             ahead: VecDeque::new(),
             read_to: 0,
             present: Vec::new(),
@@ -60,6 +64,9 @@ impl Selection {
                     self.limits.records
                 };
                 run.end = run.end.min(at + most);
+                if self.has_ids {
+                    run.id_ms = self.answer.batches.last().and_then(|batch| batch.id_ms).unwrap_or(0);
+                }
                 self.limits.records -= run.end - at;
                 self.answer.count += run.end - at;
                 self.answer.spans.push(Span {
@@ -69,11 +76,32 @@ impl Selection {
                 });
             }
             match self.answer.runs.last_mut() {
-                Some(last) if last.end == at && last.is_gone == run.is_gone => last.end = run.end,
+                Some(last) if last.end == at && (last.is_gone, last.id_ms) == (run.is_gone, run.id_ms) => {
+                    last.end = run.end
+                }
                 _ => self.answer.runs.push(run),
             }
             at = run.end;
         }
+    }
+
+    /// Takes the records from `start` on, and passes over those with ids up to `id`.
+    pub fn take_after(&mut self, start: i64, id: EntryId) {
+        // Later records may have lower ids, too.
+        let log_end = self.log.log_end().0;
+        let Ok(Offset(end)) = first_from(&self.log, successor(id)) else {
+            self.error = Some(QueueError::Unreadable);
+            return;
+        };
+        if end > start {
+            self.answer.runs.push(OffsetRun {
+                start,
+                end,
+                is_gone: true,
+                id_ms: 0,
+            });
+        }
+        self.take(Span::new(start.max(end)..log_end));
     }
 
     /// What was taken. An error counts only if nothing came before it.
@@ -87,7 +115,14 @@ impl Selection {
     /// The run that begins with the first of these offsets. `None` if its batch would exceed the limit.
     fn run_at(&mut self, wanted: Range<i64>) -> Result<Option<OffsetRun>, QueueError> {
         let start = wanted.start;
-        let run = |end, is_gone| Ok(Some(OffsetRun { start, end, is_gone }));
+        let run = |end, is_gone| {
+            Ok(Some(OffsetRun {
+                start,
+                end,
+                is_gone,
+                id_ms: 0,
+            }))
+        };
         loop {
             match self
                 .present
@@ -107,13 +142,13 @@ impl Selection {
                 }
                 Some(_) => {}
                 None if self.read_to > start => return run(self.read_to, true),
-                None => self.read(wanted.clone())?,
+                None => (self.ahead, self.read_to) = self.log.between_rewrites(|| self.read(wanted.clone()))?,
             }
         }
     }
 
-    /// Reads about as many bytes as the wanted records have on average.
-    fn read(&mut self, wanted: Range<i64>) -> Result<(), QueueError> {
+    /// Reads about as many bytes as the wanted records have on average. Returns the batches, and the offset after them.
+    fn read(&self, wanted: Range<i64>) -> Result<(VecDeque<(BatchHeader, StoredBatch)>, i64), QueueError> {
         let (log_start, log_end) = self.log.bounds();
         let record_bytes = self.log.size() as i64 / (log_end - log_start).max(1) + 1;
         let bytes = record_bytes * self.limits.records.min(wanted.end - wanted.start);
@@ -123,26 +158,28 @@ impl Selection {
         {
             Ok(slice) if slice.next.0 > wanted.start => slice,
             Err(ReadError::OutOfRange { log_start, .. }) if log_start.0 > wanted.start => {
-                self.read_to = log_start.0;
-                return Ok(());
+                return Ok((VecDeque::new(), log_start.0));
             }
             // The log reports its damage.
             Ok(_) | Err(_) => return Err(QueueError::Unreadable),
         };
-        let batches = split_batches(slice.load().map_err(|_| QueueError::Unreadable)?);
-        self.ahead = batches.collect::<Result<_, _>>().map_err(|_| QueueError::Unreadable)?;
-        self.ahead.retain(|(header, _)| header.record_count > 0);
-        self.read_to = slice.next.0;
-        Ok(())
+        let mut batches = VecDeque::new();
+        for batch in split_batches(slice.load().map_err(|_| QueueError::Unreadable)?) {
+            let (header, bytes) = batch.map_err(|_| QueueError::Unreadable)?;
+            if header.record_count > 0 {
+                batches.extend(with_times(&self.log, &header, bytes).map(|batch| (header, batch)));
+            }
+        }
+        Ok((batches, slice.next.0))
     }
 
-    fn take_batch(&mut self, header: &BatchHeader, bytes: Bytes) -> Result<(), QueueError> {
+    fn take_batch(&mut self, header: &BatchHeader, batch: StoredBatch) -> Result<(), QueueError> {
         self.present.clear();
         if i64::from(header.record_count) == header.offset_count() {
             self.present
                 .push(header.base_offset.0..header.base_offset.0 + header.offset_count());
         } else {
-            let mut records = RecordReader::new(&bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
+            let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
             while let Some(Offset(offset)) = records.next()?.map(|record| record.offset) {
                 match self.present.last_mut() {
                     Some(last) if last.end == offset => last.end += 1,
@@ -150,17 +187,13 @@ impl Selection {
                 }
             }
         }
-        let append_ms = self.log.append_ms(header.base_offset.max(self.log.log_start()));
-        let append_ms = append_ms
-            .filter(|ms| *ms != UNKNOWN_TIME)
-            .unwrap_or(header.max_timestamp);
         // A batch without a wanted record must not use up the limit, or no request might ever pass it.
         if self.answer.count == 0 {
             self.limits.bytes += self.answer.bytes() as i64;
             self.answer.batches.clear();
         }
-        self.limits.bytes -= bytes.len() as i64;
-        self.answer.batches.push(TimedBatch { append_ms, bytes });
+        self.limits.bytes -= batch.bytes.len() as i64;
+        self.answer.batches.push(batch);
         Ok(())
     }
 }

@@ -1,6 +1,8 @@
 //! The unfinished records of a window, and the workers that hold them. It keeps totals, so that requests need no scan.
 
 use super::command::Worker;
+use crate::entry_ids::{EntryId, entry_id, offset_of};
+use partition_log::Offset;
 use prost::{Enumeration, Message};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -57,6 +59,10 @@ pub struct Span {
     /// When that lock or delay began.
     #[prost(int64, tag = "8")]
     pub(super) timed_ms: i64,
+    /// The time in their ids, which must outlive their deletion from the log. It is 0 in share groups, which have no ids,
+    /// and if TessariQL has delivered them while their index was damaged.
+    #[prost(int64, tag = "9")]
+    pub id_ms: i64,
 }
 
 impl Span {
@@ -72,6 +78,11 @@ impl Span {
     /// Its offsets.
     pub fn offsets(&self) -> Range<i64> {
         self.start..self.end
+    }
+
+    /// The ids of its records.
+    pub fn ids(self) -> impl DoubleEndedIterator<Item = EntryId> {
+        self.offsets().map(move |offset| entry_id(self.id_ms, Offset(offset)))
     }
 
     /// The number of its records.
@@ -103,9 +114,12 @@ pub struct KnownWorker {
     /// The number of records that it holds.
     #[prost(int64, tag = "2")]
     pub held: i64,
-    /// When it last got a record, or was added. Milliseconds since the epoch.
-    #[prost(int64, tag = "3")]
-    pub active_ms: i64,
+    /// When it last got a record, in milliseconds since the epoch.
+    #[prost(int64, optional, tag = "3")]
+    pub active_ms: Option<i64>,
+    /// When it last asked for records. Only the leader knows that, because an idle worker must cause no writes.
+    #[prost(int64, tag = "4")]
+    pub seen_ms: i64,
 }
 
 pub(super) fn worker_bytes(worker: &Worker) -> u64 {
@@ -146,6 +160,20 @@ impl Spans {
     pub fn in_state(&self, state: RecordState, offsets: Range<i64>) -> impl DoubleEndedIterator<Item = Span> {
         let offsets = if self.count(state) > 0 { offsets } else { 0..0 };
         self.within(offsets).filter(move |span| span.state() == state)
+    }
+
+    /// The held records from an id on.
+    pub fn held_from(&self, from: EntryId) -> impl Iterator<Item = Span> {
+        // The position in the id usually saves a scan of the earlier spans.
+        let before = self.within(0..offset_of(from).map_or(0, |offset| offset.0)).next_back();
+        let start = before
+            .filter(|span| span.id_ms as u64 <= from.ms)
+            .map_or(0, |span| span.end);
+        self.in_state(RecordState::Held, start..ALL.end)
+            .filter_map(move |span| {
+                let start = offset_of(span.ids().find(|id| *id >= from)?)?.0;
+                Some(Span { start, ..span })
+            })
     }
 
     /// The number of records in a state.
@@ -225,7 +253,7 @@ impl Spans {
     }
 
     /// Adds a worker unless it is known, and notes its activity.
-    pub fn add_worker(&mut self, worker: &Worker, active_ms: i64) {
+    pub fn add_worker(&mut self, worker: &Worker, active_ms: Option<i64>) {
         let known = self.workers.entry(worker.key()).or_insert_with(|| {
             self.worker_bytes += worker_bytes(worker);
             KnownWorker {
@@ -234,6 +262,13 @@ impl Spans {
             }
         });
         known.active_ms = active_ms;
+    }
+
+    /// Sets [`KnownWorker::seen_ms`], if the worker is known.
+    pub fn note_seen(&mut self, worker: &Worker, seen_ms: i64) {
+        if let Some(known) = self.workers.get_mut(&worker.key()) {
+            known.seen_ms = seen_ms;
+        }
     }
 
     /// Moves back all that began after `now_ms`, so that it begins now. Locks and delays keep their length.
@@ -246,7 +281,8 @@ impl Spans {
             self.put(span);
         }
         for known in self.workers.values_mut() {
-            known.active_ms = known.active_ms.min(now_ms);
+            known.active_ms = known.active_ms.min(Some(now_ms));
+            known.seen_ms = known.seen_ms.min(now_ms);
         }
     }
 
@@ -258,6 +294,7 @@ impl Spans {
         let mut recounted = Self::default();
         for known in self.workers.values() {
             recounted.add_worker(&known.worker, known.active_ms);
+            recounted.note_seen(&known.worker, known.seen_ms);
         }
         let mut end = i64::MIN;
         for span in self.by_start.values() {

@@ -1,12 +1,14 @@
-//! The windows of a range. They are part of its applied state, so only its state machine changes them.
+//! The windows of a range. They are part of its applied state, so only its state machine changes them. The one exception
+//! is the time at which the leader has last seen a worker.
 
 use super::QueueError;
-use super::command::{QueuePartition, WindowChange, WindowCommand};
+use super::command::{QueuePartition, WindowChange, WindowCommand, Worker};
 use super::messages::QueueAnswer;
 use super::window::Window;
 use cluster::catalog::Charges;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
+use tokio::time::Instant;
 
 /// A queue has a window in a partition from its first command there on.
 #[derive(Default)]
@@ -15,6 +17,8 @@ pub(crate) struct WindowTable {
     charges: Charges,
     /// Those that have changed since the last [`Self::take_changed`].
     changed: BTreeSet<QueuePartition>,
+    /// The last term in which this node has led the range, and when it noticed that.
+    lead: Option<(u64, Instant)>,
 }
 
 impl WindowTable {
@@ -42,6 +46,19 @@ impl WindowTable {
 
     pub fn get(&self, target: QueuePartition) -> Option<&Window> {
         self.windows.get(&target)
+    }
+
+    /// Notes that a worker has asked the leader for records.
+    pub(super) fn note_seen(&mut self, target: QueuePartition, worker: &Worker, now_ms: i64) {
+        if let Some(window) = self.windows.get_mut(&target) {
+            window.spans.note_seen(worker, now_ms);
+        }
+    }
+
+    /// Notes that this node leads the range in `term`, and returns since when.
+    pub(super) fn note_lead(&mut self, term: u64) -> Instant {
+        self.lead.take_if(|(last, _)| *last < term);
+        self.lead.get_or_insert_with(|| (term, Instant::now())).1
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (QueuePartition, &Window)> {

@@ -45,7 +45,13 @@ impl Fixture {
 
     fn plan(&mut self, Range { start, end }: Range<i64>, is_gone: bool) -> QueueResult {
         self.apply(WindowChange::Acquire(Acquisition {
-            runs: vec![OffsetRun { start, end, is_gone }],
+            runs: vec![OffsetRun {
+                start,
+                end,
+                is_gone,
+                id_ms: 0,
+            }],
+            ..Acquisition::default()
         }))
     }
 
@@ -120,7 +126,7 @@ fn a_pending_record_becomes_idle_after_the_clock_is_set_back() {
     queue.command.now_ms = 3_600_000;
     queue.acquire(0..1);
     let claim = Claim {
-        offsets: vec![0],
+        ids: Span::new(0..1).ids().collect(),
         min_idle_ms: 10,
         ..Claim::default()
     };
@@ -128,7 +134,7 @@ fn a_pending_record_becomes_idle_after_the_clock_is_set_back() {
         queue.command.now_ms = now_ms;
         assert_eq!(queue.apply(WindowChange::Claim(claim.clone())).unwrap().count, expected);
         let workers = queue.window().spans.workers();
-        assert!(workers.values().all(|known| known.active_ms == now_ms));
+        assert!(workers.values().all(|known| known.active_ms == Some(now_ms)));
     }
 }
 

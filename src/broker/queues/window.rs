@@ -10,11 +10,14 @@
 //!
 //! Offsets from `next` on are new. An earlier record is finished unless a span has it.
 
-use super::QueueError;
-use super::command::{Acknowledgement, Acknowledgements, Claim, OffsetRun, Reset, WindowChange, WindowCommand, Worker};
+use super::command::{
+    Acknowledgement, Acknowledgements, Acquisition, Claim, Reset, WindowChange, WindowCommand, Worker,
+};
 use super::messages::QueueAnswer;
 use super::spans::{ALL, KnownWorker, RECORD_BYTES, RecordState, Span, Spans, worker_bytes};
+use super::{GroupCursor, QueueError};
 use crate::command::{decode_account, encode_account};
+use crate::entry_ids::offset_of;
 use cluster::catalog::{Account, Charge};
 use cluster::peer::proto;
 use prost::{DecodeError, Message};
@@ -33,6 +36,7 @@ const SET_BACK_MS: i64 = 20_000;
 pub(crate) struct Window {
     pub(super) next: i64,
     pub(super) spans: Spans,
+    pub(super) cursor: GroupCursor,
     /// The number of rejected and exhausted records that are finished.
     pub(super) archived: i64,
     /// The term in which sessions have got their records. `None` if they hold none.
@@ -59,6 +63,8 @@ struct WindowRow {
     account: proto::Account,
     #[prost(int64, tag = "7")]
     latest_ms: i64,
+    #[prost(message, required, tag = "8")]
+    cursor: GroupCursor,
 }
 
 impl Window {
@@ -66,6 +72,7 @@ impl Window {
     pub(super) fn new(command: &WindowCommand) -> Self {
         Self {
             next: command.start,
+            cursor: command.cursor.unwrap_or_default(),
             account: decode_account(command.account),
             ..Self::default()
         }
@@ -84,7 +91,7 @@ impl Window {
                     .map(|run| (run.end - run.start.max(self.next)).max(0) as u64)
                     .sum()
             }
-            Some(WindowChange::Claim(claim)) if claim.is_forced => claim.offsets.len() as u64,
+            Some(WindowChange::Claim(claim)) if claim.is_forced => claim.ids.len() as u64,
             Some(WindowChange::Claim(_) | WindowChange::AddWorker(())) => 0,
             _ => return 0,
         };
@@ -121,13 +128,13 @@ impl Window {
         let worker = &command.worker;
         let mut answer = QueueAnswer::default();
         match &command.change {
-            Some(WindowChange::Acquire(acquisition)) => answer.spans = self.acquire(&acquisition.runs, command),
+            Some(WindowChange::Acquire(acquisition)) => answer.spans = self.acquire(acquisition, command),
             Some(WindowChange::Acknowledge(all)) => answer.count = self.acknowledge(all, command)?,
             Some(WindowChange::Claim(claim)) => answer.spans = self.claim(claim, command),
             Some(WindowChange::Reset(reset)) => self.reset(*reset),
             Some(WindowChange::EndSession(())) if self.known(worker) == Some(worker) => self.release_all(command),
             Some(WindowChange::AddWorker(())) if self.known(worker).is_none() => {
-                self.spans.add_worker(worker, command.now_ms);
+                self.spans.add_worker(worker, None);
                 answer.count = 1;
             }
             Some(WindowChange::RemoveWorker(())) => {
@@ -190,29 +197,55 @@ impl Window {
     }
 
     /// Takes those of the planned records that are still available or new.
-    fn acquire(&mut self, runs: &[OffsetRun], command: &WindowCommand) -> Vec<Span> {
+    fn acquire(&mut self, acquisition: &Acquisition, command: &WindowCommand) -> Vec<Span> {
         if self.has_other_session(&command.worker) {
             self.release_all(command);
         }
         let mut acquired = Vec::new();
-        for run in runs {
+        for run in &acquisition.runs {
             let earlier = run.start..run.end.min(self.next);
             let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
             // A run beyond `next` was planned behind one that has failed. Taking it would skip records.
             if run.offsets().contains(&self.next) {
-                spans.push(Span::new(self.next..run.end));
+                let new = Span {
+                    id_ms: run.id_ms,
+                    ..Span::new(self.next..run.end)
+                };
+                if !run.is_gone {
+                    self.advance_cursor(new, acquisition);
+                }
+                spans.push(new);
                 self.next = run.end;
             }
             for mut span in spans {
                 if run.is_gone {
-                    self.spans.remove(span.offsets());
+                    // A reset may have left held records ahead. They stay pending, as in Redis.
+                    for unheld in self.select(span.offsets(), |span| span.holder.is_none()) {
+                        self.spans.remove(unheld.offsets());
+                    }
                 } else {
+                    // The time may have been lost at one of the deliveries.
+                    span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
                     acquired.push(self.hold(span, command.now_ms, command));
                 }
             }
         }
         acquired
+    }
+
+    /// As in Redis, an unknown number of read entries becomes known at either end of the log.
+    fn advance_cursor(&mut self, delivered: Span, acquisition: &Acquisition) {
+        let entries_read = match self.cursor.entries_read {
+            _ if delivered.start <= acquisition.log_start => Some(delivered.end),
+            Some(count) => Some(count.saturating_add(delivered.records())),
+            None => (delivered.end >= acquisition.log_end).then_some(delivered.end),
+        };
+        self.cursor = GroupCursor {
+            last_id: delivered.ids().next_back(),
+            is_requested: false,
+            entries_read,
+        };
     }
 
     /// Locks records for the command's worker.
@@ -227,7 +260,7 @@ impl Window {
             ..span.with_state(RecordState::Held)
         };
         self.session_term = command.worker.session.map(|_| command.term);
-        self.spans.add_worker(&command.worker, command.now_ms);
+        self.spans.add_worker(&command.worker, Some(command.now_ms));
         self.spans.put(held);
         held
     }
@@ -247,7 +280,9 @@ impl Window {
             let spans = match run.outcome() {
                 Acknowledgement::Archive => self.select(offsets, Span::is_dead),
                 Acknowledgement::Undo => self.held_by(worker, offsets),
-                _ => self.select(offsets, |span| span.holder.is_some()),
+                _ => self.select(offsets, |span| {
+                    span.holder.is_some() && run.id_ms.is_none_or(|ms| ms == span.id_ms)
+                }),
             };
             for span in spans {
                 count += span.records();
@@ -306,19 +341,23 @@ impl Window {
     fn claim(&mut self, claim: &Claim, command: &WindowCommand) -> Vec<Span> {
         let key = command.worker.key();
         if self.known(&command.worker).is_none() && command.worker.is_listed {
-            self.spans.add_worker(&command.worker, command.now_ms);
+            self.spans.add_worker(&command.worker, None);
         }
         let may_take = |span: &Span| {
             let is_idle = (command.now_ms - span.delivered_ms).max(0) >= claim.min_idle_ms;
             span.holder.is_some_and(|holder| holder == key || !claim.only_own) && is_idle
         };
         let mut claimed = Vec::new();
-        for offset in claim.offsets.iter().filter(|offset| ALL.contains(offset)) {
-            let offsets = *offset..offset + 1;
+        for id in &claim.ids {
+            let Some((offset, id_ms)) = offset_of(*id).zip(i64::try_from(id.ms).ok()) else {
+                continue;
+            };
+            let offsets = offset.0..offset.0 + 1;
             let mut span = match self.spans.within(offsets.clone()).next() {
-                Some(span) if may_take(&span) => span,
+                Some(span) if span.id_ms == id_ms && may_take(&span) => span,
                 None if claim.is_forced => Span {
                     deliveries: 1,
+                    id_ms,
                     ..Span::new(offsets)
                 },
                 _ => continue,
@@ -331,17 +370,23 @@ impl Window {
     }
 
     fn reset(&mut self, reset: Reset) {
-        for span in self.select(ALL, |span| span.holder.is_none() || !reset.keeps_held) {
+        for span in self.select(ALL, |span| span.holder.is_none() || reset.cursor.is_none()) {
             self.spans.remove(span.offsets());
         }
         self.next = reset.to;
+        self.cursor = reset.cursor.unwrap_or_default();
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
+        let replicated = |known: &KnownWorker| KnownWorker {
+            seen_ms: 0,
+            ..known.clone()
+        };
         let row = WindowRow {
+            cursor: self.cursor,
             next: self.next,
             spans: self.spans.within(ALL).collect(),
-            workers: self.spans.workers().values().cloned().collect(),
+            workers: self.spans.workers().values().map(replicated).collect(),
             archived: self.archived,
             session_term: self.session_term,
             latest_ms: self.latest_ms,
@@ -359,6 +404,7 @@ impl Window {
         row.spans.into_iter().for_each(|span| spans.put(span));
         Ok(Self {
             next: row.next,
+            cursor: row.cursor,
             spans,
             archived: row.archived,
             session_term: row.session_term,

@@ -1,11 +1,12 @@
 //! Reads stored batches with their append times from the partitions' leaders. For readers that decode records.
 
+use crate::entry_ids::with_times;
 use crate::reads::local::storage;
-use crate::{AccessError, LocalReader, PartitionOffsets};
+use crate::{AccessError, LocalReader, PartitionOffsets, StoredBatch};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use partition_log::{Offset, ReadError};
-use record::{BatchHeader, TimestampType, split_batches};
+use record::{BatchHeader, split_batches};
 use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::PartitionId;
@@ -33,8 +34,8 @@ pub struct BatchRun {
     /// The first offset read: the requested one, or the log start if that is higher. Backwards, that of the first
     /// batch.
     pub from: Offset,
-    /// (append time in milliseconds since the epoch, batch). Empty at the end of the log, backwards at its start.
-    pub batches: Vec<(i64, Bytes)>,
+    /// Empty at the end of the log, backwards at its start.
+    pub batches: Vec<StoredBatch>,
 }
 
 impl LocalReader {
@@ -59,7 +60,7 @@ impl LocalReader {
                 Some(log) => log.between_rewrites(|| self.read_batches(&query))?,
                 None => self.read_batches(&query)?,
             };
-            let bytes: usize = run.batches.iter().map(|(_, batch)| batch.len()).sum();
+            let bytes: usize = run.batches.iter().map(|batch| batch.bytes.len()).sum();
             left = left.saturating_sub(bytes);
             Ok(run)
         };
@@ -68,7 +69,7 @@ impl LocalReader {
 
     fn read_batches(&self, query: &BatchQuery) -> Result<BatchRun, AccessError> {
         let (topic, index) = (&query.topic, query.index);
-        loop {
+        'read: loop {
             let offsets = self.offsets(topic, index)?;
             let (start, end) = if query.backwards {
                 (offsets.log_start, query.offset.min(offsets.high_watermark))
@@ -97,6 +98,7 @@ impl LocalReader {
                 }
                 bytes => bytes?,
             };
+            let log = self.led_partition(topic, index)?.log.ok_or(AccessError::NotLeader)?;
             let (mut from, mut batches) = (start, Vec::new());
             for batch in split_batches(bytes) {
                 let (header, batch) = batch.map_err(|why| storage(start, why))?;
@@ -106,11 +108,10 @@ impl LocalReader {
                 if query.backwards && batches.is_empty() {
                     from = start.max(header.base_offset);
                 }
-                let append_ms = match header.timestamp_type() {
-                    TimestampType::LogAppendTime => None,
-                    TimestampType::CreateTime => self.append_ms(topic, index, from.max(header.base_offset))?,
-                };
-                batches.push((append_ms.unwrap_or(header.max_timestamp), batch));
+                match with_times(&log, &header, batch) {
+                    Some(batch) => batches.push(batch),
+                    None => continue 'read,
+                }
             }
             return Ok(BatchRun { offsets, from, batches });
         }

@@ -33,7 +33,7 @@ impl LocalReader {
     /// The partitions that must refuse their queries, because the lead is in doubt.
     pub(crate) async fn unconfirmed(&self, queries: &[(PartitionId, OffsetQuery)]) -> BTreeSet<PartitionId> {
         let needs_barrier = |query| match query {
-            OffsetQuery::Unconfirmed => false,
+            OffsetQuery::Unconfirmed | OffsetQuery::UnconfirmedFromId(_) => false,
             OffsetQuery::EpochEnd(_) => true,
             _ => !planted::has(Bug::UnconfirmedOffsets),
         };

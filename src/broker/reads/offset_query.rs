@@ -1,5 +1,6 @@
 //! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader behind a read barrier.
 
+use crate::entry_ids::{EntryId, first_from, id_ms_before};
 use crate::reads::local::storage;
 use crate::{AccessError, LocalReader, PartitionOffsets};
 use bytes::Bytes;
@@ -30,6 +31,13 @@ pub enum OffsetQuery {
     AppendTime(Offset),
     /// The first record appended at this time or later, in milliseconds since the epoch.
     Since(i64),
+    /// The first offset whose [id](crate::entry_ids) is at least this one, or the end.
+    FromId(EntryId),
+    /// The same without a read barrier, so the end may be too low.
+    UnconfirmedFromId(EntryId),
+    /// The last record before this offset. Its timestamp is its id time. If it is deleted or its time is lost, it is found
+    /// only at the end of the partition.
+    IdBefore(Offset),
 }
 
 impl OffsetQuery {
@@ -38,6 +46,7 @@ impl OffsetQuery {
         match self {
             Self::Offsets | Self::Unconfirmed | Self::Earliest | Self::EpochEnd(_) => false,
             Self::ByTimestamp(_) | Self::MaxTimestamp | Self::AppendTime(_) | Self::Since(_) => true,
+            Self::FromId(_) | Self::UnconfirmedFromId(_) | Self::IdBefore(_) => true,
         }
     }
 }
@@ -146,6 +155,15 @@ impl LocalReader {
                 let offset = offset.min(offsets.high_watermark - 1).max(offsets.log_start);
                 let append_ms = self.append_ms(topic, *index, offset)?;
                 append_ms.map(|append_ms| OffsetMatch::at_time(offset, append_ms))
+            }
+            (OffsetQuery::FromId(id) | OffsetQuery::UnconfirmedFromId(id), Some(log)) => Some(OffsetMatch {
+                offset: first_from(log, id)?,
+                timestamp: None,
+                leader_epoch: None,
+            }),
+            (OffsetQuery::IdBefore(end), Some(log)) => {
+                let end = end.min(offsets.high_watermark);
+                id_ms_before(log, end).map(|id_ms| OffsetMatch::at_time(end - 1, id_ms))
             }
             (OffsetQuery::Since(append_ms), Some(log)) => log
                 .offset_since(append_ms)?

@@ -7,7 +7,7 @@ use crate::reads::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult};
 use crate::{AccessError, PartitionOffsets};
 use cluster::peer::proto::offset_query::Find;
 use cluster::peer::proto::read_failure::Reason;
-use cluster::peer::proto::{self, FoundOffset, PartitionAnswer, ReadFailure, RecordFetch, StoredBatch};
+use cluster::peer::proto::{self, FoundOffset, PartitionAnswer, ReadFailure, RecordFetch};
 use partition_log::Offset;
 use partition_log::{ReadError, Slice};
 use std::time::Duration;
@@ -69,6 +69,9 @@ impl From<OffsetQuery> for Find {
             OffsetQuery::EpochEnd(epoch) => Self::EpochEnd(epoch),
             OffsetQuery::AppendTime(offset) => Self::AppendTime(offset.0),
             OffsetQuery::Since(append_ms) => Self::Since(append_ms),
+            OffsetQuery::FromId(id) => Self::FromId(id),
+            OffsetQuery::UnconfirmedFromId(id) => Self::UnconfirmedFromId(id),
+            OffsetQuery::IdBefore(end) => Self::IdBefore(end.0),
         }
     }
 }
@@ -84,6 +87,9 @@ impl From<Find> for OffsetQuery {
             Find::EpochEnd(epoch) => Self::EpochEnd(epoch),
             Find::AppendTime(offset) => Self::AppendTime(Offset(offset)),
             Find::Since(append_ms) => Self::Since(append_ms),
+            Find::FromId(id) => Self::FromId(id),
+            Find::UnconfirmedFromId(id) => Self::UnconfirmedFromId(id),
+            Find::IdBefore(end) => Self::IdBefore(Offset(end)),
         }
     }
 }
@@ -202,24 +208,19 @@ impl PartitionResult for OffsetQueryResult {
 
 impl PartitionResult for BatchRun {
     fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
-        let batches = self.batches.iter().map(|(append_ms, batch)| StoredBatch {
-            append_ms: *append_ms,
-            batch: batch.clone(),
-        });
         let answer = PartitionAnswer {
             offset: self.from.0,
-            batches: batches.collect(),
+            batches: self.batches.clone(),
             ..PartitionAnswer::default()
         };
         (&self.offsets, answer)
     }
 
     fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self {
-        let batches = answer.batches.into_iter();
         Self {
             offsets,
             from: Offset(answer.offset),
-            batches: batches.map(|stored| (stored.append_ms, stored.batch)).collect(),
+            batches: answer.batches,
         }
     }
 }

@@ -127,7 +127,7 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
         partitions.clone().map(query).collect()
     };
     let offsets = |run: &BatchRun| -> Vec<Offset> {
-        let header = |(_, batch): &(i64, Bytes)| BatchHeader::parse(batch).unwrap().base_offset;
+        let header = |batch: &crate::StoredBatch| BatchHeader::parse(&batch.bytes).unwrap().base_offset;
         run.batches.iter().map(header).collect()
     };
     let broker = &trio.get(1).broker;
@@ -478,7 +478,7 @@ proptest! {
         let run = answered.map(|(offsets, from, batches)| BatchRun {
             offsets,
             from: Offset(from),
-            batches: batches.into_iter().map(|(append_ms, batch)| (append_ms, Bytes::from(batch))).collect(),
+            batches: batches.into_iter().map(|(append_ms, batch)| crate::StoredBatch { append_ms, id_ms: None, bytes: Bytes::from(batch) }).collect(),
         });
         round_trip(run, |a, b| (a.offsets, a.from, &a.batches) == (b.offsets, b.from, &b.batches))?;
     }

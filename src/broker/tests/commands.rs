@@ -93,6 +93,7 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
         any::<(i64, i64, i64, bool)>().prop_map(|(base_offset, append_ms, log_start, repeat)| BatchVerdict::Stored {
             base_offset: Offset(base_offset),
             append_ms,
+            id_ms: !append_ms,
             log_start: Offset(log_start),
             repeat,
         }),

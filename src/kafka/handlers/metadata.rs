@@ -2,10 +2,11 @@
 
 use crate::access::Access;
 use crate::call::KafkaCall;
-use crate::new_topics::{INTERNAL_TOPICS, NotCreated, create_missing};
+use crate::new_topics::{NotCreated, create_missing};
 use crate::partitions::listing_bytes;
 use crate::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
 use crate::response::RequestError;
+use auth::topic_names::INTERNAL_TOPICS;
 use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
 use itertools::Itertools;

@@ -255,6 +255,7 @@ mod tests {
             base_offset: Offset(0),
             log_append_time: 0,
             append_ms: 0,
+            id_ms: 0,
             log_start: Offset(0),
         })
     }

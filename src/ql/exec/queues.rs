@@ -92,7 +92,7 @@ pub(super) async fn plan(
         QueueAction::StartAt(position) => {
             let reset = WindowChange::Reset(Reset {
                 to: position.next_offset().0 - 1,
-                keeps_held: false,
+                cursor: None,
             });
             Ok(QueuePlan::Reset(
                 targets.iter().map(|target| (*target, reset.clone())).collect(),
@@ -155,6 +155,7 @@ async fn define(
         group: group.into(),
         kind: QueueKind::Message { partition: None, rules },
         starts,
+        stream_start: None,
         account: rights.access.account(),
     })))
 }

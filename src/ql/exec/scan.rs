@@ -216,9 +216,9 @@ impl Scan {
         if newest {
             run.batches.reverse();
         }
-        for (n, (append_ms, batch)) in run.batches.iter().enumerate() {
+        for (n, batch) in run.batches.iter().enumerate() {
             // Decompressed, small batches can be large.
-            if (n > 0 && self.is_over()) || !self.take_batch(place, *append_ms, batch, &wanted)? {
+            if (n > 0 && self.is_over()) || !self.take_batch(place, batch.append_ms, &batch.bytes, &wanted)? {
                 return Ok(());
             }
         }
@@ -387,7 +387,7 @@ impl Scanner {
             let queries = wanted.iter().map(query).collect();
             let runs = self.queries.read_batch_runs(queries).await;
             let batches = runs.iter().flatten().flat_map(|run| &run.batches);
-            let read: usize = batches.map(|(_, batch)| batch.len()).sum();
+            let read: usize = batches.map(|batch| batch.bytes.len()).sum();
             scan.memory.try_resize(reserved + read)?;
             bytes += read;
             part_bytes = ROUND_BYTES.min(part_bytes * 4);

@@ -2,21 +2,23 @@
 
 use super::{StreamGroup, consumer, find_stream, name, number};
 use crate::call::RespCall;
+use crate::declare::{create_stream, declare};
 use crate::decode::Command;
 use crate::errors::RespError;
-use crate::id::Id;
-use crate::keys::{Key, shown};
+use crate::id;
+use crate::keys::shown;
 use crate::reply::Reply;
 use crate::session::unknown_subcommand;
 use crate::stream::StreamPartition;
 use auth::topic_names::NameError;
 use auth::{Action, access_rights};
-use broker::queues::{Reset, WindowChange, Worker};
-use cluster::catalog::{CatalogCommand, Queue, QueueKind, QueueRules, TopicSpec};
+use broker::entry_ids::{EntryId, successor};
+use broker::queues::{GroupCursor, Reset, WindowChange, Worker};
+use cluster::catalog::{CatalogCommand, Queue, QueueKind, QueueRules, StreamStart};
 use itertools::Itertools;
+use partition_log::Offset;
 use ql::ErrorKind;
-use ql::exec::{check_group_name, check_writable, retry_without_leader, with_commit_timeout};
-use uuid::Uuid;
+use ql::exec::{check_group_name, retry_without_leader};
 
 pub(crate) async fn xgroup(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let subcommand = command.argument(1).to_ascii_lowercase();
@@ -41,34 +43,58 @@ pub(crate) async fn xgroup(call: &RespCall<'_>, command: &Command) -> Result<Rep
 /// The id and the options of CREATE and SETID.
 struct GroupStart {
     /// `None`: `$`.
-    after: Option<Id>,
+    after: Option<EntryId>,
+    entries_read: Option<i64>,
     makes_stream: bool,
 }
 
 impl GroupStart {
     fn parse(command: &Command) -> Result<Self, RespError> {
         let mut makes_stream = false;
+        let mut entries_read = None;
         let mut at = 5;
         while let Some(option) = command.get(at) {
             match option.to_ascii_lowercase().as_slice() {
                 b"mkstream" => makes_stream = true,
-                // Ids count the entries, so the number is not needed.
-                b"entriesread" => at += number(command, at + 1).map(|_| 1)?,
+                b"entriesread" => {
+                    at += 1;
+                    entries_read = match number(command, at)? {
+                        -1 => None,
+                        count @ 0.. => Some(count),
+                        _ => return Err(RespError::invalid("value for ENTRIESREAD must be positive or -1")),
+                    };
+                }
                 _ => return Err(RespError::syntax()),
             }
             at += 1;
         }
         let id = Some(command.argument(4)).filter(|id| *id != b"$");
         Ok(Self {
-            after: id.map(|id| Id::parse(id, 0)).transpose()?,
+            after: id.map(id::parse).transpose()?,
+            entries_read,
             makes_stream,
         })
     }
 
-    /// An id beyond the end counts as the end. One from another server would otherwise skip all entries to come.
-    async fn offset(&self, call: &RespCall<'_>, stream: &StreamPartition) -> Result<i64, RespError> {
-        let end = stream.offsets(call).await?.high_watermark;
-        Ok(self.after.map_or(end, |id| stream.ids().after(id).min(end)).0)
+    /// The group's next offset, and its cursor.
+    async fn resolve(&self, call: &RespCall<'_>, stream: &StreamPartition) -> Result<(i64, GroupCursor), RespError> {
+        let (next, last_id, offsets) = match self.after {
+            Some(id) => {
+                let (next, offsets) = stream.find(call, successor(id)).await?;
+                (next, id, offsets)
+            }
+            None => {
+                let (id, offsets) = stream.id_before(call, Offset::MAX).await?;
+                (offsets.high_watermark, id, offsets)
+            }
+        };
+        let cursor = GroupCursor {
+            last_id: Some(last_id),
+            is_requested: true,
+            // Redis has the same limit.
+            entries_read: self.entries_read.min(Some(offsets.high_watermark.0)),
+        };
+        Ok((next.0, cursor))
     }
 }
 
@@ -79,12 +105,7 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
     check_group_name(group)?;
     let start = GroupStart::parse(command)?;
     if start.makes_stream && call.topic(Action::Read, key)?.is_none() {
-        declare(
-            call,
-            define_topic(call, key)?,
-            format!("xgroup: MKSTREAM {}", shown(key)),
-        )
-        .await?;
+        create_stream(call, key, None).await?;
     }
     let stream = find_stream(call, Action::Read, key, group)?.ok_or(NameError::Unknown)?;
     // Each worker sends this when it starts.
@@ -96,7 +117,8 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
         find_stream(call, Action::AlterConfigs, key, group)?;
     }
     let mut starts = vec![0; stream.index as usize];
-    starts.push(start.offset(call, &stream).await?);
+    let (next, cursor) = start.resolve(call, &stream).await?;
+    starts.push(next);
     let partition = (stream.topic.partitions.len() > 1).then_some(stream.index);
     let queue = Queue {
         id: Default::default(),
@@ -107,6 +129,11 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
             rules: QueueRules::default(),
         },
         starts,
+        stream_start: cursor.last_id.map(|id| StreamStart {
+            partition: stream.index,
+            last_id: (id.ms, id.position),
+            entries_read: cursor.entries_read,
+        }),
         account: access_rights(&call.shared.view(), &call.peer.subject())?.account(),
     };
     declare(
@@ -124,39 +151,6 @@ async fn has_reader(call: &RespCall<'_>, stream: &StreamPartition, name: &str) -
         Ok(broker.positions.of_reader(stream.topic.database, name).await?)
     });
     Ok(positions.await?.into_iter().any(|(id, _)| id.topic == stream.topic.id))
-}
-
-/// The command that declares a topic with one partition, if the caller may.
-fn define_topic(call: &RespCall<'_>, key: &[u8]) -> Result<CatalogCommand, RespError> {
-    call.topic(Action::Create, key)?;
-    check_writable(&call.shared.broker)?;
-    let view = call.shared.view();
-    let names = call
-        .shared
-        .config
-        .names
-        .for_scope(&view, access_rights(&view, &call.peer.subject())?.scope());
-    let path = names.parse(&view, Key::parse(key)?.name)?;
-    let mut commands = view.commands_to_define(path.namespace, path.database);
-    // Only the database of plain names is declared by its first use.
-    commands.retain(|_| {
-        names
-            .plain_database()
-            .is_some_and(|plain| plain.0 == path.namespace && plain.1 == path.database)
-    });
-    commands.push(CatalogCommand::DefineTopic {
-        namespace: path.namespace.to_owned(),
-        database: path.database.to_owned(),
-        name: path.topic.to_owned(),
-        if_not_exists: true,
-        spec: TopicSpec {
-            partitions: 1,
-            ..TopicSpec::default()
-        },
-        uuid: Uuid::new_v4(),
-        now_ms: call.shared.broker.now_ms(),
-    });
-    Ok(CatalogCommand::Batch(commands))
 }
 
 /// XGROUP DESTROY key group
@@ -184,10 +178,16 @@ async fn destroy(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespEr
 async fn set_id(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, RespError> {
     let call = group.call;
     group.check_may_move(command.argument(2))?;
-    let to = GroupStart::parse(command)?.offset(call, &group.stream).await?;
+    let (to, cursor) = GroupStart::parse(command)?.resolve(call, &group.stream).await?;
     let entry = call.peer.begin_audit(audit_line(command, &group.stream));
     let changed = group
-        .change(&Worker::default(), WindowChange::Reset(Reset { to, keeps_held: true }))
+        .change(
+            &Worker::default(),
+            WindowChange::Reset(Reset {
+                to,
+                cursor: Some(cursor),
+            }),
+        )
         .await;
     entry.finish(&changed, |_| true);
     changed.map(|_| Reply::Simple("OK"))
@@ -201,15 +201,4 @@ fn audit_line(command: &Command, stream: &StreamPartition) -> String {
         stream.topic.full_name(),
         stream.index
     )
-}
-
-async fn declare(call: &RespCall<'_>, command: CatalogCommand, audit_line: String) -> Result<(), RespError> {
-    let broker = &call.shared.broker;
-    let by = access_rights(&call.shared.view(), &call.peer.subject())?.user().into();
-    let command = command.on_behalf_of(Some(by));
-    let entry = call.peer.begin_audit(audit_line);
-    let propose = || async { Ok(with_commit_timeout(broker.declarations.declare(command.clone())).await??) };
-    let declared = retry_without_leader(broker, propose).await;
-    entry.finish(&declared, |error| matches!(error, ErrorKind::OutcomeUnknown(_)));
-    Ok(declared.map(drop)?)
 }

@@ -6,10 +6,11 @@ use super::{READ_BYTES, StreamGroup, consumer, encode, number, reserve};
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::errors::RespError;
-use crate::id::Id;
+use crate::id;
 use crate::keys::shown;
 use crate::reply::Reply;
 use auth::Action;
+use broker::entry_ids::{EntryId, offset_of};
 use broker::queues::{Claim, Inspection, MAX_RECORDS, Span, WindowChange, Worker};
 use connections::ResponsePermit;
 use itertools::Itertools;
@@ -18,26 +19,27 @@ use std::collections::{BTreeMap, BTreeSet};
 /// XAUTOCLAIM looks at so many pending entries for each one that it may claim, as in Redis.
 const ATTEMPTS: usize = 10;
 
-/// Encoded entries by offset. `None`: the entry is deleted.
-type Loaded = BTreeMap<i64, Option<Vec<u8>>>;
+/// Encoded entries by id. `None`: the stream has no entry with this id.
+type Loaded = BTreeMap<EntryId, Option<Vec<u8>>>;
 
 struct Claimed {
     entries: Vec<Reply>,
-    deleted: Vec<i64>,
-    /// The first offset that did not fit into the reply.
-    left_out: Option<i64>,
+    deleted: Vec<EntryId>,
+    /// The first entry that did not fit into the reply.
+    left_out: Option<EntryId>,
 }
 
 impl StreamGroup<'_> {
     /// Reads the first of these entries, until the reply is full. `bytes`: its size so far.
     pub(super) async fn load(
         &self,
-        offsets: BTreeSet<i64>,
+        ids: &[EntryId],
         mut bytes: usize,
         permit: &mut ResponsePermit,
     ) -> Result<Loaded, RespError> {
         let queues = &self.call.shared.broker.queues;
-        let mut loaded = Loaded::new();
+        let offsets: BTreeSet<i64> = ids.iter().filter_map(|id| Some(offset_of(*id)?.0)).collect();
+        let mut entries = BTreeMap::new();
         let mut from = 0;
         while bytes < self.call.answer_bytes() && offsets.range(from..).next().is_some() {
             let single = offsets.range(from..).map(|offset| *offset..offset + 1);
@@ -56,15 +58,16 @@ impl StreamGroup<'_> {
             // The other offsets lie beyond the end.
             let Some(last) = runs.last() else { break };
             reserve(self.call, permit, bytes + found.bytes()).await;
-            let encoded = encode(self.stream.ids(), found, self.call.answer_bytes() - bytes).await?;
+            let encoded = encode(found, self.call.answer_bytes() - bytes).await?;
             bytes += encoded.bytes;
             from = encoded.rest.first().map_or(last.end, |rest| rest.start);
-            let gone = runs.iter().filter(|run| run.is_gone && run.end <= from);
-            loaded.extend(gone.flat_map(|run| run.offsets()).map(|offset| (offset, None)));
-            loaded.extend(encoded.entries.into_iter().map(|(offset, entry)| (offset, Some(entry))));
+            entries.extend(encoded.entries);
         }
         reserve(self.call, permit, bytes).await;
-        Ok(loaded)
+        let passed = ids
+            .iter()
+            .filter(|id| offset_of(**id).is_some_and(|offset| offset.0 < from));
+        Ok(passed.map(|id| (*id, entries.remove(id))).collect())
     }
 
     /// Deleted entries stop being pending. A claim that is no delivery returns only ids.
@@ -74,26 +77,22 @@ impl StreamGroup<'_> {
         mut claim: Claim,
         permit: &mut ResponsePermit,
     ) -> Result<Claimed, RespError> {
-        let mut loaded = self.load(claim.offsets.iter().copied().collect(), 0, permit).await?;
-        let left_out = claim
-            .offsets
-            .iter()
-            .copied()
-            .find(|offset| !loaded.contains_key(offset));
+        let mut loaded = self.load(&claim.ids, 0, permit).await?;
+        let left_out = claim.ids.iter().copied().find(|id| !loaded.contains_key(id));
+        // An entry whose time was lost matches no stored id, although it may exist.
         let deleted = loaded
             .iter()
-            .filter(|(_, entry)| entry.is_none())
-            .map(|(offset, _)| *offset)
+            .filter(|(id, entry)| entry.is_none() && id.ms > 0)
+            .map(|(id, _)| *id)
             .collect_vec();
         self.accept(&deleted).await?;
-        claim
-            .offsets
-            .retain(|offset| loaded.get(offset).is_some_and(Option::is_some));
+        claim.ids.retain(|id| loaded.get(id).is_some_and(Option::is_some));
         let has_fields = claim.is_delivery;
         let spans = self.change(worker, WindowChange::Claim(claim)).await?.spans;
-        let entries = spans.iter().map(|span| match loaded.remove(&span.start).flatten() {
+        let ids = spans.iter().flat_map(|span| span.ids());
+        let entries = ids.map(|id| match loaded.remove(&id).flatten() {
             Some(entry) if has_fields => Reply::Written(entry),
-            _ => self.id(span.start),
+            _ => id.into(),
         });
         Ok(Claimed {
             entries: entries.collect(),
@@ -121,13 +120,13 @@ pub(crate) async fn xclaim(
     permit: &mut ResponsePermit,
 ) -> Result<Reply, RespError> {
     let (group, worker, mut claim) = begin(call, command)?;
-    let ids = command.from(5).map_while(|id| Id::parse(id, 0).ok()).collect_vec();
-    claim.offsets = ids
-        .iter()
-        .filter_map(|id| Some(group.stream.ids().exact(*id)?.0))
-        .unique()
-        .take(MAX_RECORDS)
-        .collect();
+    let ids = command.from(5).map_while(|id| id::parse(id).ok()).collect_vec();
+    if ids.len() > MAX_RECORDS {
+        return Err(RespError::invalid(format!(
+            "XCLAIM takes at most {MAX_RECORDS} ids; send fewer"
+        )));
+    }
+    claim.ids = ids.iter().copied().unique().collect();
     let mut at = 5 + ids.len();
     while let Some(option) = command.get(at) {
         let mut argument = || {
@@ -152,7 +151,7 @@ pub(crate) async fn xclaim(
             group.stream.topic.full_name(),
             group.stream.index,
             shown(command.argument(2)),
-            claim.offsets.len()
+            claim.ids.len()
         )));
     }
     let claimed = group.claim(&worker, claim, permit).await;
@@ -169,7 +168,7 @@ pub(crate) async fn xautoclaim(
     permit: &mut ResponsePermit,
 ) -> Result<Reply, RespError> {
     let (group, worker, mut claim) = begin(call, command)?;
-    let (from, _) = group.stream.ids().range(command.argument(5), b"+")?;
+    let from = id::parse_start(command.argument(5))?;
     let mut count = 100;
     let mut at = 6;
     while let Some(option) = command.get(at) {
@@ -191,7 +190,7 @@ pub(crate) async fn xautoclaim(
     let listed = group
         .inspect(Inspection {
             records: attempts as u64 + 1,
-            from: from.0,
+            from,
             ..Inspection::default()
         })
         .await?;
@@ -199,20 +198,24 @@ pub(crate) async fn xautoclaim(
     let mut pending = Vec::new();
     for span in &listed.spans {
         let is_idle = (summary.now_ms - span.delivered_ms).max(0) >= claim.min_idle_ms;
-        pending.extend(span.offsets().map(|offset| (offset, is_idle || offset < summary.start)));
+        pending.extend(
+            span.ids()
+                .zip(span.offsets())
+                .map(|(id, offset)| (id, is_idle || offset < summary.start)),
+        );
     }
     let mut pending = pending.into_iter();
-    claim.offsets = pending
+    claim.ids = pending
         .by_ref()
         .take(attempts)
-        .filter_map(|(offset, is_due)| is_due.then_some(offset))
+        .filter_map(|(id, is_due)| is_due.then_some(id))
         .take(count)
         .collect();
     let claimed = group.claim(&worker, claim, permit).await?;
     let cursor = claimed.left_out.or_else(|| Some(pending.next()?.0));
     Ok(Reply::Array(vec![
-        cursor.map_or_else(|| Reply::text("0-0"), |offset| group.id(offset)),
+        cursor.unwrap_or(id::MIN).into(),
         Reply::Array(claimed.entries),
-        Reply::Array(claimed.deleted.into_iter().map(|offset| group.id(offset)).collect()),
+        Reply::Array(claimed.deleted.into_iter().map(Reply::from).collect()),
     ]))
 }

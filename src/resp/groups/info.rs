@@ -4,12 +4,15 @@ use super::{StreamGroup, consumer, number, reserve};
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::errors::RespError;
+use crate::id;
 use crate::keys::Key;
 use crate::reply::Reply;
-use crate::stream::{StreamPartition, wait_for_leader};
+use crate::stream::StreamPartition;
 use auth::topic_names::NameError;
 use auth::{Action, access_rights};
-use broker::queues::{Inspection, MAX_RECORDS, QueueAnswer, QueuePartition};
+use broker::PartitionOffsets;
+use broker::entry_ids::EntryId;
+use broker::queues::{Inspection, MAX_RECORDS, QueueAnswer, QueuePartition, WindowSummary};
 use cluster::catalog::Queue;
 use connections::ResponsePermit;
 use itertools::Itertools;
@@ -40,12 +43,13 @@ pub(crate) async fn xinfo_groups(
 ) -> Result<Reply, RespError> {
     let key = command.argument(2);
     let stream = StreamPartition::new(
-        &Key::parse(key)?,
+        &Key::parse(key),
         call.topic(Action::Read, key)?.ok_or(NameError::Unknown)?,
     )?;
     let groups = groups_of(call, &stream)?;
     reserve(call, permit, groups.len() * ROW_BYTES).await;
-    wait_for_leader(call, &stream.topic, stream.index).await?;
+    let (newest_id, offsets) = stream.id_before(call, Offset::MAX).await?;
+    let (oldest_id, _) = stream.id_before(call, offsets.log_start + 1).await?;
     let targets = groups
         .iter()
         .map(|queue| QueuePartition::new(queue, stream.index))
@@ -54,19 +58,45 @@ pub(crate) async fn xinfo_groups(
     let mut rows = Vec::with_capacity(groups.len());
     for (queue, answer) in groups.iter().zip(answers) {
         let summary = answer?.summary;
+        let last_id = match summary.cursor.last_id {
+            Some(id) => id,
+            None => stream.id_before(call, Offset(summary.next)).await?.0,
+        };
+        // A group with deadlines delivers entries again, which Redis's estimate does not know of.
+        let lag = match call.shared.view().queue_rules(queue).lock_ms {
+            Some(_) => Some(summary.waiting),
+            None => estimate_lag(&summary, last_id, offsets, [oldest_id, newest_id]),
+        };
         rows.push(Reply::Map(vec![
             ("name", Reply::text(&*queue.group)),
             ("consumers", Reply::Int(summary.workers)),
             ("pending", Reply::Int(summary.held)),
+            ("last-delivered-id", last_id.into()),
             (
-                "last-delivered-id",
-                Reply::text(stream.ids().before(Offset(summary.next))),
+                "entries-read",
+                summary.cursor.entries_read.map_or(Reply::Null, Reply::Int),
             ),
-            ("entries-read", Reply::Int(summary.next)),
-            ("lag", Reply::Int(summary.waiting)),
+            ("lag", lag.map_or(Reply::Null, Reply::Int)),
         ]));
     }
     Ok(Reply::Array(rows))
+}
+
+/// The lag as Redis reports it. It is unknown if the group was placed within the stream without ENTRIESREAD.
+fn estimate_lag(
+    summary: &WindowSummary,
+    last_id: EntryId,
+    offsets: PartitionOffsets,
+    [oldest_id, newest_id]: [EntryId; 2],
+) -> Option<i64> {
+    let length = offsets.high_watermark - offsets.log_start;
+    match summary.cursor.entries_read {
+        _ if length == 0 || last_id < oldest_id => Some(length),
+        // The group may have read further since the offsets were taken.
+        Some(count) => Some(offsets.high_watermark.0.max(summary.next) - count),
+        None if last_id == newest_id => Some(0),
+        None => (last_id == oldest_id).then_some(length - 1),
+    }
 }
 
 /// The group with its consumers by name, and with its first pending entry.
@@ -84,7 +114,7 @@ async fn with_consumers(group: &StreamGroup<'_>, permit: &mut ResponsePermit) ->
     Ok(answer)
 }
 
-/// XINFO CONSUMERS key group. A read without entries writes nothing, so `idle` is the same as `inactive`.
+/// XINFO CONSUMERS key group.
 pub(crate) async fn xinfo_consumers(
     call: &RespCall<'_>,
     command: &Command,
@@ -95,12 +125,12 @@ pub(crate) async fn xinfo_consumers(
     let group = StreamGroup::get(call, Action::Describe, command.argument(2), command.argument(3))?;
     let answer = with_consumers(&group, permit).await?;
     let rows = answer.workers.into_iter().map(|known| {
-        let inactive_ms = (answer.summary.now_ms - known.active_ms).max(0);
+        let since = |then_ms: i64| (answer.summary.now_ms - then_ms).max(0);
         Reply::Map(vec![
             ("name", Reply::text(known.worker.name)),
             ("pending", Reply::Int(known.held)),
-            ("idle", Reply::Int(inactive_ms)),
-            ("inactive", Reply::Int(inactive_ms)),
+            ("idle", Reply::Int(since(known.seen_ms))),
+            ("inactive", Reply::Int(known.active_ms.map_or(-1, since))),
         ])
     });
     Ok(Reply::Array(rows.collect()))
@@ -114,9 +144,7 @@ pub(crate) async fn xpending(
 ) -> Result<Reply, RespError> {
     let group = StreamGroup::get(call, Action::Describe, command.argument(1), command.argument(2))?;
     if command.len() == 3 {
-        return with_consumers(&group, permit)
-            .await
-            .map(|answer| totals(&group, answer));
+        return with_consumers(&group, permit).await.map(totals);
     }
     let (min_idle_ms, at) = if command.argument(3).eq_ignore_ascii_case(b"idle") {
         (number(command, 4)?, 5)
@@ -127,10 +155,8 @@ pub(crate) async fn xpending(
     if command.len() > at + 4 {
         return Err(RespError::syntax());
     }
-    let (from, to) = group
-        .stream
-        .ids()
-        .range(command.argument(at), command.argument(at + 1))?;
+    let from = id::parse_start(command.argument(at))?;
+    let to = id::parse_end(command.argument(at + 1))?;
     let holder = command
         .get(at + 3)
         .map(consumer)
@@ -141,7 +167,7 @@ pub(crate) async fn xpending(
         .inspect(Inspection {
             has_workers: false,
             records: count as u64,
-            from: from.0,
+            from,
             holder,
             min_idle_ms,
         })
@@ -153,9 +179,9 @@ pub(crate) async fn xpending(
         .collect();
     let mut rows = Vec::new();
     for span in &answer.spans {
-        rows.extend((span.start..span.end.min(to.0)).map(|offset| {
+        rows.extend(span.ids().take_while(|id| *id < to).map(|id| {
             Reply::Array(vec![
-                group.id(offset),
+                id.into(),
                 Reply::text(names.get(&span.holder).copied().unwrap_or_default()),
                 Reply::Int((answer.summary.now_ms - span.delivered_ms).max(0)),
                 Reply::Int(span.deliveries.into()),
@@ -171,8 +197,9 @@ pub(crate) async fn xpending(
     Ok(Reply::Array(rows))
 }
 
-fn totals(group: &StreamGroup<'_>, answer: QueueAnswer) -> Reply {
-    let Some((first, last)) = answer.spans.first().zip(answer.summary.last_held) else {
+fn totals(answer: QueueAnswer) -> Reply {
+    let first = answer.spans.first().and_then(|span| span.ids().next());
+    let Some((first, last)) = first.zip(answer.summary.last_held) else {
         return Reply::Array(vec![Reply::Int(0), Reply::Null, Reply::Null, Reply::NullArray]);
     };
     let holders = answer.workers.into_iter().filter(|known| known.held > 0);
@@ -184,8 +211,8 @@ fn totals(group: &StreamGroup<'_>, answer: QueueAnswer) -> Reply {
     });
     Reply::Array(vec![
         Reply::Int(answer.summary.held),
-        group.id(first.start),
-        group.id(last),
+        first.into(),
+        last.into(),
         Reply::Array(holders.collect()),
     ])
 }

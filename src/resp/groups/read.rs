@@ -4,11 +4,11 @@ use super::{READ_BYTES, StreamGroup, consumer, encode, reserve};
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::errors::RespError;
-use crate::id::Id;
 use crate::reply::{Reply, RespVersion};
 use crate::stream::EncodedEntries;
 use crate::xread::{Start, XreadArguments, written};
 use auth::Action;
+use broker::entry_ids::{EntryId, successor};
 use broker::queues::{AcquireLimits, Claim, Inspection, WindowChange, Worker};
 use connections::ResponsePermit;
 use std::collections::BTreeSet;
@@ -107,12 +107,12 @@ impl<'r> GroupRead<'r> {
             return Ok(entries);
         }
         reserve(group.call, self.permit, self.bytes + answer.bytes()).await;
-        let encoded = encode(group.stream.ids(), answer, group.call.answer_bytes() - self.bytes).await?;
+        let encoded = encode(answer, group.call.answer_bytes() - self.bytes).await?;
         queues.give_back(worker, group.target(), encoded.rest).await;
         reserve(group.call, self.permit, self.bytes + encoded.bytes).await;
         if self.requested.is_noack {
-            let offsets: Vec<_> = encoded.entries.iter().map(|(offset, _)| *offset).collect();
-            if let Err(error) = group.accept(&offsets).await {
+            let ids: Vec<_> = encoded.entries.iter().map(|(id, _)| *id).collect();
+            if let Err(error) = group.accept(&ids).await {
                 tracing::info!(%error, "entries that were read with NOACK may stay pending");
             }
         }
@@ -121,42 +121,33 @@ impl<'r> GroupRead<'r> {
     }
 
     /// It counts as a delivery. A deleted entry has no fields.
-    async fn pending_entries(&mut self, group: &StreamGroup<'_>, after: Id) -> Result<EncodedEntries, RespError> {
+    async fn pending_entries(&mut self, group: &StreamGroup<'_>, after: EntryId) -> Result<EncodedEntries, RespError> {
         let own = Inspection {
             records: self.requested.count as u64,
-            from: group.stream.ids().after(after).0,
+            from: successor(after),
             holder: Some(self.worker.key()),
             ..Inspection::default()
         };
-        let offsets = group
-            .inspect(own)
-            .await?
-            .spans
-            .iter()
-            .flat_map(|span| span.offsets())
-            .collect();
-        let loaded = group.load(offsets, self.bytes, self.permit).await?;
-        let offsets = loaded
-            .iter()
-            .filter(|(_, entry)| entry.is_some())
-            .map(|(offset, _)| *offset)
-            .collect();
+        let spans = group.inspect(own).await?.spans;
+        let ids: Vec<_> = spans.iter().flat_map(|span| span.ids()).collect();
+        let loaded = group.load(&ids, self.bytes, self.permit).await?;
+        let present = loaded.iter().filter(|(_, entry)| entry.is_some());
         let claim = Claim {
-            offsets,
+            ids: present.map(|(id, _)| *id).collect(),
             only_own: true,
             is_delivery: true,
             ..Claim::default()
         };
         let claimed = group.change(self.worker, WindowChange::Claim(claim)).await?;
-        let claimed: BTreeSet<i64> = claimed.spans.iter().map(|span| span.start).collect();
+        let claimed: BTreeSet<_> = claimed.spans.iter().flat_map(|span| span.ids()).collect();
         let mut entries = EncodedEntries::default();
-        for (offset, entry) in loaded {
+        for (id, entry) in loaded {
             match entry {
-                Some(entry) if claimed.contains(&offset) => entries.push(&entry),
+                Some(entry) if claimed.contains(&id) => entries.push(&entry),
                 Some(_) => {}
                 None => {
                     let mut entry = Vec::new();
-                    Reply::Array(vec![group.id(offset), Reply::NullArray]).write(self.protocol, &mut entry);
+                    Reply::Array(vec![id.into(), Reply::NullArray]).write(self.protocol, &mut entry);
                     entries.push(&entry);
                 }
             }

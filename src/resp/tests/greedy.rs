@@ -6,7 +6,7 @@ use super::super::dispatch::Request;
 use super::super::reply::{Reply, RespVersion};
 use super::super::xread::xread;
 use super::super::{RespConfig, RespServer};
-use super::{Client, SpreadCluster, entry, open, until};
+use super::{Client, SpreadCluster, TIME, entry, open, until};
 use bytes::BytesMut;
 use connections::{MemoryBudget, PortLimits, ResponsePermit};
 use std::sync::atomic::Ordering::Relaxed;
@@ -44,7 +44,7 @@ async fn with_large_entries(trio: &SpreadCluster) -> (RespServer, String) {
     let value = "x".repeat(900_000);
     for n in 1..=8 {
         writer
-            .ask(&format!("XADD {key} * a {value}"), &format!("$3 {n}-{index}"))
+            .ask(&format!("XADD {key} * a {value}"), &format!("$15 {TIME}-{n}"))
             .await;
     }
     (server, key)
@@ -62,11 +62,10 @@ async fn slow_readers_do_not_block_others() {
         greedy.push(client);
     }
     until("memory is used up", || server.shared.budget.answers.is_contended()).await;
-    let index = key.rsplit('/').next().unwrap();
     let value = "x".repeat(900_000);
     let mut all = "*8".to_owned();
     for n in 1..=8 {
-        all += &format!(" {}", entry(&format!("{n}-{index}"), &value));
+        all += &format!(" {}", entry(&format!("{TIME}-{n}"), &value));
     }
     let mut honest = Client::new(&server).await;
     honest.ask(&format!("XREAD BLOCK 1 STREAMS {key} $"), "*-1").await;
@@ -140,7 +139,7 @@ async fn a_read_of_many_streams_ends_where_its_answer_is_full() {
     let mut client = Client::new(&server).await;
     let value = "x".repeat(1000);
     client
-        .ask(&format!("XADD {key} * a {value}"), &format!("$3 1-{index}"))
+        .ask(&format!("XADD {key} * a {value}"), &format!("$15 {TIME}-1"))
         .await;
     let read = || broker.metrics().read_bytes.get();
     let before = read();
@@ -160,7 +159,7 @@ async fn a_read_of_many_streams_ends_early_for_a_client_that_has_ended_and_for_a
     let index = trio.partition_of(&topic, 1);
     let key = format!("{}/{index}", topic.full_name());
     let mut client = Client::new(&server).await;
-    client.ask(&format!("XADD {key} * a x"), &format!("$3 1-{index}")).await;
+    client.ask(&format!("XADD {key} * a x"), &format!("$15 {TIME}-1")).await;
     // The first stream has no new entries.
     let line = format!("XREAD STREAMS {key} {key} {key} $ 0 0");
     for (ended, streams) in [(false, "*2\r\n"), (true, "*1\r\n")] {
@@ -168,7 +167,7 @@ async fn a_read_of_many_streams_ends_early_for_a_client_that_has_ended_and_for_a
         assert!(answer.starts_with(streams), "{ended}: {answer}");
     }
     // A client that only closed its sending side gets its response.
-    let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&format!("1-{index}"), "x"));
+    let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&format!("{TIME}-1"), "x"));
     client.send(&format!("XREAD STREAMS {key} 0")).await;
     tokio::io::AsyncWriteExt::shutdown(&mut client.0).await.unwrap();
     client.answer(&reported).await;

@@ -48,18 +48,18 @@ async fn queued_commands_run_at_exec_in_order() {
             format!("XADD {key} 7-7 a 3"),
             format!("XREAD BLOCK 0 STREAMS {key} $"),
             format!("XADD {key} * a 4"),
-            format!("XRANGE {key} 3 3"),
+            format!("XREVRANGE {key} + - COUNT 1"),
         ] {
             client.ask(&command, "+QUEUED").await;
         }
         // Nothing has run yet: the stream is empty for other clients.
         Client::new(&server).await.ask(&format!("XLEN {key}"), ":0").await;
         client.send("EXEC").await;
-        client.answer(&format!("*7 $3 1-{index} $3 2-{index} :2")).await;
+        client.answer(&format!("*7 $15 {TIME}-1 $15 {TIME}-2 :2")).await;
         let failed = client.line().await;
         assert!(failed.starts_with("-ERR the store assigns the ids"), "{failed}");
-        let last = entry(&format!("3-{index}"), "4");
-        client.answer(&format!("*-1 $3 3-{index} *1 {last}")).await;
+        let last = entry(&format!("{TIME}-3"), "4");
+        client.answer(&format!("*-1 $15 {TIME}-3 *1 {last}")).await;
     }
     client.refused("EXEC", "-ERR EXEC without MULTI").await;
     server.port.stop().await;
@@ -86,7 +86,7 @@ async fn entries_of_a_transaction_are_consecutive() {
             for _ in 0..EACH {
                 client.line().await;
                 let id = client.line().await;
-                positions.push(id.split_once('-').unwrap().0.parse::<usize>().unwrap());
+                positions.push(id.split_once('-').unwrap().1.parse::<usize>().unwrap());
             }
             let expected: Vec<usize> = (positions[0]..positions[0] + EACH).collect();
             assert_eq!(positions, expected);

@@ -69,10 +69,10 @@ fn payment_events_is_a_topic_on_every_port() {
     let signed_in = redis.connect("r", json!({"username": SERVICE, "password": PASSWORD}));
     assert_eq!(signed_in, json!({"ok": true}));
     for topic in [CREATED, DEFINED] {
-        assert_eq!(redis.ok("r", "xadd", json!([topic, {"total": "1"}])), json!("4-0"));
+        let id = redis.ok("r", "xadd", json!([topic, {"total": "1"}]));
         assert_eq!(
-            redis.ok("r", "xrange", json!([topic, "4", "+"])),
-            json!([["4-0", {"total": "1"}]])
+            redis.ok("r", "xrange", json!([topic, id, "+"])),
+            json!([[id, {"total": "1"}]])
         );
     }
 

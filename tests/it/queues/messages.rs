@@ -84,10 +84,9 @@ fn a_partition_that_is_added_begins_with_its_first_message() {
     node.script("ALTER TOPIC jobs PARTITIONS 2; PRODUCE INTO jobs { value: 'new', partition: 1 }");
     assert_eq!(take(&node, ""), [(1, 1)]);
     assert_fails(&node, "ACK jobs FOR CONSUMER 'g' AT 1", "name one with PARTITION");
-    assert_eq!(
-        Wire::connect(node.resp).ask(&["XACK", "jobs/1", "g", "1-0", "1-1"]),
-        ":1"
-    );
+    let mut redis = Wire::connect(node.resp);
+    let id = redis.first_id("jobs/1");
+    assert_eq!(redis.ask(&["XACK", "jobs/1", "g", &id]), ":1");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The consumer groups of Redis.
 
 use super::node;
-use crate::resp::wire::Wire;
+use crate::resp::wire::{Wire, timeless};
 use harness::cluster::Cluster;
 use harness::daemon::free_port;
 use harness::install;
@@ -55,7 +55,8 @@ fn taskiq_runs_its_tasks_and_claims_those_of_a_dead_worker() {
         "taskiq",
         ">",
     ]);
-    redis.ask(&["XCLAIM", "taskiq", "taskiq", "dead", "0", "1-0", "IDLE", "3600000"]);
+    let id = redis.first_id("taskiq");
+    redis.ask(&["XCLAIM", "taskiq", "taskiq", "dead", "0", &id, "IDLE", "3600000"]);
     let mut worker = Program::start(command("-m taskiq worker tasks:broker --workers 1").process_group(0));
     worker.until_all(&["done 0", "done 1", "done 2"]);
     until("all are acknowledged", || {
@@ -63,6 +64,56 @@ fn taskiq_runs_its_tasks_and_claims_those_of_a_dead_worker() {
     });
     // It has a child process, and its own shutdown may wait for one more task.
     install::run(Command::new("sh").args(["-c", &format!("kill -9 -{}", worker.child.id())]));
+}
+
+/// The values of a field in a reply of XINFO.
+fn field<'r>(reply: &'r str, name: &str) -> Vec<&'r str> {
+    let words: Vec<_> = reply.split([' ', ']']).collect();
+    words
+        .windows(2)
+        .filter(|pair| pair[0] == name)
+        .map(|pair| pair[1])
+        .collect()
+}
+
+#[test]
+fn a_consumer_that_polls_an_empty_stream_is_not_idle() {
+    let node = node();
+    let mut redis = Wire::connect(node.resp);
+    let idle = |reply: String| -> Vec<i64> {
+        field(&reply, "idle")
+            .iter()
+            .map(|ms| ms[1..].parse().unwrap())
+            .collect()
+    };
+    redis.run("XGROUP CREATE jobs g $");
+    redis.run("XREADGROUP GROUP g polling STREAMS jobs >");
+    redis.run("XREADGROUP GROUP g silent STREAMS jobs >");
+    until("time passes", || idle(redis.run("XINFO CONSUMERS jobs g"))[1] > 1);
+    redis.run("XREADGROUP GROUP g polling STREAMS jobs >");
+    let reply = redis.run("XINFO CONSUMERS jobs g");
+    assert_eq!(field(&reply, "inactive"), [":-1", ":-1"]);
+    let idle = idle(reply);
+    assert!(idle[0] < idle[1], "{idle:?}");
+}
+
+#[test]
+fn entries_read_is_unknown_until_it_is_set_or_can_be_counted() {
+    let mut node = node();
+    let id = Wire::connect(node.resp).first_id("jobs");
+    for (command, expected) in [
+        ("XGROUP CREATE jobs g 0", "$-1"),
+        ("XREADGROUP GROUP g c COUNT 2 STREAMS jobs >", ":2"),
+        ("XGROUP SETID jobs g $", "$-1"),
+        (&format!("XGROUP SETID jobs g {id} ENTRIESREAD 3"), ":3"),
+        ("XREADGROUP GROUP g c COUNT 1 STREAMS jobs >", ":4"),
+    ] {
+        Wire::connect(node.resp).run(command);
+        assert!(node.terminate().success());
+        node.restart();
+        let reply = Wire::connect(node.resp).run("XINFO GROUPS jobs");
+        assert_eq!(field(&reply, "entries-read"), [expected], "{command}");
+    }
 }
 
 #[test]
@@ -118,7 +169,7 @@ fn a_blocked_consumer_goes_on_through_the_loss_of_the_leader() {
         if answer.starts_with("-ERR it is not known") {
             answer = blocked.ask(&read);
         }
-        assert_eq!(answer, format!("[[{key} [[{position}-0 [n 1]]]]]"));
+        assert_eq!(timeless(answer), format!("[[{key} [[T-{position} [n 1]]]]]"));
     }
-    assert_eq!(redis.ask(&["XPENDING", key, "g"]), "[:2 1-0 2-0 [[c 2]]]");
+    assert_eq!(timeless(redis.ask(&["XPENDING", key, "g"])), "[:2 T-1 T-2 [[c 2]]]");
 }

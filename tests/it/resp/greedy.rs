@@ -1,7 +1,7 @@
 //! Clients that request too much, or read too little.
 
 use super::node;
-use super::wire::Wire;
+use super::wire::{Wire, timeless};
 use harness::process::Process;
 use harness::wait::until;
 
@@ -31,7 +31,7 @@ fn readers_that_take_no_answers_are_closed_while_others_wait_for_memory() {
     let mut writer = Wire::connect(node.resp);
     let value = "x".repeat(1_000_000);
     for n in 1..=14 {
-        assert_eq!(writer.ask(&["XADD", "t", "*", "a", &value]), format!("{n}-0"));
+        assert_eq!(timeless(writer.ask(&["XADD", "t", "*", "a", &value])), format!("T-{n}"));
     }
     let greedy: Vec<_> = (0..5)
         .map(|_| {
@@ -56,7 +56,7 @@ fn readers_that_take_no_answers_are_closed_while_others_wait_for_memory() {
 fn an_entry_that_is_too_large_is_refused_before_it_is_encoded() {
     let node = node();
     let mut wire = Wire::connect(node.resp);
-    assert_eq!(wire.ask(&["XADD", "t", "*", "a", "1"]), "1-0");
+    assert_eq!(timeless(wire.ask(&["XADD", "t", "*", "a", "1"])), "T-1");
     // JSON needs six bytes for each of them.
     let nuls = "\0".repeat(60_000_000);
     let refusal = "-ERR a message is larger than the 1048588 bytes the topic t takes";
@@ -66,7 +66,10 @@ fn an_entry_that_is_too_large_is_refused_before_it_is_encoded() {
     // Only the JSON form is too large.
     assert_eq!(wire.ask(&["XADD", "t", "*", "a", &nuls[..500_000]]), refusal);
     for (n, size) in [(2, 1_000_000), (3, 1), (4, 300_000)] {
-        assert_eq!(wire.ask(&["XADD", "t", "*", "a", &"x".repeat(size)]), format!("{n}-0"));
+        assert_eq!(
+            timeless(wire.ask(&["XADD", "t", "*", "a", &"x".repeat(size)])),
+            format!("T-{n}")
+        );
     }
 }
 

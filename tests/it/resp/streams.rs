@@ -1,8 +1,10 @@
 //! Appends and reads entries with redis-py, raw commands, and Kafka clients.
 
-use super::node;
 use super::python::Python;
-use super::wire::Wire;
+use super::wire::{Wire, ids, timeless};
+use super::{creating_node, node};
+use crate::support::requests::list_offset;
+use harness::process::Process;
 use harness::wait::TIMEOUT;
 use rdkafka::Message;
 use rdkafka::config::ClientConfig;
@@ -29,15 +31,17 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
         assert_eq!(answer, json!({"ok": true}), "{client}");
     }
     let mut last = 0;
+    let mut added = Vec::new();
     for client in ["two", "three", "plain"] {
         let total = json!({"total": "120.00", "customer": "c-17"});
         let first = last + 1;
         for _ in 0..3 {
             last += 1;
             let id = python.ok(client, "xadd", json!(["t", total]));
-            assert_eq!(id, json!(format!("{last}-0")), "{client}");
+            assert_eq!(timeless(&id), format!("\"T-{last}\""), "{client}");
+            added.push(id);
         }
-        let id = |position: i64| format!("{position}-0");
+        let id = |position: i64| added[position as usize - 1].as_str().expect("an id");
         let entry = |position: i64| json!([id(position), total]);
         assert_eq!(python.ok(client, "xlen", json!(["t"])), json!(last));
         let three = json!([entry(first), entry(first + 1), entry(last)]);
@@ -86,10 +90,9 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
     }
     let many: Vec<Value> = (0..200).map(|n| json!(["xadd", "t", {"n": n.to_string()}])).collect();
     let answer = python.ask(&json!({"client": "three", "pipeline": many, "transaction": false}));
-    let ids: Vec<String> = (1..=200).map(|n| format!("{}-0", last + n)).collect();
-    assert_eq!(answer, json!({"ok": ids}));
-    let trimmed =
-        json!({"client": "two", "call": "xtrim", "args": ["t"], "kwargs": {"minid": format!("{}-0", last + 1)}});
+    let ids: Vec<String> = (1..=200).map(|n| format!("T-{}", last + n)).collect();
+    assert_eq!(timeless(&answer), json!({"ok": ids}).to_string());
+    let trimmed = json!({"client": "two", "call": "xtrim", "args": ["t"], "kwargs": {"minid": answer["ok"][0]}});
     assert_eq!(python.ask(&trimmed), json!({"ok": last}));
     assert_eq!(python.ok("two", "xlen", json!(["t"])), json!(200));
     assert_eq!(python.ok("two", "command_count", json!([])), json!(31));
@@ -118,12 +121,11 @@ fn fields_and_values_of_any_bytes_come_back_as_they_were() {
 fn ids_go_on_where_a_topic_is_declared_again() {
     let node = node();
     let mut wire = Wire::connect(node.resp);
-    let first_half = |id: &str| id.split_once('-').and_then(|(first, _)| first.parse::<u64>().ok());
     let mut last = String::from("0-0");
     for _ in 0..3 {
         for value in ["1", "2", "3"] {
             let id = wire.ask(&["XADD", "t", "*", "a", value]);
-            assert!(first_half(&id) > first_half(&last), "{id} behind {last}");
+            assert!(ids(&id) > ids(&last), "{id} behind {last}");
             // A reader that resumes from the last id misses no entry.
             let next = wire.ask(&["XREAD", "STREAMS", "t", &last]);
             assert_eq!(next, format!("[[t [[{id} [a {value}]]]]]"));
@@ -153,7 +155,7 @@ fn an_append_trims_its_stream() {
     // By default, redis-py requests approximate trimming: more entries may remain, but not without limit.
     let longest = (0..250).map(|_| add(json!({"maxlen": 3}))).max();
     assert!(longest > Some(3) && longest < Some(200), "{longest:?}");
-    assert_eq!(add(json!({"minid": "255-0", "approximate": false})), 2);
+    assert_eq!(add(json!({"minid": "99999999999999", "approximate": false})), 0);
 }
 
 #[test]
@@ -164,10 +166,13 @@ fn redis_py_pipelines_are_transactions() {
     for (client, how) in [("two", json!({"protocol": 2})), ("three", json!({"protocol": 3}))] {
         python.connect(client, how);
         let before = python.ok(client, "xlen", json!(["t"])).as_i64().expect("a length");
-        let ids = [before + 1, before + 2].map(|position| format!("{position}-0"));
+        let ids = [before + 1, before + 2].map(|position| format!("T-{position}"));
         let commands = json!([["xadd", "t", {"n": "1"}], ["xadd", "t", {"n": "2"}], ["xlen", "t"]]);
         let answer = python.ask(&json!({"client": client, "pipeline": commands}));
-        assert_eq!(answer, json!({"ok": [ids[0], ids[1], before + 2]}));
+        assert_eq!(
+            timeless(answer),
+            json!({"ok": [ids[0], ids[1], before + 2]}).to_string()
+        );
         // An unsupported command prevents the others from running.
         let commands = json!([["xadd", "t", {"n": "3"}], ["get", "t"], ["xadd", "t", {"n": "4"}]]);
         let answer = python.ask(&json!({"client": client, "pipeline": commands}));
@@ -213,15 +218,18 @@ fn keys_name_topics_and_their_partitions() {
     let node = node();
     let mut wire = Wire::connect(node.resp);
     // The documentation states the partitions of these customers.
-    assert_eq!(wire.ask(&["XADD", "wide", "*", "customer", "c-42"]), "1-0");
-    assert_eq!(wire.ask(&["XADD", "wide", "*", "customer", "c-17"]), "1-1");
-    assert_eq!(wire.ask(&["XADD", "wide/2", "*", "customer", "c-17"]), "1-2");
+    assert_eq!(timeless(wire.ask(&["XADD", "wide", "*", "customer", "c-42"])), "T-1");
+    assert_eq!(timeless(wire.ask(&["XADD", "wide", "*", "customer", "c-17"])), "T-1");
+    assert_eq!(timeless(wire.ask(&["XADD", "wide/2", "*", "customer", "c-17"])), "T-1");
     assert_eq!(wire.ask(&["XLEN", "wide"]), ":3");
     assert_eq!(wire.ask(&["XLEN", "shop.orders.wide/1"]), ":1");
-    assert_eq!(wire.ask(&["XRANGE", "wide/2", "1-2", "1-2"]), "[[1-2 [customer c-17]]]");
     assert_eq!(
-        wire.ask(&["XREAD", "STREAMS", "wide/0", "wide/1", "wide/2", "0", "1-1", "+"]),
-        "[[wide/0 [[1-0 [customer c-42]]]] [wide/2 [[1-2 [customer c-17]]]]]"
+        timeless(wire.ask(&["XRANGE", "wide/2", "-", "+"])),
+        "[[T-1 [customer c-17]]]"
+    );
+    assert_eq!(
+        timeless(wire.ask(&["XREAD", "STREAMS", "wide/0", "wide/1", "wide/2", "0", "$", "+"])),
+        "[[wide/0 [[T-1 [customer c-42]]]] [wide/2 [[T-1 [customer c-17]]]]]"
     );
     for (command, says) in [
         (
@@ -233,7 +241,7 @@ fn keys_name_topics_and_their_partitions() {
             "-ERR wide has no partition 3: it has 3, numbered from 0",
         ),
         (&["XLEN", "a.b"], "-ERR a topic is named"),
-        (&["XLEN", "wide/x"], "-ERR invalid key"),
+        (&["XLEN", "wide/x"], ":0"),
         (&["DEL", "t"], "-ERR del is not supported: a topic is append-only"),
         (&["WATCH", "t"], "-ERR watch is not supported"),
         (
@@ -266,6 +274,46 @@ fn keys_name_topics_and_their_partitions() {
 }
 
 #[test]
+fn xadd_creates_a_stream_within_the_limit_of_topics() {
+    let flags = "--kafka-plain-names --kafka-auto-create --kafka-auto-create-limit 1 --kafka-partitions 3";
+    let node = Process::start(&flags.split(' ').collect::<Vec<_>>());
+    let mut redis = Wire::connect(node.resp);
+    for (command, expected) in [
+        ("XADD a NOMKSTREAM * n 1", "$-1"),
+        ("XADD b * n 1 n 2", "-ERR duplicate field"),
+        ("XADD c/0 * n 1", "-ERR c/0 names a partition"),
+        ("XADD __consumer_offsets * n 1", "-ERR Kafka reserves"),
+        ("XADD d * n 1", "T-1"),
+        ("XRANGE d - +", "[[T-1 [n 1]]]"),
+        ("XADD e * n 1", "-ERR"),
+        ("EXISTS a b c d e", ":1"),
+    ] {
+        let reply = timeless(redis.run(command));
+        assert!(reply.starts_with(expected), "{command}: {reply}");
+    }
+}
+
+#[test]
+fn each_key_has_a_topic_of_its_own() {
+    let node = creating_node();
+    let mut redis = Wire::connect(node.resp);
+    for key in [
+        "jobs:mail",
+        "jobs.mail",
+        "jobs-mail",
+        "jobs_mail",
+        "jobs/mail",
+        "jobs_x3A_mail",
+        "{jobs}é",
+    ] {
+        assert_eq!(timeless(redis.ask(&["XADD", key, "*", "n", "1"])), "T-1", "{key}");
+    }
+    redis.run("XADD jobs:mail * n 2");
+    let (error, end, _) = list_offset(&mut harness::wire::Wire::connect(node.kafka), "jobs_x3A_mail", -1);
+    assert_eq!((error, end), (0, 2));
+}
+
+#[test]
 fn what_kafka_writes_resp_reads_and_the_reverse() {
     let node = node();
     let producer: BaseProducer = ClientConfig::new()
@@ -291,13 +339,13 @@ fn what_kafka_writes_resp_reads_and_the_reverse() {
     send(record().key("gone"));
     let mut wire = Wire::connect(node.resp);
     assert_eq!(
-        wire.ask(&["XRANGE", "t", "-", "+"]),
-        "[[1-0 [value 120.00 kafka.key c-17 kafka.header.source web]] \
-          [2-0 [z 1.50 a {\"b\": [1]} kafka.key k]] [3-0 [z é]] [4-0 [kafka.key gone]]]"
+        timeless(wire.ask(&["XRANGE", "t", "-", "+"])),
+        "[[T-1 [value 120.00 kafka.key c-17 kafka.header.source web]] \
+          [T-2 [z 1.50 a {\"b\": [1]} kafka.key k]] [T-3 [z é]] [T-4 [kafka.key gone]]]"
     );
     assert_eq!(
-        wire.ask(&["XADD", "t", "*", "total", "33.10", "customer", "c-17"]),
-        "5-0"
+        timeless(wire.ask(&["XADD", "t", "*", "total", "33.10", "customer", "c-17"])),
+        "T-5"
     );
     let reported = node.script("USE NAMESPACE shop DATABASE orders; READ FROM t AFTER 4;");
     assert!(
@@ -306,8 +354,8 @@ fn what_kafka_writes_resp_reads_and_the_reverse() {
     );
     node.script("USE NAMESPACE shop DATABASE orders; CREATE t = { customer: 'c-42', total: 8.5, at: 1h };");
     assert_eq!(
-        wire.ask(&["XRANGE", "t", "6", "6"]),
-        "[[6-0 [at 1h customer c-42 total 8.5]]]"
+        timeless(wire.ask(&["XREVRANGE", "t", "+", "-", "COUNT", "1"])),
+        "[[T-6 [at 1h customer c-42 total 8.5]]]"
     );
 
     let consumer: BaseConsumer = ClientConfig::new()

@@ -19,8 +19,8 @@ fn tls_port_serves_redis_py_and_refuses_plain_clients() {
     assert_eq!(python.connect("a", json!({"protocol": 3})), json!({"ok": true}));
     // More than one TLS record in each direction.
     let large = "x".repeat(100_000);
-    assert_eq!(python.ok("a", "xadd", json!(["t", {"a": large}])), json!("1-0"));
-    assert_eq!(python.ok("a", "xrange", json!(["t"])), json!([["1-0", {"a": large}]]));
+    let id = python.ok("a", "xadd", json!(["t", {"a": large}]));
+    assert_eq!(python.ok("a", "xrange", json!(["t"])), json!([[id, {"a": large}]]));
     let mut wire: Wire<Encrypted> = Wire {
         stream: node.certificates().connect(node.resp).expect("a handshake"),
     };

@@ -12,6 +12,24 @@ pub(crate) fn encode_command(arguments: &[&str]) -> String {
     out
 }
 
+/// The time and the position of each id in a reply.
+pub(crate) fn ids(reply: &str) -> Vec<(u64, i64)> {
+    let words = reply
+        .split([' ', '[', ']', '"'])
+        .filter_map(|word| word.split_once('-'));
+    words
+        .filter_map(|(ms, position)| ms.parse().ok().zip(position.parse().ok()))
+        .collect()
+}
+
+/// The reply with `T` for the time of each id.
+pub(crate) fn timeless(reply: impl ToString) -> String {
+    let reply = reply.to_string();
+    ids(&reply)
+        .iter()
+        .fold(reply, |reply, (ms, _)| reply.replace(&format!("{ms:013}-"), "T-"))
+}
+
 pub(crate) struct Wire<S> {
     pub(super) stream: S,
 }
@@ -70,6 +88,17 @@ impl<S: Read + Write> Wire<S> {
     pub(crate) fn ask(&mut self, arguments: &[&str]) -> String {
         self.send(arguments).expect("the node takes it");
         self.next().expect("an answer")
+    }
+
+    /// Asks a command whose arguments are separated by spaces.
+    pub(crate) fn run(&mut self, command: &str) -> String {
+        self.ask(&command.split(' ').collect::<Vec<_>>())
+    }
+
+    /// The id of the first entry of a stream.
+    pub(crate) fn first_id(&mut self, key: &str) -> String {
+        let (ms, position) = ids(&self.run(&format!("XRANGE {key} - + COUNT 1")))[0];
+        format!("{ms}-{position}")
     }
 
     pub(super) fn is_closed(&mut self) -> bool {

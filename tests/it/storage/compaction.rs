@@ -6,7 +6,7 @@ mod gaps;
 
 use crate::clients::record::{Consume, Produce, Read, Record};
 use crate::clients::stock::Client;
-use crate::resp::wire::Wire;
+use crate::resp::wire::{Wire, timeless};
 use harness::process::Process;
 use harness::wait::until;
 
@@ -100,8 +100,8 @@ fn tessariql_and_redis_write_the_same_keys_and_a_tombstone_removes_one() {
     );
     run(&node, "INSERT INTO t (id, n) VALUES (1, 'a'), (2, 'b'), (3, 'c')");
     assert_eq!(
-        Wire::connect(node.resp).ask(&["XADD", "t", "*", "id", "1", "n", "d"]),
-        "4-0"
+        timeless(Wire::connect(node.resp).ask(&["XADD", "t", "*", "id", "1", "n", "d"])),
+        "T-4"
     );
     until_left(&node, "t", &[2, 3, 4]);
 
@@ -113,7 +113,7 @@ fn tessariql_and_redis_write_the_same_keys_and_a_tombstone_removes_one() {
     );
     until_left(&node, "t", &[4, 6]);
     let entries = Wire::connect(node.resp).ask(&["XRANGE", "t", "-", "+"]);
-    assert_eq!(entries, "[[4-0 [id 1 n d]] [6-0 [id 3 n e]]]");
+    assert_eq!(timeless(entries), "[[T-4 [id 1 n d]] [T-6 [id 3 n e]]]");
 }
 
 #[test]
@@ -129,9 +129,9 @@ fn redis_refuses_entries_without_a_key_and_trims_that_the_policy_forbids() {
         ("XADD t MAXLEN 1 * id 1", "cannot be trimmed"),
         ("XTRIM t MINID 1", "cannot be trimmed"),
         ("XLEN t", ":0"),
-        ("XADD both * id 1", "1-0"),
+        ("XADD both * id 1", "-1"),
         ("XTRIM both MAXLEN 0", "trim it with MINID"),
-        ("XTRIM both MINID 2", ":1"),
+        ("XTRIM both MINID 99999999999999", ":1"),
     ] {
         let answer = redis.ask(&command.split(' ').collect::<Vec<_>>());
         assert!(

@@ -124,10 +124,9 @@ impl CatalogState {
             database: database.id,
             partitions: Vec::new(),
             is_restoring: true,
-            saved_generation: Some(saved.generation()),
             ..saved.clone()
         };
-        self.next.topic = self.next.topic.max(saved.generation()) + 1;
+        self.next.topic += 1;
         // Connectors recognise a topic by its uuid. A copy under another name leaves it to the original.
         let is_copy = spec
             .topic
@@ -137,10 +136,6 @@ impl CatalogState {
             topic.uuid = spec.id;
         }
         self.place_new_topic(&mut topic, saved.partitions.len() as u32);
-        // Redis clients have seen the higher ids of a later topic with this name.
-        if topic.previous.is_some_and(|previous| previous.topic != saved.id) {
-            topic.saved_generation = None;
-        }
         for range in &topic.partitions {
             self.change_range(*range, |row| row.min_term = row.min_term.max(spec.min_term));
         }

@@ -80,7 +80,6 @@ impl CatalogState {
             created_ms: now_ms,
             previous: None,
             is_restoring: false,
-            saved_generation: None,
         };
         self.place_new_topic(&mut topic, spec.partitions);
         self.check_room_for(&topic)?;

@@ -162,7 +162,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
             let queue = state.share_queue(database?, &address.group, topic)?;
             Some((
                 QueuePartition::new(queue, index),
-                WindowChange::Reset(Reset { to, keeps_held: false }),
+                WindowChange::Reset(Reset { to, cursor: None }),
             ))
         });
         // A reset may be repeated, and tools do so after this error.

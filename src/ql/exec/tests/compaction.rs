@@ -120,7 +120,7 @@ async fn a_tombstone_gets_the_key_and_the_partition_of_its_message() {
             .queries
             .read_batches(&store.topic("orders"), index, Offset(0), 1 << 20)
             .await;
-        for (_, batch) in run.unwrap().batches {
+        for batch in run.unwrap().batches.into_iter().map(|batch| batch.bytes) {
             let mut records = RecordReader::new(&batch, 1 << 20).unwrap();
             stored.push((index, records.next().unwrap().unwrap().key.unwrap().to_vec()));
         }

@@ -1,7 +1,7 @@
 //! TessariQL and Redis read a compacted log from any position, forwards and backwards.
 
 use super::{EAGER, node, positions, run, until_left};
-use crate::resp::wire::Wire;
+use crate::resp::wire::{Wire, ids};
 use harness::process::Process;
 
 /// The positions that survive, of batches with 100 messages each. There are gaps at the log start, at both ends of
@@ -65,29 +65,40 @@ fn tessariql_counts_messages_and_not_positions() {
 fn redis_counts_entries_and_not_positions() {
     let node = compacted();
     let mut redis = Wire::connect(node.resp);
+    let stored = ids(&redis.run("XRANGE t - +"));
+    // An id for any position, with the time of the next entry.
+    let id = |position: i64| {
+        let next = stored
+            .iter()
+            .find(|(_, left)| *left >= position)
+            .or_else(|| stored.last());
+        format!("{}-{position}", next.unwrap().0)
+    };
     let mut check = |command: String, expected: Vec<i64>| {
         let answer = redis.ask(&command.split(' ').collect::<Vec<_>>());
         assert!(!answer.starts_with('-'), "{command}: {answer}");
-        let ids = answer.split([' ', '[']).filter_map(|word| word.strip_suffix("-0"));
-        let found: Vec<i64> = ids.map(|id| id.parse().unwrap()).collect();
+        let found: Vec<i64> = ids(&answer).iter().map(|(_, position)| *position).collect();
         assert_eq!(found, expected, "{command}");
     };
     for at in probes() {
         check(
-            format!("XRANGE t {at} {}", at + 20),
+            format!("XRANGE t {} {}", id(at), id(at + 20)),
             left_where(|left| (at..=at + 20).contains(&left)).collect(),
         );
         check(
-            format!("XREAD COUNT 2 STREAMS t {at}"),
+            format!("XREAD COUNT 2 STREAMS t {}", id(at)),
             left_where(|left| left > at).take(2).collect(),
         );
         for (start, count) in [(0, 1), (0, 4), (160, 3)] {
             let expected = left_where(|left| (start..=at).contains(&left)).rev().take(count);
-            check(format!("XREVRANGE t {at} {start} COUNT {count}"), expected.collect());
+            check(
+                format!("XREVRANGE t {} {} COUNT {count}", id(at), id(start)),
+                expected.collect(),
+            );
         }
     }
     check("XREVRANGE t + -".to_owned(), LEFT.into_iter().rev().collect());
     check("XREAD STREAMS t +".to_owned(), vec![3000]);
-    // The last id, the last trimmed id, the first id, the first entry and the last entry.
+    // The last id, the last deleted id, the first id, the first entry and the last entry.
     check("XINFO STREAM t".to_owned(), vec![3000, 0, 150, 150, 3000]);
 }

@@ -132,7 +132,7 @@ async fn read_letters(broker: Arc<Broker>, topic: TopicId) -> Option<BTreeSet<Re
     let mut at = Offset(0);
     loop {
         let run = broker.queries.read_batches(&letters, 0, at, 1 << 20).await.ok()?;
-        for (_, batch) in &run.batches {
+        for batch in run.batches.iter().map(|batch| &batch.bytes) {
             let mut records = RecordReader::new(batch, 1 << 20).expect("a valid batch");
             while let Some(record) = records.next().expect("a valid record") {
                 let numbers = record
@@ -172,6 +172,7 @@ impl<'c> SimulatedQueue<'c> {
             group: GROUP.into(),
             kind,
             starts: Vec::new(),
+            stream_start: None,
             account: Default::default(),
         };
         let queue = ask(clients, move |broker| async move {

@@ -1,0 +1,147 @@
+//! The ids by which Redis clients know records: a time that never falls within a partition, and the record's position.
+//!
+//! [`partition_log::AppendClock`] explains the time. All functions that take a log may block on the disk.
+
+use crate::StoredBatch;
+use crate::reads::local::storage;
+use bytes::Bytes;
+use partition_log::{Offset, PartitionLog, ReadError, UNKNOWN_TIME};
+use record::{BatchHeader, TimestampType, split_batches};
+
+pub use cluster::peer::proto::EntryId;
+
+/// The id of the record with this id time and offset.
+pub fn entry_id(id_ms: i64, offset: Offset) -> EntryId {
+    EntryId {
+        ms: id_ms.max(0) as u64,
+        position: offset.0 as u64 + 1,
+    }
+}
+
+/// The only offset that can have this id. The record there may have another time.
+pub fn offset_of(id: EntryId) -> Option<Offset> {
+    let position = i64::try_from(id.position).ok()?;
+    (position > 0).then(|| Offset(position - 1))
+}
+
+/// The smallest id above this one. The largest id stays as it is: no record has it.
+pub fn successor(id: EntryId) -> EntryId {
+    match (id.position.checked_add(1), id.ms.checked_add(1)) {
+        (Some(position), _) => EntryId { position, ..id },
+        (None, Some(ms)) => EntryId { ms, position: 0 },
+        (None, None) => id,
+    }
+}
+
+/// Adds its times to a batch. `None` if it was deleted since it was read. Compaction must not have run in between.
+pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes) -> Option<StoredBatch> {
+    let first = header.base_offset.max(log.log_start());
+    if first >= header.base_offset + header.offset_count() {
+        return None;
+    }
+    let append_ms = match header.timestamp_type() {
+        TimestampType::LogAppendTime => header.max_timestamp,
+        TimestampType::CreateTime => match log.append_ms(first) {
+            Some(append_ms) => append_ms,
+            None => log.append_ms(header.base_offset + i64::from(header.last_offset_delta))?,
+        },
+    };
+    let is_known = append_ms != UNKNOWN_TIME;
+    if !is_known {
+        log.note_lost_time(first);
+    }
+    Some(StoredBatch {
+        append_ms: if is_known { append_ms } else { header.max_timestamp },
+        id_ms: is_known.then(|| log.id_ms(first, append_ms)),
+        bytes,
+    })
+}
+
+/// The id time at an offset; `None` outside of the log. A gap of compaction has the time of the record behind it.
+///
+/// # Errors
+/// The time is lost with a damaged index. It is never guessed, because an id must not change.
+pub(crate) fn id_ms_at(log: &PartitionLog, offset: Offset) -> Result<Option<i64>, ReadError> {
+    let Some(append_ms) = log.append_ms(offset) else {
+        return Ok(None);
+    };
+    let clock = log.clock();
+    if append_ms != UNKNOWN_TIME && clock.setbacks.is_empty() {
+        return Ok(Some(append_ms));
+    }
+    log.between_rewrites(|| {
+        let mut at = offset;
+        loop {
+            let slice = match log.read(at, 0) {
+                Err(ReadError::OutOfRange { .. }) => return Ok(None),
+                slice => slice?,
+            };
+            for batch in split_batches(slice.load().map_err(|why| storage(at, why))?) {
+                let (header, bytes) = batch.map_err(|why| storage(at, why))?;
+                if header.record_count > 0 {
+                    let lost = || storage(at, "a damaged index has lost its append time");
+                    let batch = with_times(log, &header, bytes);
+                    return batch.map(|batch| batch.id_ms.ok_or_else(lost)).transpose();
+                }
+            }
+            if slice.next <= at {
+                return Ok(Some(clock.id_ms(at, clock.last_ms)));
+            }
+            at = slice.next;
+        }
+    })
+}
+
+/// The id time of the last record before `end`, also if all records are deleted. `None` if it is no longer known.
+pub(crate) fn id_ms_before(log: &PartitionLog, end: Offset) -> Option<i64> {
+    let clock = log.clock();
+    let is_last = end > Offset(0) && end == log.log_end();
+    let stored = id_ms_at(log, end - 1).ok().flatten();
+    stored.or_else(|| is_last.then(|| clock.id_ms(end - 1, clock.last_ms)))
+}
+
+/// The first offset whose id is at least `id`, or the end of the log.
+pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, ReadError> {
+    let (mut low, mut high) = log.bounds();
+    match id.ms {
+        0 => return Ok(low),
+        u64::MAX => return Ok(high),
+        _ => {}
+    }
+    let is_below = |offset| id_ms_at(log, offset).map(|found| found.is_none_or(|ms| entry_id(ms, offset) < id));
+    // Nearly all ids are those of a record, or plain times. Probes around these two guesses save the bisection.
+    let by_time = || log.offset_since(id.ms.try_into().ok()?).ok()?;
+    let guess = offset_of(id)
+        .filter(|offset| *offset <= high)
+        .or_else(by_time)
+        .unwrap_or(high);
+    for probe in [guess - 1, guess, high - 1] {
+        if (low..high).contains(&probe) {
+            match is_below(probe) {
+                Ok(true) => low = probe + 1,
+                Ok(false) => high = probe,
+                Err(_) if id_ms_at(log, guess).ok().flatten().map(|ms| entry_id(ms, guess)) == Some(id) => {
+                    return Ok(guess);
+                }
+                // The bisection reports the damage if the result depends on it.
+                Err(_) => {}
+            }
+        }
+    }
+    while low < high {
+        let middle = low + (high - low) / 2;
+        // Damage in the middle matters only if the id is not behind it.
+        let mut probe = middle;
+        let mut found = is_below(probe);
+        while found.is_err() && probe < high - 1 {
+            probe = probe + (high - probe) / 2;
+            found = is_below(probe);
+        }
+        if found? {
+            low = probe + 1;
+        } else {
+            high = probe;
+        }
+    }
+    Ok(low)
+}
