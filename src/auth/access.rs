@@ -7,8 +7,8 @@
 //! | editor | all but Administer |
 //! | owner | everything |
 //!
-//! A grant adds one operation on topics, groups or the store, within the user's scope. From the first grant on topics
-//! on, the role counts as none. `access/groups.rs` has the rules for consumer groups.
+//! A grant adds one operation on topics, groups or the store, within the user's scope. Rights only add up.
+//! `access/groups.rs` has the one exception.
 
 mod groups;
 
@@ -26,6 +26,9 @@ pub enum Action {
     DescribeConfigs,
     /// Read messages and store positions; be a member of a group.
     Read,
+    /// Set the position of a group, or discard what its workers hold.
+    #[display("read")]
+    Move,
     /// Append messages. On the store: get a producer id.
     Write,
     /// Declare a topic. On the store: any topic.
@@ -50,7 +53,7 @@ impl Action {
         match self {
             Self::Describe => Some(Operation::Describe),
             Self::DescribeConfigs => Some(Operation::DescribeConfigs),
-            Self::Read => Some(Operation::Read),
+            Self::Read | Self::Move => Some(Operation::Read),
             Self::Write => Some(Operation::Write),
             Self::Create => Some(Operation::Create),
             Self::Delete => Some(Operation::Delete),
@@ -64,9 +67,13 @@ impl Action {
     fn role(self) -> Role {
         match self {
             Self::Describe | Self::DescribeConfigs | Self::Read => Role::Viewer,
-            Self::Write | Self::Create | Self::Delete | Self::Alter | Self::AlterConfigs | Self::Declare => {
-                Role::Editor
-            }
+            Self::Move
+            | Self::Write
+            | Self::Create
+            | Self::Delete
+            | Self::Alter
+            | Self::AlterConfigs
+            | Self::Declare => Role::Editor,
             Self::Administer => Role::Owner,
         }
     }
@@ -208,10 +215,11 @@ impl<'v> AccessRights<'v> {
 
     fn has_topic_grant(&self, action: Action, full_name: String) -> bool {
         self.has_grant(action.operation(), ResourceKind::Topic, full_name)
-            || action == Action::Create && self.has_store_grant(action)
+            || (action == Action::Create && self.has_store_grant(action))
     }
 
-    fn has_store_grant(&self, action: Action) -> bool {
+    /// True if a grant on the store allows `action`, whatever the role.
+    pub fn has_store_grant(&self, action: Action) -> bool {
         let operation = match action {
             Action::Write => Some(Operation::IdempotentWrite),
             action => action.operation(),
@@ -248,9 +256,9 @@ impl<'v> AccessRights<'v> {
         self.user.map_or(Scope::Store, |user| user.scope)
     }
 
-    /// The user's role, unless grants have replaced it; owner without restrictions.
+    /// The user's role; owner without restrictions.
     pub fn role(&self) -> Role {
-        self.user.map_or(Role::Owner, User::effective_role)
+        self.user.map_or(Role::Owner, |user| user.role)
     }
 
     /// Who pays for what the caller stores.

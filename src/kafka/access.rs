@@ -77,8 +77,11 @@ impl<'s> Access<'s> {
         self.access_rights.as_ref().is_some_and(|s| s.may(action, on))
     }
 
-    pub(crate) fn has_group_grants(&self) -> bool {
-        self.access_rights.is_some_and(|rights| rights.has_group_grants())
+    /// As in Kafka, a grant to describe the cluster lists all of its groups.
+    pub(crate) fn may_list_groups(&self, home: Scope) -> bool {
+        self.access_rights.is_some_and(|rights| {
+            rights.has_store_grant(Action::Describe) && self.names.group_home(self.state, rights.scope()) == home
+        })
     }
 
     /// Finds a topic by name and checks the right to `action`. An invalid name is reported first,

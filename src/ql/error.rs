@@ -100,10 +100,10 @@ pub enum ErrorKind {
         action: auth::Action,
         table: String,
     },
-    /// Moving the position of a Kafka group needs more than the right to read.
+    /// Moving the position of a group needs more than the role viewer.
     #[error(
-        "moving the position of {0} needs the role editor or owner, or a grant on the group; READ without FOR CONSUMER \
-         and RESET with PREVIEW move nothing"
+        "moving the position of {0} needs the role editor or owner, or a read grant on the group; READ without \
+         FOR CONSUMER and RESET with PREVIEW move nothing"
     )]
     MovesGroup(String),
     #[error("{0} has members, which would not notice a new position; stop its consumers first")]

@@ -57,7 +57,6 @@ use cluster::catalog::{
 };
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
-use consumer_groups::group_of_reader;
 use declare::DeclarationGroup;
 use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
@@ -313,8 +312,7 @@ impl ScriptRun<'_> {
                         ..read.clone()
                     }))
                 };
-                let moves_group = read.consumer.as_deref().and_then(group_of_reader).is_some();
-                let entry = moves_group.then(|| self.begin_audit(line()));
+                let entry = read.moves_reader().then(|| self.begin_audit(line()));
                 let outcome = audited(entry, self.read(read).boxed()).await?;
                 quotas::charge_read(engine, &self.caller.subject, before - self.answer.left);
                 if let Outcome::Records { next, .. } = &outcome {

@@ -168,13 +168,9 @@ impl<'c> StreamGroup<'c> {
         Ok(count)
     }
 
-    /// Checks that the caller may skip entries, or bring finished ones back.
+    /// Checks that the caller may skip or discard entries, or bring finished ones back.
     fn check_may_move(&self, key: &[u8]) -> Result<(), RespError> {
-        let call = self.call;
-        if !auth::access_rights(&call.shared.view(), &call.peer.subject())?.may_move_groups() {
-            return Err(call.forbidden(Action::Alter, key));
-        }
-        Ok(())
+        find_stream(self.call, Action::Move, key, &self.queue.group).map(drop)
     }
 }
 

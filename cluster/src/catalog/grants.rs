@@ -124,9 +124,9 @@ impl Resource {
         self.name.starts_with(prefix) || self.is_prefix && prefix.starts_with(&self.name)
     }
 
-    /// Whether it names some groups, but not all. A grant on it closes them.
-    pub(super) fn closes_groups(&self) -> bool {
-        self.kind == ResourceKind::Group && !self.name.is_empty()
+    /// Whether it covers all names that `other` covers.
+    pub fn contains(&self, other: &Self) -> bool {
+        self == other || (self.kind == other.kind && self.is_prefix && other.name.starts_with(&self.name))
     }
 }
 
@@ -150,6 +150,13 @@ impl Grant {
             operation,
             has_short_name: false,
         }
+    }
+
+    /// Whether it allows reading some groups, but not all. That closes them to other viewers.
+    pub fn closes_groups(&self) -> bool {
+        self.resource.kind == ResourceKind::Group
+            && !self.resource.name.is_empty()
+            && self.operation.implies(Operation::Read)
     }
 
     /// Refuses a grant that could never allow anything.
@@ -206,8 +213,15 @@ impl Grants {
 
     /// Whether a grant allows the operation on this name. Takes logarithmic time.
     pub fn allow(&self, operation: Operation, kind: ResourceKind, name: impl Into<String>) -> bool {
-        any_covering(&self.0, Resource::named(kind, name), |granted| {
+        any_covering(&self.0, Resource::named(kind, name), |_, granted| {
             implies(granted, operation)
+        })
+    }
+
+    /// Like [`Self::allow`], but a grant on all names does not count.
+    pub fn allow_explicitly(&self, operation: Operation, kind: ResourceKind, name: String) -> bool {
+        any_covering(&self.0, Resource::named(kind, name), |resource, granted| {
+            !resource.name.is_empty() && implies(granted, operation)
         })
     }
 
@@ -258,8 +272,12 @@ impl From<Grants> for Vec<Grant> {
 }
 
 /// Whether the entry for the name in `key`, or one for a prefix of it, meets a condition.
-pub(super) fn any_covering<V>(map: &OrdMap<Resource, V>, mut key: Resource, holds: impl Fn(&V) -> bool) -> bool {
-    if map.get(&key).is_some_and(&holds) {
+pub(super) fn any_covering<V>(
+    map: &OrdMap<Resource, V>,
+    mut key: Resource,
+    holds: impl Fn(&Resource, &V) -> bool,
+) -> bool {
+    if map.get(&key).is_some_and(|value| holds(&key, value)) {
         return true;
     }
     key.is_prefix = true;
@@ -269,7 +287,7 @@ pub(super) fn any_covering<V>(map: &OrdMap<Resource, V>, mut key: Resource, hold
         key.name
             .truncate(common.map(|(character, _)| character.len_utf8()).sum());
         if key.name == nearest.name {
-            if holds(value) {
+            if holds(nearest, value) {
                 return true;
             }
             if key.name.pop().is_none() {

@@ -198,10 +198,6 @@ pub struct User {
     pub revision: u64,
     /// Its grants.
     pub grants: Grants,
-    /// Set by the first grant on topics, until the role is set again: the user has its grants only, and no rights of its role.
-    pub granted: bool,
-    /// Set by the first grant on groups, until the role is set again: the user has only the groups that it is granted.
-    pub has_group_grants: bool,
 }
 
 impl User {
@@ -211,14 +207,9 @@ impl User {
         [(self.credential, &self.hash)].into_iter().chain(old)
     }
 
-    /// The role, unless grants have replaced it.
-    pub fn effective_role(&self) -> Role {
-        if self.granted { Role::None } else { self.role }
-    }
-
     /// Whether the user has all rights in the whole store.
     pub fn owns_store(&self) -> bool {
-        self.scope == Scope::Store && self.effective_role() == Role::Owner && !self.has_group_grants
+        self.scope == Scope::Store && self.role == Role::Owner
     }
 }
 

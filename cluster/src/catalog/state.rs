@@ -78,8 +78,8 @@ pub struct CatalogState {
     queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
-    /// How many grants name each group or prefix, by the scope of their users.
-    pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, i32>>,
+    /// How many closing grants each user has on a group or a prefix, by the scope of the users.
+    pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, OrdMap<String, i32>>>,
     /// What the declarations cost.
     pub(super) charges: Charges,
     /// Whether a statement has declared or changed a user. The first owner from a node's settings does not count.

@@ -59,8 +59,6 @@ impl CatalogState {
             credential: 1,
             revision: 0,
             grants: Grants::default(),
-            granted: false,
-            has_group_grants: false,
             name,
         };
         self.admit(self.user_charge(&user))?;
@@ -75,8 +73,6 @@ impl CatalogState {
         let row = self.change_user(user)?;
         match change {
             UserChange::Role(role) => {
-                let has = |kind| row.grants.iter().any(|grant| grant.resource.kind == kind);
-                (row.granted, row.has_group_grants) = (has(ResourceKind::Topic), has(ResourceKind::Group));
                 row.role = role;
                 row.revision += 1;
             }
@@ -106,7 +102,7 @@ impl CatalogState {
     pub(super) fn drop_user(&mut self, user: &UserRef) -> Result<(), CatalogError> {
         let row = self.change_user(user)?.clone();
         for grant in row.grants.iter() {
-            self.count_closing_grant(row.scope, grant.resource, -1);
+            self.count_closing_grant(row.scope, &row.name, &grant, -1);
         }
         self.charges.remove(self.user_charge(&row));
         self.users.remove(&user.name);
@@ -123,18 +119,8 @@ impl CatalogState {
         }
         self.remove_grant(user, grant.clone())?;
         self.admit(self.row_charge(scope, &grant))?;
-        self.count_closing_grant(scope, grant.resource.clone(), 1);
-        let row = self.change_user(user)?;
-        row.grants.insert(grant);
-        let is_restricted = match kind {
-            ResourceKind::Topic => &mut row.granted,
-            ResourceKind::Group => &mut row.has_group_grants,
-            ResourceKind::Store => return Ok(()),
-        };
-        if !*is_restricted {
-            *is_restricted = true;
-            row.revision += 1;
-        }
+        self.count_closing_grant(scope, &user.name, &grant, 1);
+        self.change_user(user)?.grants.insert(grant);
         Ok(())
     }
 
@@ -147,27 +133,37 @@ impl CatalogState {
         let row = self.change_user(user)?;
         if let (scope, Some(removed)) = (row.scope, row.grants.remove(grant)) {
             self.charges.remove(self.row_charge(scope, &removed));
-            self.count_closing_grant(scope, removed.resource, -1);
+            self.count_closing_grant(scope, &user.name, &removed, -1);
         }
         Ok(())
     }
 
-    /// Whether a grant of a user with exactly this scope names the group.
-    pub fn is_group_granted(&self, scope: Scope, group: &str) -> bool {
-        let closed = self.closed_groups.get(&scope);
-        closed.is_some_and(|closed| any_covering(closed, Resource::named(ResourceKind::Group, group), |_| true))
+    /// Whether a `read` grant names the group, and its user has exactly this scope and meets the condition.
+    pub fn is_group_granted(&self, scope: Scope, group: &str, condition: impl Fn(&User) -> bool) -> bool {
+        self.closed_groups.get(&scope).is_some_and(|closed| {
+            any_covering(closed, Resource::named(ResourceKind::Group, group), |_, grantees| {
+                grantees
+                    .keys()
+                    .filter_map(|name| self.user(name))
+                    .any(|user| condition(user))
+            })
+        })
     }
 
     /// Keeps the index of [`Self::is_group_granted`] up to date, for a grant that comes or goes.
-    pub(super) fn count_closing_grant(&mut self, scope: Scope, resource: Resource, change: i32) {
-        if !resource.closes_groups() {
+    pub(super) fn count_closing_grant(&mut self, scope: Scope, user: &str, grant: &Grant, change: i32) {
+        if !grant.closes_groups() {
             return;
         }
         let closed = self.closed_groups.entry(scope).or_default();
-        match closed.get(&resource).unwrap_or(&0) + change {
-            0 => closed.remove(&resource),
-            count => closed.insert(resource, count),
+        let grantees = closed.entry(grant.resource.clone()).or_default();
+        match grantees.get(user).unwrap_or(&0) + change {
+            0 => grantees.remove(user),
+            count => grantees.insert(user.to_owned(), count),
         };
+        if grantees.is_empty() {
+            closed.remove(&grant.resource);
+        }
         if closed.is_empty() {
             self.closed_groups.remove(&scope);
         }

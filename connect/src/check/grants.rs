@@ -114,7 +114,7 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
         .collect()
 }
 
-/// A user with grants has nothing but its grants, so all that the connector needs is granted. A name without a database
+/// Grants all that the connector needs, so that its user can have the role none. A name without a database
 /// is one of the node's `--kafka-database`, which has to be selected first.
 fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> Vec<String> {
     let grants = needs.topics.iter().map(|(name, operations)| {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn tessaridb_gets_all_grants_because_they_replace_the_users_role() {
+    fn tessaridb_gets_all_grants_so_that_the_user_needs_no_role() {
         assert_eq!(
             tessaridb("tessel", &needs(), |_| true),
             [

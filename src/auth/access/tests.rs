@@ -182,46 +182,23 @@ fn roles_apply_within_the_scope_only() {
 }
 
 #[test]
-fn a_grant_takes_the_place_of_the_role() {
-    for role in [Role::Viewer, Role::Editor, Role::Owner] {
-        for (read, write, letter) in [(true, false, "dr"), (false, true, "dw"), (true, true, "drw")] {
-            for scope_of in ["", "a", "a.x"] {
-                let mut s = store();
-                define(&mut s, "root", ScopeName::Store, Role::Owner);
-                define(&mut s, "user", scope(scope_of), role);
-                grant(&mut s, "user", ("a", "x", "t"), read, write);
-                assert_eq!(letters(&s, "user", "a.x.t", false), letter);
-                for way in ["a", "a.x"] {
-                    assert_eq!(letters(&s, "user", way, false), "d", "the way there");
-                    assert_eq!(letters(&s, "user", way, true), letter);
-                }
-                assert_eq!(letters(&s, "user", "", true), letter);
-                for other in ["", "a.x.u", "a.y", "a.y.t", "b", "b.x", "b.x.t"] {
-                    assert_eq!(letters(&s, "user", other, false), "", "{other}");
-                }
+fn without_a_role_a_user_has_only_its_grants() {
+    for (read, write, letter) in [(true, false, "dr"), (false, true, "dw"), (true, true, "drw")] {
+        for scope_of in ["", "a", "a.x"] {
+            let mut s = store();
+            define(&mut s, "user", scope(scope_of), Role::None);
+            grant(&mut s, "user", ("a", "x", "t"), read, write);
+            assert_eq!(letters(&s, "user", "a.x.t", false), letter);
+            for way in ["a", "a.x"] {
+                assert_eq!(letters(&s, "user", way, false), "d", "the way there");
+                assert_eq!(letters(&s, "user", way, true), letter);
+            }
+            assert_eq!(letters(&s, "user", "", true), letter);
+            for other in ["", "a.x.u", "a.y", "a.y.t", "b", "b.x", "b.x.t"] {
+                assert_eq!(letters(&s, "user", other, false), "", "{other}");
             }
         }
     }
-}
-
-#[test]
-fn revoking_all_grants_does_not_restore_the_role() {
-    let mut s = store();
-    define(&mut s, "root", ScopeName::Store, Role::Owner);
-    define(&mut s, "user", ScopeName::Store, Role::Owner);
-    grant(&mut s, "user", ("a", "x", "t"), true, true);
-    let user = s.user("user").unwrap().clone();
-    s.apply(CatalogCommand::Revoke {
-        user: UserRef::from(&*user),
-        grants: user.grants.iter().collect(),
-    })
-    .unwrap();
-    for on in ["", "a", "a.x", "a.x.u"] {
-        assert_eq!(letters(&s, "user", on, false), "", "{on}");
-        assert_eq!(letters(&s, "user", on, true), "", "{on}");
-    }
-    grant(&mut s, "user", ("a", "x", "u"), true, false);
-    assert_eq!(letters(&s, "user", "a.x.u", false), "dr");
 }
 
 #[test]

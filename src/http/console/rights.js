@@ -1,4 +1,4 @@
-// What the person signed in may do, as docs/operate/security.md has it. The store decides; this only keeps the page from
+// What the person signed in may do, as docs/operate/rights.md has it. The store decides; this only keeps the page from
 // offering what it would refuse.
 
 import { name, topicName } from "./tessariql.js";
@@ -18,7 +18,7 @@ function isOn(on, topic) {
 }
 
 const allows = (operations, wanted) => operations.includes(wanted) || operations.includes("all");
-const isEditor = (user) => !user.grants && ["editor", "owner"].includes(user.role);
+const isEditor = (user) => ["editor", "owner"].includes(user.role);
 
 /** All grants of a user: what each is on, and its operations. */
 export const grantsOf = (user) => Object.entries({ ...user.grants, ...user.group_grants, ...user.store_grants });
@@ -28,7 +28,7 @@ export function mayTopic(operation, topic) {
   const { user } = me;
   if (!user) return true;
   if (!covers(user.on, topic)) return false;
-  if (user.grants) return grantsOf(user).some(([on, operations]) => isOn(on, topic) && allows(operations, operation));
+  if (grantsOf(user).some(([on, operations]) => isOn(on, topic) && allows(operations, operation))) return true;
   return isEditor(user) || (operation === "read" && user.role === "viewer");
 }
 
@@ -41,16 +41,16 @@ export const mayDeclare = () => !me.user || isEditor(me.user) ||
   grantsOf(me.user).some(([on, operations]) => !on.startsWith("GROUP ") && allows(operations, "create"));
 
 /** Whether the user may manage other users. */
-export const mayManageUsers = () => !me.user || (!me.user.grants && me.user.role === "owner");
+export const mayManageUsers = () => !me.user || me.user.role === "owner";
 
 /** The user's rights in a sentence. */
 export function rightsInWords(user) {
   const where = user.on ? `in ${user.on}` : "in the whole store";
   const granted = grantsOf(user).map(([on, operations]) => `${operations.join(", ")} on ${on}`).join("; ");
   const grants = granted && `Is granted ${granted}.`;
-  if (user.grants || user.role === "none") return grants || "May do nothing yet.";
+  if (user.role === "none") return grants || "May do nothing yet.";
   const role = {
-    viewer: `Reads messages ${where}. Changes nothing.`,
+    viewer: `Reads messages ${where}.${grants ? "" : " Changes nothing."}`,
     editor: `Reads and writes messages, and manages topics ${where}.`,
     owner: `May do everything ${where}.`,
   }[user.role];

@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { confirm, form } from "./dialog.js";
 import { h } from "./dom.js";
-import { button, dim, empty, table, title, toast } from "./parts.js";
+import { button, empty, table, title, toast } from "./parts.js";
 import { grantsOf, me, mayManageUsers, rightsInWords } from "./rights.js";
 import { name, string, topicName } from "./tessariql.js";
 
@@ -33,11 +33,10 @@ export function users(view) {
   const columns = [
     { title: "User", by: (one) => one.name, cell: (one) =>
       [one.name, one.name === me.user?.name && h("small", null, " you")] },
-    { title: "Role", by: (one) => one.role, cell: (one) =>
-      (one.grants ? dim("grants") : one.role) },
+    { title: "Role", by: (one) => one.role, cell: (one) => one.role },
     { title: "May", class: "wide", cell: rightsInWords },
     { title: "Change", class: "acts", cell: (one) => [
-      !one.grants && button("Role", () => changeRole(one, refresh)), button("Password", () => changePassword(one)),
+      button("Role", () => changeRole(one, refresh)), button("Password", () => changePassword(one)),
       button("Grant", () => grant(one, refresh)),
       grantsOf(one).length > 0 && button("Revoke", () => revoke(one, refresh)),
       one.name !== me.user?.name && button("Drop", () => drop(one, refresh)),
@@ -123,7 +122,7 @@ export const changePassword = (user) => form({
 
 const grant = (user, done) => form({
   title: `Grant to ${user.name}`,
-  text: "Grants on topics replace the role for good. A granted group is closed to other readers.",
+  text: "A grant adds to the role. A read grant on a group closes it to other viewers.",
   submit: "Grant",
   fields: [
     { name: "right", label: "Right", options: RIGHTS },

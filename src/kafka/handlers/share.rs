@@ -17,9 +17,9 @@ use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::partitions;
 use crate::share_sessions::{SharePartition, ShareSession};
-use auth::{AccessTarget, Action};
+use auth::Action;
 use broker::queues::{MAX_WORKER_NAME, QueuePartition};
-use cluster::catalog::{CatalogState, GroupSetting, GroupSettings, MAX_GROUP_ID, Scope, Topic};
+use cluster::catalog::{CatalogState, GroupSettings, MAX_GROUP_ID, Scope, Topic};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
@@ -41,9 +41,6 @@ impl<'s> ShareAccess<'s> {
     /// The group's queue in a partition that the caller may read. Its coordinator declares it before any member is assigned to it.
     fn find(&self, (id, index): SharePartition) -> Result<(&'s Topic, QueuePartition), ResponseError> {
         let topic = self.access.topic_by_id(Action::Read, id)?;
-        if self.could_forge_letters(topic) {
-            return Err(ResponseError::TopicAuthorizationFailed);
-        }
         let index = partitions::index(topic, index)?;
         let queue = self
             .home
@@ -53,20 +50,6 @@ impl<'s> ShareAccess<'s> {
             topic,
             QueuePartition::new(queue.ok_or(ResponseError::UnknownTopicOrPartition)?, index),
         ))
-    }
-
-    /// Whether the caller could use an open group to write where it must not, by rejecting records of its own.
-    fn could_forge_letters(&self, source: &Topic) -> bool {
-        let settings = self.settings();
-        if settings.flag(GroupSetting::CopiesDeadRecords) != Some(true) || self.access.has_group_grants() {
-            return false;
-        }
-        let may_write = |topic: &Topic| self.access.may(Action::Write, AccessTarget::Topic(topic));
-        let letters = settings.share_rules().dead_letters.and_then(|chosen| {
-            let [namespace, database, name] = &chosen.path;
-            self.access.state().topic(namespace, database, name)
-        });
-        may_write(source) && letters.is_some_and(|letters| !may_write(letters))
     }
 
     fn settings(&self) -> GroupSettings {

@@ -8,7 +8,7 @@ use super::grants;
 use super::rights::Rights;
 use super::rights::path;
 use crate::ast::Statement;
-use crate::ast::{Read, ResetGroup};
+use crate::ast::{QueueStatement, Read, ResetGroup};
 use auth::Auth;
 use auth::topic_names::is_part;
 use auth::{AccessTarget, Action, parse_hash};
@@ -268,6 +268,7 @@ impl Rights<'_> {
             }
             Statement::Declare(DefineTopic { name, .. } | AlterTopic { name, .. } | DropTopic(name))
             | Statement::Reset(ResetGroup { topic: name, .. })
+            | Statement::Queue(QueueStatement { topic: name, .. })
             | Statement::Read(Read { topic: name, .. }) => {
                 if let Ok((namespace, database)) = self.database_of(name) {
                     name.database = Some((namespace.name.clone(), database.name.clone()));

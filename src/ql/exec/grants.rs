@@ -88,14 +88,7 @@ pub(super) fn describe_grants(user: &User, kind: ResourceKind) -> Value {
             .or_default()
             .push(grant.operation.to_string().into());
     }
-    // A user with an empty list has lost what its role gave it.
-    let is_restricted = match kind {
-        ResourceKind::Topic => user.granted,
-        ResourceKind::Group => user.has_group_grants,
-        ResourceKind::Store => false,
-    };
-    let is_shown = is_restricted || !operations.is_empty();
-    is_shown
+    (!operations.is_empty())
         .then(|| Value::object(operations.into_iter().map(|(on, all)| (on, Value::Array(all)))))
         .into()
 }

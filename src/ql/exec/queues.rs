@@ -48,10 +48,8 @@ pub(super) async fn plan(
     let action = match statement.action {
         QueueAction::Define(_) | QueueAction::DeadLetterTo(_) => Action::AlterConfigs,
         QueueAction::Drop => Action::Delete,
-        QueueAction::StartAt(_) if !rights.access.may_move_groups() => {
-            return Err(ErrorKind::MovesGroup(group.clone()));
-        }
-        QueueAction::StartAt(_) | QueueAction::Ack(_) | QueueAction::Nack { .. } => Action::Read,
+        QueueAction::StartAt(_) => Action::Move,
+        QueueAction::Ack(_) | QueueAction::Nack { .. } => Action::Read,
     };
     rights.may_message_group(action, topic, group)?;
     check_writable(broker)?;

@@ -45,6 +45,14 @@ struct TopicRead<'r> {
 }
 
 impl Read {
+    /// Whether the statement sets a reader's position, or takes messages away from the members of a Kafka group.
+    pub(super) fn moves_reader(&self) -> bool {
+        let sets_position = self.start.is_some() || self.last.is_some();
+        self.consumer
+            .as_deref()
+            .is_some_and(|name| sets_position || group_of_reader(name).is_some())
+    }
+
     /// The maximum number of messages, if the statement has one.
     pub(super) fn max_messages(&self) -> Option<u64> {
         self.last.into_iter().chain(self.limit).min()
@@ -79,6 +87,14 @@ impl MessageReader {
             if consumer.is_empty() || consumer.len() > MAX_READER_NAME {
                 let message = format!("a reader's name has 1 to {MAX_READER_NAME} bytes");
                 return Err(ErrorKind::InvalidValue(message));
+            }
+            if group_of_reader(consumer).is_none() {
+                let action = if read.moves_reader() {
+                    Action::Move
+                } else {
+                    Action::Read
+                };
+                rights.may_message_group(action, topic, consumer)?;
             }
             check_writable(&self.broker)?;
         }

@@ -1,8 +1,8 @@
 //! Finds the objects that a statement names, and checks the caller's rights on them. There is no other way to find
 //! them.
 //!
-//! The error for an object that the caller may not see does not reveal if it exists: `NotGranted` for users with
-//! grants, `OutsideScope` outside the user's scope. Only callers that would see the object get `Unknown`.
+//! The error for an object that the caller may not see does not reveal if it exists: `NotGranted` for users without
+//! a role, `OutsideScope` outside the user's scope. Only callers that would see the object get `Unknown`.
 
 use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
@@ -111,18 +111,26 @@ impl<'v> Rights<'v> {
 
     /// Checks that the caller may move a group's positions in a topic that it reads. `name` stands for the group in the error.
     pub(super) fn may_move(&self, home: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
-        if !self.access.may_move_groups() || !self.may_group(Action::Read, home, group) {
+        if !self.may_group(Action::Move, home, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));
         }
         Ok(())
     }
 
-    /// Checks an action on a message group of a topic that the caller reads.
+    /// Checks an action on a message group or a named reader of a topic that the caller reads.
     pub(super) fn may_message_group(&self, action: Action, topic: &Topic, group: &str) -> Result<(), ErrorKind> {
-        if !self.access.may_message_group(action, topic, group) {
-            return Err(self.refusal_in_scope(action, &format!("the group {group}")));
+        if self.access.may_message_group(action, topic, group) {
+            return Ok(());
         }
-        Ok(())
+        Err(match (action, self.access.role()) {
+            (Action::Move, _) => ErrorKind::MovesGroup(group.to_owned()),
+            (Action::Read, Role::Viewer) => ErrorKind::NotGranted {
+                user: self.access.name().unwrap_or_default().to_owned(),
+                action,
+                table: format!("the group {group}, which a grant to another user closes to viewers"),
+            },
+            _ => self.refusal_in_scope(action, &format!("the group {group}")),
+        })
     }
 
     /// How the caller's Kafka clients name topics.

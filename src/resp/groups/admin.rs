@@ -27,17 +27,32 @@ pub(crate) async fn xgroup(call: &RespCall<'_>, command: &Command) -> Result<Rep
         call.topic(Action::Read, key)?.ok_or(NameError::Unknown)?;
         StreamGroup::get(call, Action::Read, key, command.argument(3))
     };
-    let change = match (subcommand.as_slice(), command.len()) {
-        (b"create", 5..) => return create(call, command).await,
-        (b"destroy", 4) => return destroy(call, command).await,
-        (b"setid", 5..) => return set_id(&group()?, command).await,
-        (b"createconsumer", 5) => WindowChange::AddWorker(()),
-        (b"delconsumer", 5) => WindowChange::RemoveWorker(()),
-        _ => return Err(unknown_subcommand("XGROUP", command.argument(1))),
-    };
+    match (subcommand.as_slice(), command.len()) {
+        (b"create", 5..) => create(call, command).await,
+        (b"destroy", 4) => destroy(call, command).await,
+        (b"setid", 5..) => set_id(&group()?, command).await,
+        (b"createconsumer", 5) => create_consumer(&group()?, command).await,
+        (b"delconsumer", 5) => delete_consumer(&group()?, command).await,
+        _ => Err(unknown_subcommand("XGROUP", command.argument(1))),
+    }
+}
+
+/// XGROUP CREATECONSUMER key group consumer
+async fn create_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, RespError> {
+    let worker = consumer(command.argument(4))?;
     Ok(Reply::Int(
-        group()?.change(&consumer(command.argument(4))?, change).await?.count,
+        group.change(&worker, WindowChange::AddWorker(())).await?.count,
     ))
+}
+
+/// XGROUP DELCONSUMER key group consumer. It discards the consumer's pending entries.
+async fn delete_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, RespError> {
+    group.check_may_move(command.argument(2))?;
+    let worker = consumer(command.argument(4))?;
+    let entry = group.call.peer.begin_audit(audit_line(command, &group.stream));
+    let removed = group.change(&worker, WindowChange::RemoveWorker(())).await;
+    entry.finish(&removed, |_| true);
+    Ok(Reply::Int(removed?.count))
 }
 
 /// The id and the options of CREATE and SETID.
@@ -114,7 +129,7 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
     }
     // The group replaces a reader of its name, whose users would skip messages.
     if has_reader(call, &stream, group).await? {
-        find_stream(call, Action::AlterConfigs, key, group)?;
+        find_stream(call, Action::Move, key, group)?;
     }
     let mut starts = vec![0; stream.index as usize];
     let (next, cursor) = start.resolve(call, &stream).await?;

@@ -23,8 +23,9 @@ fn closed(process: Process) -> Process {
              DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC orders;
              DEFINE USER tenant ON NAMESPACE bank ROLE editor PASSWORD '{PASSWORD}';
              DEFINE USER guest ROLE viewer PASSWORD '{PASSWORD}';
-             DEFINE USER reader ROLE viewer PASSWORD '{PASSWORD}'; GRANT read ON orders TO reader;
-             DEFINE USER writer ROLE viewer PASSWORD '{PASSWORD}'; GRANT write ON orders TO writer;"
+             DEFINE USER reader ROLE none PASSWORD '{PASSWORD}'; GRANT read ON orders TO reader;
+             GRANT read ON GROUP PREFIX '' TO reader;
+             DEFINE USER writer ROLE none PASSWORD '{PASSWORD}'; GRANT write ON orders TO writer;"
         ),
     );
     process

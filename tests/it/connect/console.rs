@@ -86,7 +86,7 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
     registry.register("payments-key", "JSON", "{}", &[]);
     node.script("DEFINE USER owner ROLE owner PASSWORD 'correct horse'");
     for script in [
-        "DEFINE USER other ROLE viewer PASSWORD 'correct horse'",
+        "DEFINE USER other ROLE none PASSWORD 'correct horse'",
         "USE NAMESPACE shop DATABASE orders; DEFINE TOPIC others; GRANT read ON others TO other",
     ] {
         node.script_as("owner", "correct horse", script);

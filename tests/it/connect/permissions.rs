@@ -17,7 +17,7 @@ fn node_with(arguments: &[&str]) -> Process {
          DEFINE TOPIC payments; DEFINE TOPIC dead; DEFINE TOPIC others;",
     );
     node.script(&format!("DEFINE USER owner ROLE owner PASSWORD '{PASSWORD}'"));
-    own(&node, &format!("DEFINE USER tessel ROLE editor PASSWORD '{PASSWORD}'"));
+    own(&node, &format!("DEFINE USER tessel ROLE none PASSWORD '{PASSWORD}'"));
     own(
         &node,
         "USE NAMESPACE shop DATABASE orders; GRANT read ON others TO tessel",

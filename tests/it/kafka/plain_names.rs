@@ -154,7 +154,7 @@ fn the_flags_add_no_rights() {
     script(&format!(
         "DEFINE USER tenant ON NAMESPACE bank ROLE owner PASSWORD '{PASSWORD}';
          DEFINE USER guest ROLE viewer PASSWORD '{PASSWORD}';
-         DEFINE USER granted ROLE editor PASSWORD '{PASSWORD}'; GRANT write ON bank.accounts.loans TO granted"
+         DEFINE USER granted ROLE none PASSWORD '{PASSWORD}'; GRANT write ON bank.accounts.loans TO granted"
     ));
     let wire = |user| Wire::signed_in(node.kafka, user, PASSWORD);
     let creates_nothing = || {

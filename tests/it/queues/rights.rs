@@ -18,7 +18,7 @@ fn with_users() -> Process {
     run(
         &node,
         "root",
-        "DEFINE USER viewer ROLE viewer PASSWORD 'p'; DEFINE USER app ROLE viewer PASSWORD 'p'",
+        "DEFINE USER viewer ROLE viewer PASSWORD 'p'; DEFINE USER app ROLE none PASSWORD 'p'",
     );
     node
 }
@@ -103,11 +103,36 @@ fn another_user_can_take_over_the_dead_letters_of_a_dropped_user() {
 }
 
 #[test]
-fn a_forced_claim_is_in_the_audit_log() {
+fn moving_or_discarding_work_is_in_the_audit_log() {
     let node = node();
     node.script(DEFINE);
-    Wire::connect(node.resp).ask(&["XCLAIM", "jobs", "g", "c", "0", "2-0", "FORCE"]);
-    until("its line", || node.log().contains("xclaim: FORCE"));
+    let mut redis = Wire::connect(node.resp);
+    redis.ask(&["XCLAIM", "jobs", "g", "c", "0", "2-0", "FORCE"]);
+    redis.ask(&["XGROUP", "DELCONSUMER", "jobs", "g", "c"]);
+    node.script("ALTER GROUP 'g' ON TOPIC jobs START AT 2; READ FROM jobs FOR CONSUMER 'plain' AFTER 3");
+    for line in [
+        "xclaim: FORCE",
+        "DELCONSUMER main.main.jobs",
+        "main.main.jobs START AT 2",
+        "CONSUMER 'plain'",
+    ] {
+        until(line, || node.log().contains(line));
+    }
+}
+
+#[test]
+fn a_named_reader_has_the_rights_of_a_group() {
+    const READ: &str = "READ FROM jobs FOR CONSUMER 'g'";
+    let node = with_users();
+    run(&node, "root", "GRANT read ON jobs TO app");
+    assert_forbidden(&node, "app", READ);
+    run(&node, "viewer", &format!("{READ} LIMIT 1"));
+    assert_forbidden(&node, "viewer", &format!("{READ} AFTER 5"));
+    run(&node, "root", "GRANT read ON GROUP 'g' TO app");
+    assert_forbidden(&node, "viewer", READ);
+    assert!(!run(&node, "viewer", "INFO FOR TOPIC jobs").contains("position: 1"));
+    assert_eq!(run(&node, "app", READ).lines().count(), 4);
+    assert_eq!(run(&node, "app", &format!("{READ} AFTER 0")).lines().count(), 5);
 }
 
 #[test]
@@ -128,11 +153,16 @@ fn a_viewer_works_in_open_groups_but_can_neither_move_nor_drop_them() {
     assert_forbidden(&node, "viewer", "DROP GROUP 'g' ON TOPIC jobs");
     assert_refused("XGROUP SETID jobs g $");
     assert_refused("XCLAIM jobs g c 0 2-0 FORCE");
+    assert_refused("XGROUP DELCONSUMER jobs g c");
     assert_refused("XGROUP DESTROY jobs g");
     run(&node, "root", "READ FROM jobs FOR CONSUMER 'plain' LIMIT 1");
     assert_refused("XGROUP CREATE jobs plain $");
     assert_refused("XGROUP CREATE new g $ MKSTREAM");
-    run(&node, "root", "GRANT read ON GROUP 'g' TO app");
+    run(
+        &node,
+        "root",
+        "GRANT read ON jobs TO app; GRANT read ON GROUP 'g' TO app",
+    );
     assert_forbidden(&node, "viewer", "READ FROM jobs FOR CONSUMER 'g'");
     assert_forbidden(&node, "viewer", "ACK jobs FOR CONSUMER 'g' AT 1");
     assert_refused("XREADGROUP GROUP g c STREAMS jobs >");
@@ -171,32 +201,4 @@ fn copies_in_dead_letters_do_not_borrow_the_rights_of_another_user() {
         configure(&node, "app", "copy.record.enable", "true"),
         TopicAuthorizationFailed.code()
     );
-}
-
-#[test]
-fn a_producer_cannot_write_to_the_dead_letter_topic_through_an_open_group() {
-    let node = with_users();
-    run(&node, "root", "GRANT read, write ON jobs TO app");
-    let mut wire = KafkaWire::signed_in(node.kafka, "app", "p");
-    let metadata: MetadataResponse = wire.call(ApiKey::Metadata, 12, &MetadataRequest::default().with_topics(None));
-    let jobs = metadata
-        .topics
-        .iter()
-        .find(|topic| topic.name.as_ref().is_some_and(|name| name.as_str() == "jobs"));
-    let topic = FetchTopic::default()
-        .with_topic_id(jobs.expect("the topic").topic_id)
-        .with_partitions(vec![Default::default()]);
-    let request = ShareFetchRequest::default()
-        .with_group_id(Some(GroupId("g".into())))
-        .with_member_id(Some("m".into()))
-        .with_max_records(1)
-        .with_topics(vec![topic]);
-    let mut is_refused = || {
-        let answer: ShareFetchResponse = wire.call(ApiKey::ShareFetch, 2, &request);
-        answer.responses[0].partitions[0].error_code == TopicAuthorizationFailed.code()
-    };
-    assert_eq!(configure(&node, "root", "topic.name", "dead"), 0);
-    assert!(!is_refused());
-    assert_eq!(configure(&node, "root", "copy.record.enable", "true"), 0);
-    assert!(is_refused());
 }

@@ -28,8 +28,8 @@ fn closed(arguments: &[&str]) -> Process {
             "DEFINE NAMESPACE bank; USE NAMESPACE bank; DEFINE DATABASE accounts; USE NAMESPACE shop DATABASE orders;
              DEFINE USER ada ON shop.orders ROLE editor PASSWORD '{ADAS}';
              DEFINE USER guest ROLE viewer PASSWORD '{ADAS}';
-             DEFINE USER reader ROLE viewer PASSWORD '{ADAS}'; GRANT read ON t TO reader;
-             DEFINE USER writer ROLE viewer PASSWORD '{ADAS}'; GRANT write ON t TO writer;
+             DEFINE USER reader ROLE none PASSWORD '{ADAS}'; GRANT read ON t TO reader;
+             DEFINE USER writer ROLE none PASSWORD '{ADAS}'; GRANT write ON t TO writer;
              DEFINE USER tenant ON NAMESPACE bank ROLE editor PASSWORD '{ADAS}';"
         ),
     );

@@ -53,7 +53,7 @@ enum Caller {
     Owner,
     /// Editor of another namespace.
     Tenant,
-    /// Granted read on the topic.
+    /// Granted read on the topic, and on all groups.
     Reader,
     /// Granted write on the topic.
     Writer,
@@ -122,15 +122,16 @@ impl Node {
             "viewer ON NAMESPACE shop ROLE viewer",
             "editor ON shop.orders ROLE editor",
             "tenant ON NAMESPACE bank ROLE editor",
-            "reader ROLE editor",
-            "writer ROLE editor",
-            "revoked ROLE editor",
+            "reader ROLE none",
+            "writer ROLE none",
+            "revoked ROLE none",
         ] {
             node.own(&format!("DEFINE USER {user} PASSWORD '{PASSWORD}'"));
         }
         node.own(
             "USE NAMESPACE shop DATABASE orders;
              GRANT read ON orders TO reader; GRANT write ON orders TO writer;
+             GRANT read ON GROUP PREFIX '' TO reader; GRANT read ON GROUP PREFIX '' TO revoked;
              GRANT read, write ON orders TO revoked; GRANT read ON kept TO revoked;",
         );
         let mut revoked = node.wire(Revoked);

@@ -228,7 +228,7 @@ fn passwords_are_never_logged_but_their_changes_are() {
         ROOTS,
         &format!(
             "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC t;
-             DEFINE USER ada ON shop.orders ROLE editor PASSWORD '{ADAS}'; GRANT read ON t TO ada; INFO FOR USERS;"
+             DEFINE USER ada ON shop.orders ROLE none PASSWORD '{ADAS}'; GRANT read ON t TO ada; INFO FOR USERS;"
         ),
     );
     for (name, password, script) in [
@@ -309,7 +309,7 @@ fn passwords_are_never_logged_but_their_changes_are() {
             ("user", "root"),
             (
                 "what",
-                "DEFINE USER ada ON DATABASE shop.orders ROLE editor PASSWORD '********'",
+                "DEFINE USER ada ON DATABASE shop.orders ROLE none PASSWORD '********'",
             ),
         ],
         &[

@@ -195,7 +195,7 @@ impl CatalogState {
                 self.next.user += 1;
                 self.charges.add(self.user_charge(&user));
                 for grant in user.grants.iter() {
-                    self.count_closing_grant(scope, grant.resource, 1);
+                    self.count_closing_grant(scope, &user.name, &grant, 1);
                 }
                 self.users.insert(user.name.clone(), Arc::new(user));
             }

@@ -136,7 +136,7 @@ impl From<Rows> for CatalogState {
         state.restore_charges();
         for user in r.users {
             for grant in user.grants.iter() {
-                state.count_closing_grant(user.scope, grant.resource, 1);
+                state.count_closing_grant(user.scope, &user.name, &grant, 1);
             }
         }
         state

@@ -187,7 +187,7 @@ fn the_first_user_is_declared_first_only() {
 }
 
 #[test]
-fn grants_add_up_and_the_last_one_leaves_no_rights() {
+fn grants_add_up_and_leave_the_role_alone() {
     let mut s = with_topics();
     s.apply(define("root", ScopeName::Store, Role::Owner)).unwrap();
     s.apply(define("ada", orders(), Role::Owner)).unwrap();
@@ -200,10 +200,7 @@ fn grants_add_up_and_the_last_one_leaves_no_rights() {
     s.apply(revoke(&s, "ada", "a", READ)).unwrap();
     assert_eq!(held(&s), grants(&s, "a", WRITE));
     s.apply(revoke(&s, "ada", "a", BOTH)).unwrap();
-    assert_eq!(
-        (held(&s), s.user("ada").unwrap().effective_role()),
-        (Vec::new(), Role::None)
-    );
+    assert_eq!((held(&s), s.user("ada").unwrap().role), (Vec::new(), Role::Owner));
     assert_eq!(s.charges, before);
     assert_eq!(
         s.apply(grant(&s, "ada", "c", READ)),
@@ -229,7 +226,10 @@ fn a_group_is_closed_until_the_last_user_with_a_grant_on_it_is_gone() {
     }
     assert_eq!(CatalogState::from(crate::catalog::state::Rows::from(&s)), s);
     for name in ["ada", "bob"] {
-        assert!(s.is_group_granted(Scope::Store, "app-1") && !s.is_group_granted(Scope::Store, "app"));
+        assert!(
+            s.is_group_granted(Scope::Store, "app-1", |user| user.name == name)
+                && !s.is_group_granted(Scope::Store, "app", |_| true)
+        );
         s.apply(CatalogCommand::DropUser { user: user(name) }).unwrap();
     }
     assert!(s.closed_groups.is_empty());
@@ -246,11 +246,6 @@ fn the_last_owner_of_the_store_stays_while_it_has_users() {
     let drop_root = CatalogCommand::DropUser { user: user("root") };
     assert_eq!(s.apply(drop_root.clone()), last);
     assert_eq!(s.apply(role("root", Role::Editor)), last);
-    assert_eq!(
-        s.apply(grant(&s, "root", "a", BOTH)),
-        last,
-        "a grant takes the place of the role"
-    );
     assert_eq!(s, before);
     let second = define("second", ScopeName::Store, Role::Owner);
     s.apply(CatalogCommand::Batch(vec![drop_root.clone(), second])).unwrap();
@@ -368,7 +363,7 @@ fn commands_are_refused_after_the_requester_changed() {
             user: user("mallory"),
             change: UserChange::Password(PasswordHash::new("other")),
         },
-        grant(&s, "mallory", "a", READ),
+        revoke(&s, "mallory", "a", READ),
         CatalogCommand::DropUser { user: user("mallory") },
     ] {
         let mut s = s.clone();

@@ -168,7 +168,7 @@ fn is_listed(access: &Access<'_>, group: &consumer_groups::ListedGroup) -> bool 
     let own = own_address(access, &group.group);
     let sees_others = own.default_database.is_none() && access.names.plain_database().is_none();
     (sees_others || own.home(access.state()) == group.home)
-        && access.may_group(Action::Describe, group.home, &group.group)
+        && (access.may_group(Action::Describe, group.home, &group.group) || access.may_list_groups(group.home))
 }
 
 pub(crate) async fn delete_groups(call: &KafkaCall, request: DeleteGroupsRequest) -> DeleteGroupsResponse {

@@ -130,7 +130,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
     let state = call.view();
     let access = Access::new(call, &state);
     let names = || request.topics.iter().map(|topic| topic.topic_name.as_str());
-    let address = address(call, &access, Action::Read, &request.group_id, names())?;
+    let address = address(call, &access, Action::Move, &request.group_id, names())?;
     let topics: Vec<_> = names()
         .filter_map(|name| access.topic(Action::Read, name).ok())
         .unique_by(|topic| topic.id)

@@ -220,12 +220,13 @@ async fn moving_the_position_of_a_kafka_group_takes_more_than_reading() {
     let users = "BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
                  DEFINE USER ada ON shop.orders ROLE editor PASSWORD 'another'; \
                  DEFINE USER eve ON shop.orders ROLE viewer PASSWORD 'a third one'; \
-                 DEFINE USER bob ON shop.orders ROLE editor PASSWORD 'a fourth one'; COMMIT";
+                 DEFINE USER bob ON shop.orders ROLE none PASSWORD 'a fourth one'; COMMIT";
     store.done(users).await;
     let user =
         async |name: &str, password: &[u8]| Subject::User(store.auth.sign_in(name, password, &ORIGIN).await.unwrap());
     let root = user("root", b"a long one").await;
-    let grant = "USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO bob";
+    let grant = "USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO bob; GRANT read ON GROUP 'reports' TO bob; \
+                 GRANT read ON GROUP 'reports' TO eve";
     store.run_as(root, grant).await.unwrap();
     let as_group = "READ FROM orders FOR CONSUMER 'kafka:billing'";
     store.run_as(user("ada", b"another").await, as_group).await.unwrap();

@@ -36,7 +36,7 @@ async fn topics_are_listed_as_far_as_the_caller_sees_them() {
     assert_eq!(listed, format!("[{}]\n", empty("other", "orders", "orders")));
     let listed = store.as_user("root", "INFO FOR TOPICS").await;
     assert_eq!(listed.matches("name: ").count(), 4, "{listed}");
-    store.define("ada", "", "viewer").await;
+    store.define("ada", "", "none").await;
     store.as_user("root", "GRANT read ON shop.orders.plain TO ada").await;
     assert_eq!(store.as_user("ada", "INFO FOR TOPICS").await, format!("[{plain}]\n"));
 }
@@ -148,7 +148,7 @@ async fn errors_suggest_the_nearest_name_that_the_caller_sees() {
     let change = vec![ReaderChange::Set(id, Position::default())];
     let changed = store.broker.positions.change(topic.database, "kafka:billing", change);
     changed.await.unwrap();
-    store.define("ada", "", "viewer").await;
+    store.define("ada", "", "none").await;
     store.as_user("root", "GRANT read ON shop.orders.plain TO ada").await;
     for (user, script, meant) in [
         (

@@ -321,18 +321,19 @@ async fn users_see_nothing_outside_their_scope() {
 #[tokio::test(flavor = "multi_thread")]
 async fn granted_users_see_only_their_topics() {
     let store = Store::with_root().await;
-    store.define("ada", "", "owner").await;
+    store.define("ada", "", "none").await;
     let here = "USE NAMESPACE shop DATABASE orders; ";
     store
         .as_user("root", &format!("{here}GRANT read ON plain TO ada"))
         .await;
     store
-        .as_user(
-            "ada",
-            &format!("{here}READ FROM plain; READ FROM plain FOR CONSUMER 'c'; INFO FOR TOPIC plain"),
-        )
+        .as_user("ada", &format!("{here}READ FROM plain; INFO FOR TOPIC plain"))
         .await;
     for (script, refusal) in [
+        (
+            "READ FROM plain FOR CONSUMER 'c'",
+            not_granted(Action::Read, "the group c"),
+        ),
         ("CREATE plain = {}", not_granted(Action::Write, "plain")),
         ("CREATE orders = {}", not_granted(Action::Write, "orders")),
         ("CREATE nothing = {}", not_granted(Action::Write, "nothing")),
@@ -385,7 +386,7 @@ async fn granted_users_see_only_their_topics() {
         .as_user("root", &format!("{here}DROP TOPIC plain; DEFINE TOPIC plain"))
         .await;
     store.as_user("ada", &format!("{here}CREATE plain = {{}}")).await;
-    // With its last grant gone, the user has no rights left; its role does not return.
+    // With its last grant gone, the user has no rights left.
     store
         .as_user("root", &format!("{here}REVOKE write ON plain FROM ada"))
         .await;
@@ -407,7 +408,6 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
             "ALTER USER root SET ROLE editor",
             ErrorKind::LastOwner("root".to_owned()),
         ),
-        ("GRANT read ON plain TO root", ErrorKind::LastOwner("root".to_owned())),
     ] {
         assert_eq!(
             store.refused("root", &format!("{here}{script}")).await,
@@ -479,7 +479,7 @@ async fn users_are_declared_together_with_their_grants() {
     let view = store.broker.catalog().view();
     assert!(view.user("root").is_none() && view.user("second").is_some());
     let ada = view.user("ada").unwrap();
-    assert!(ada.granted && ada.grants.iter().count() == 1);
+    assert_eq!(ada.grants.iter().count(), 1);
     for (script, message) in [
         (
             "BEGIN; DROP USER second; COMMIT",
@@ -618,7 +618,7 @@ async fn a_topic_named_with_its_database_takes_the_rights_there() {
     }
     store.as_user("ada", "CREATE shop.orders.plain = { a: 1 }").await;
 
-    store.define("`bob-2`", "", "viewer").await;
+    store.define("`bob-2`", "", "none").await;
     store
         .as_user("root", "GRANT read ON shop.stock.orders TO `bob-2`")
         .await;

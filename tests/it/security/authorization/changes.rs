@@ -6,10 +6,9 @@ use super::*;
 #[test]
 fn waiting_joins_and_syncs_are_authorized_again_when_answered() {
     let mut node = Node::start();
-    node.own("USE NAMESPACE bank DATABASE accounts; GRANT read ON accounts TO reader");
     let (mut owner, mut reader) = (node.wire(Owner), node.wire(Reader));
     let rights = |node: &Node, how: &str| {
-        node.own(&format!("USE NAMESPACE shop DATABASE orders; {how} reader"));
+        node.own(&format!("{how} reader"));
     };
     let requested = join_request("parked", TOPIC, "");
     let first: JoinGroupResponse = owner.call(ApiKey::JoinGroup, 3, &requested);
@@ -30,14 +29,14 @@ fn waiting_joins_and_syncs_are_authorized_again_when_answered() {
     while heartbeat(&mut owner, first.generation_id) != 27 {
         assert!(start.elapsed() < harness::wait::TIMEOUT);
     }
-    rights(&node, "REVOKE read ON orders FROM");
+    rights(&node, "REVOKE read ON GROUP PREFIX '' FROM");
     let second: JoinGroupResponse = owner.call(ApiKey::JoinGroup, 3, &again);
     assert_eq!((second.error_code, second.members.len()), (0, 2));
     let refused: JoinGroupResponse = reader.receive(ApiKey::JoinGroup, 3, waits);
     assert_eq!((refused.error_code, refused.members.len()), (30, 0));
 
     // The reader's SyncGroup waits for the leader's.
-    rights(&node, "GRANT read ON orders TO");
+    rights(&node, "GRANT read ON GROUP PREFIX '' TO");
     let member = second.members.iter().find(|m| m.member_id != first.member_id);
     let member = member.expect("the reader").member_id.clone();
     let sync = |member: &StrBytes, assigned: &[&StrBytes]| {
@@ -53,7 +52,7 @@ fn waiting_joins_and_syncs_are_authorized_again_when_answered() {
             .with_assignments(assigned.collect())
     };
     let waits = reader.send(ApiKey::SyncGroup, 3, &sync(&member, &[]));
-    rights(&node, "REVOKE read ON orders FROM");
+    rights(&node, "REVOKE read ON GROUP PREFIX '' FROM");
     let leads: SyncGroupResponse = owner.call(
         ApiKey::SyncGroup,
         3,

@@ -230,7 +230,7 @@ pub(super) const MATRIX: &[Row] = &[
                 a.responses.first().map_or(a.error_code, |t| t.partitions[0].error_code)
             })
         },
-        [X, 0, 0, 0, 29, 0, 30, 29],
+        [X, 30, 0, 0, 29, 0, 30, 29],
     ),
     (
         ApiKey::ShareGroupHeartbeat,
@@ -429,7 +429,7 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::DescribeConfigs,
         "of a group",
         |wire, _, caller| describe_configs(wire, OF_GROUP, caller),
-        [X, 0, 0, 0, 0, 0, 30, 0],
+        [X, 0, 0, 0, 0, 30, 30, 30],
     ),
     (
         ApiKey::IncrementalAlterConfigs,

@@ -150,7 +150,8 @@ fn authorized_operations_are_returned_if_requested() {
             .with_include_authorized_operations(true);
         let answer: DescribeGroupsResponse = wire.call(ApiKey::DescribeGroups, 5, &request);
         let of_group = match caller {
-            Viewer | Reader => read | describe,
+            Viewer => read | describe,
+            Reader => read | 1 << 8,
             _ => read | describe | 1 << 6 | 1 << 11,
         };
         assert_eq!(answer.groups[0].authorized_operations, of_group, "{caller:?}");

@@ -1,49 +1,65 @@
 //! Grants on groups and prefixes, and a Kafka cluster for each database.
 
 use super::*;
+use cluster::catalog::{Operation, ResourceKind};
 
 #[test]
-fn a_granted_group_is_closed_to_other_readers_on_every_port() {
+fn a_read_grant_closes_a_group_to_other_viewers_until_it_is_revoked() {
     let store = SharedStore::start(&[]);
-    let (mut billing, mut viewer) = (
-        store.user("billing", "ROLE none"),
-        store.user("viewer", "ON shop.db ROLE viewer"),
-    );
-    let mut reader = store.user("reader", "ROLE none");
-    store.own("GRANT read ON shop.db.t TO billing; GRANT read ON GROUP 'billing' TO billing");
-    store.own("GRANT read ON shop.db.t TO reader");
+    let [mut billing, mut viewer, mut editor] = [("billing", "none"), ("viewer", "viewer"), ("editor", "editor")]
+        .map(|(name, role)| store.user(name, &format!("ON shop.db ROLE {role}")));
+    let commit = |wire: &mut Wire| ["billing", "open"].map(|id| offset_commit(wire, id, "shop.db.t"));
+    store.own("GRANT read ON shop.db.t TO billing");
+    assert_eq!(commit(&mut billing), [30, 30]);
+
+    store.own("GRANT read ON GROUP 'billing' TO billing");
     assert_eq!(
-        ["billing", "other"].map(|id| offset_commit(&mut billing, id, "shop.db.t")),
-        [0, 30]
+        [&mut billing, &mut viewer, &mut editor].map(commit),
+        [[0, 30], [30, 0], [0, 0]]
     );
+    assert_eq!(
+        [join, offset_fetch].map(|ask| ask(&mut viewer, "billing", "shop.db.t")),
+        [30; 2]
+    );
+    assert_eq!(listed_groups(&mut viewer), ["open"]);
+    let (_, seen) = store.try_as("viewer", "INFO FOR GROUPS; INFO FOR TOPIC shop.db.t");
+    assert!(seen.contains("kafka:open") && !seen.contains("billing"), "{seen}");
     let read = "READ FROM shop.db.t FOR CONSUMER 'kafka:billing'";
-    for (name, wire) in [("viewer", &mut viewer), ("reader", &mut reader)] {
-        assert_eq!(
-            [join, offset_commit, offset_fetch].map(|ask| ask(wire, "billing", "shop.db.t")),
-            [30; 3]
-        );
-        assert_eq!(offset_commit(wire, "open", "shop.db.t"), 0);
-        assert_eq!(listed_groups(wire), ["open"]);
-        let (_, seen) = store.try_as(name, "INFO FOR GROUPS; INFO FOR TOPIC shop.db.t");
-        assert!(seen.contains("kafka:open") && !seen.contains("billing"), "{seen}");
-        assert_eq!(store.try_as(name, read).0, 403);
-    }
-    assert_eq!(store.try_as("billing", read).0, 200);
-    assert_eq!(
-        offset_commit(
-            &mut store.user("editor", "ON shop.db ROLE editor"),
-            "billing",
-            "shop.db.t"
-        ),
-        0
-    );
+    assert_eq!(["viewer", "billing"].map(|name| store.try_as(name, read).0), [403, 200]);
 
     store.own("REVOKE read ON GROUP 'billing' FROM billing");
+    assert_eq!([&mut billing, &mut viewer].map(commit), [[30, 30], [0, 0]]);
+}
+
+#[test]
+fn a_grant_to_describe_closes_no_group() {
+    let store = SharedStore::start(&[]);
+    let mut consumer = store.user("consumer", "ON shop.db ROLE viewer");
+    let mut monitor = store.user("monitor", "ON shop.db ROLE none");
+    store.own("GRANT describe ON GROUP 'g' TO monitor");
     assert_eq!(
-        ["billing", "open"].map(|id| offset_commit(&mut billing, id, "shop.db.t")),
-        [30, 30],
-        "a revocation gives no rights"
+        ["g", "h"].map(|id| offset_commit(&mut consumer, id, "shop.db.t")),
+        [0, 0]
     );
+    assert_eq!(listed_groups(&mut monitor), ["g"]);
+    store.own("GRANT describe ON STORE TO monitor");
+    assert_eq!(listed_groups(&mut monitor), ["g", "h"]);
+}
+
+#[test]
+fn a_grant_reaches_and_closes_only_the_group_that_its_user_would_use() {
+    let store = SharedStore::start(&[]);
+    let mut viewer = store.user("viewer", "ON shop.db ROLE viewer");
+    let mut app = store.user("app", "ROLE none");
+    let read = || store.try_as("viewer", "READ FROM t FOR CONSUMER 'g'").0;
+    let mut commit =
+        || [(&mut viewer, "g"), (&mut app, "@shop.db:g")].map(|(wire, id)| offset_commit(wire, id, "shop.db.t"));
+    store.own("GRANT read ON legacy.db.t TO app; GRANT read ON GROUP 'g' TO app");
+    assert_eq!((read(), commit()), (200, [0, 30]));
+    store.own("GRANT read ON shop.db.t TO app; GRANT all ON GROUP PREFIX '' TO app");
+    assert_eq!((read(), commit()), (403, [0, 30]));
+    store.own("GRANT read ON GROUP '@shop.db:g' TO app");
+    assert_eq!(commit(), [30, 0]);
 }
 
 #[test]
@@ -109,18 +125,22 @@ fn with_plain_names_each_database_is_a_cluster_of_its_own() {
 }
 
 #[test]
-fn a_slip_with_grants_can_be_undone() {
+fn neither_a_grant_nor_its_revocation_takes_the_role_away() {
     let store = SharedStore::start(&[]);
-    assert!(
-        store
-            .try_as("root", "GRANT read ON GROUP 'g' TO root")
-            .1
-            .contains("last owner")
-    );
     let mut editor = store.user("editor", "ROLE editor");
-    store.own("GRANT read, write ON shop.db.t TO editor; GRANT read ON GROUP 'g' TO editor");
+    store.own("GRANT read ON shop.db.t TO editor; GRANT read ON GROUP 'g' TO editor");
+    assert_served(&mut editor, "shop.db.t");
     store.own("REVOKE all ON shop.db.t FROM editor; REVOKE all ON GROUP 'g' FROM editor");
-    assert_eq!(produce(&mut editor, "shop.db.t"), 29);
-    store.own("ALTER USER editor SET ROLE editor");
-    assert_served(&mut editor, "legacy.db.t");
+    assert_served(&mut editor, "shop.db.t");
+}
+
+#[test]
+fn an_owner_that_allows_itself_all_topics_stays_an_owner() {
+    let store = SharedStore::start(&[]);
+    store.user("boss", "ON shop.db ROLE owner");
+    for name in ["boss", "root"] {
+        let all = acl(name, Operation::All, ResourceKind::Topic, LITERAL, "*");
+        assert_eq!(create_acls(&mut store.wire(name), vec![all]), 0);
+        assert_eq!(store.try_as(name, "INFO FOR USERS").0, 200);
+    }
 }
