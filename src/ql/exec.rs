@@ -10,6 +10,7 @@ mod compaction;
 mod declare;
 mod explain;
 mod failure;
+mod grant_notes;
 mod grants;
 mod groups;
 mod health;
@@ -46,6 +47,7 @@ use super::error::{Code, Error, ErrorKind};
 use super::parser::{MAX_WAIT, Parameters};
 use crate::ast::Read;
 use crate::parser::{parse_measured, value_memory};
+use crate::value::Value;
 use auth::AuditEntry;
 use auth::topic_names::TopicNames;
 use auth::{Action, Auth, Caller, Subject, access_rights};
@@ -369,7 +371,14 @@ impl ScriptRun<'_> {
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
+                let note = grant_notes::note(&command, rights.state);
+                if let Some(note) = &note {
+                    rights.memory.try_reserve(OBJECT_BYTES + note.len())?;
+                }
                 self.apply(by, command, implied, line).await?;
+                if let Some(note) = note {
+                    return Ok(Outcome::Value(Value::object([("note", note.into())])));
+                }
             }
             Statement::Backup(statement) => return self.backup(statement, &rights).boxed().await,
             Statement::Begin => self.group = Some(DeclarationGroup::begin(by, view)),

@@ -120,6 +120,13 @@ export const changePassword = (user) => form({
   },
 });
 
+/** Confirms a GRANT or a REVOKE, with the store's note if it has one. */
+function report(what, results) {
+  const note = results.at(-1)?.value?.note;
+  if (note) toast(`${what}. ${note}`, "warning");
+  else toast(what);
+}
+
 const grant = (user, done) => form({
   title: `Grant to ${user.name}`,
   text: "A grant adds to the role. A read grant on a group closes it to other viewers.",
@@ -135,7 +142,7 @@ const grant = (user, done) => form({
     const use = user.on?.includes(".") ? `USE NAMESPACE ${user.on.replace(".", " DATABASE ")}; ` : "";
     return target && `${use}GRANT ${right} ON ${TARGETS[kind](target)} TO ${name(user.name)}`;
   },
-  done: () => (toast("Granted"), done()),
+  done: (results) => (report("Granted", results), done()),
 });
 
 const revoke = (user, done) => form({
@@ -144,7 +151,7 @@ const revoke = (user, done) => form({
   fields: [{ name: "grant", label: "Grant",
     options: grantsOf(user).flatMap(([on, operations]) => operations.map((operation) => `${operation} ON ${on}`)) }],
   script: ({ grant }) => `REVOKE ${grant} FROM ${name(user.name)}`,
-  done: () => (toast("Revoked"), done()),
+  done: (results) => (report("Revoked", results), done()),
 });
 
 const drop = (user, done) => confirm({

@@ -5,6 +5,7 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::backups::info_backup;
+use super::grant_notes::permissions;
 use super::grants::describe_grants;
 use super::health::info_health;
 use super::queues::info_queues;
@@ -133,9 +134,12 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
         Info::Users => {
             rights.administers_users("users")?;
             let users = rights.state.users().filter(|user| rights.administers(user));
-            Value::Array(users.map(|user| describe_user(user, rights.state)).collect())
+            Value::Array(users.map(|user| describe_user(user, rights.state, None)).collect())
         }
-        Info::User(name) => describe_user(rights.own_user(&name)?, rights.state),
+        Info::User(name) => {
+            let user = rights.own_user(&name)?;
+            describe_user(user, rights.state, Some(permissions(user, rights.state)))
+        }
         Info::Queues => info_queues(broker, rights, None).await?,
         Info::Groups => groups.info_groups(rights).await?,
         Info::Group(name) => groups.info_group(&name, rights).await?,
@@ -143,7 +147,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
 }
 
 /// Information about a user, without the hash. Scopes and topics are printed as the `ON` clause takes them.
-fn describe_user(user: &User, view: &CatalogState) -> Value {
+fn describe_user(user: &User, view: &CatalogState, may: Option<Value>) -> Value {
     let ScriptSession { namespace, database } = ScriptSession::of(user, view);
     let on = namespace.map(|namespace| match database {
         Some(database) => format!("{}.{}", Identifier(&namespace), Identifier(&database)),
@@ -153,6 +157,7 @@ fn describe_user(user: &User, view: &CatalogState) -> Value {
         ("grants", describe_grants(user, ResourceKind::Topic)),
         ("group_grants", describe_grants(user, ResourceKind::Group)),
         ("store_grants", describe_grants(user, ResourceKind::Store)),
+        ("may", may.into()),
         ("old_password", user.old_hash.as_ref().map(|_| Value::Bool(true)).into()),
         ("name", user.name.as_str().into()),
         ("on", on.into()),

@@ -49,11 +49,10 @@ fn payment_events_is_a_topic_on_every_port() {
          GRANT read, write ON `payment-events` TO `{SERVICE}`;
          GRANT read, write ON `my-shop`.`2026-archive`.`payment-events` TO `{SERVICE}`;"
     ));
-    assert_eq!(
-        script(&format!("INFO FOR USER `{SERVICE}`")),
+    assert!(script("INFO FOR USERS").contains(
         "{ grants: { '`my-shop`.`2026-archive`.`payment-events`': ['read', 'write'], \
-         '`my-shop`.`orders-eu`.`payment-events`': ['read', 'write'] }, name: 'payment.service', role: 'viewer' }\n"
-    );
+         '`my-shop`.`orders-eu`.`payment-events`': ['read', 'write'] }, name: 'payment.service', role: 'viewer' }"
+    ));
 
     for client in ["confluent-kafka", "kafka-python", "aiokafka"] {
         let steps = [CREATED, DEFINED].map(|topic| {

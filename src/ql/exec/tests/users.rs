@@ -124,10 +124,15 @@ async fn info_shows_users_as_declared() {
         .await;
     let ada = "{ name: 'ada', on: 'shop.orders', role: 'owner' }";
     let bob = "{ grants: { 'shop.orders.orders': ['read'], 'shop.orders.plain': ['read'] }, name: 'bob', on: 'shop', role: 'viewer' }";
+    let in_full = bob.replace(
+        "name:",
+        "may: ['read all topics in shop', 'work in the groups that no grant closes in shop', \
+         'read ON shop.orders.orders', 'read ON shop.orders.plain'], name:",
+    );
     let root = "{ name: 'root', role: 'owner' }";
     assert_eq!(
         store.as_user("root", "INFO FOR USERS; INFO FOR USER bob").await,
-        format!("[{ada}, {bob}, {root}]\n{bob}\n")
+        format!("[{ada}, {bob}, {root}]\n{in_full}\n")
     );
     assert_eq!(
         store.as_user("ada", "INFO FOR USERS").await,
@@ -136,7 +141,7 @@ async fn info_shows_users_as_declared() {
     );
     assert_eq!(
         store.as_user("bob", "INFO FOR USER bob").await,
-        format!("{bob}\n"),
+        format!("{in_full}\n"),
         "of oneself"
     );
     store.as_user("root", "DROP USER bob").await;

@@ -144,3 +144,29 @@ fn an_owner_that_allows_itself_all_topics_stays_an_owner() {
         assert_eq!(store.try_as(name, "INFO FOR USERS").0, 200);
     }
 }
+
+#[test]
+fn a_grant_or_a_revocation_without_effect_says_why() {
+    let store = SharedStore::start(&[]);
+    store.user("ada", "ON shop.db ROLE viewer");
+    for (script, note) in [
+        ("GRANT read, write ON shop.db.t TO ada", "viewer already allows read. "),
+        ("GRANT read ON shop.db.t TO ada", "ALTER USER ada SET ROLE none"),
+        ("REVOKE read ON shop.db.t FROM ada", "viewer still allows read. "),
+        ("GRANT all ON PREFIX '' IN shop.db TO ada", ""),
+        (
+            "REVOKE write ON shop.db.t FROM ada",
+            "still has the grant all ON PREFIX",
+        ),
+        ("GRANT read ON GROUP 'g' TO ada", "Viewers now need a grant"),
+        ("INFO FOR USER ada", "may: ['read all topics in shop.db'"),
+        ("ALTER USER ada SET ROLE none", ""),
+        ("REVOKE all ON PREFIX '' IN shop.db FROM ada", ""),
+    ] {
+        let result = store.own(script);
+        assert!(
+            result.contains(note) && result.is_empty() == note.is_empty(),
+            "{script}: {result}"
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Explains rights: why a GRANT or a REVOKE does less than it seems to, and what a user may do.
+
+use super::grants::target;
+use crate::value::Value;
+use cluster::catalog::identifier::Identifier;
+use cluster::catalog::{CatalogCommand, CatalogState, Grant, Operation, ResourceKind, Role, Scope, User};
+
+/// The note in the result of a GRANT or a REVOKE, if it needs one. `state` is the catalog before the command.
+pub(super) fn note(command: &CatalogCommand, state: &CatalogState) -> Option<String> {
+    let sentences = match command {
+        CatalogCommand::Grant { user, grants } => [already_allowed(state.user(&user.name)?, grants), closing(grants)],
+        CatalogCommand::Revoke { user, grants } => {
+            let user = state.user(&user.name)?;
+            [kept_by_role(user, grants), kept_by_grant(user, grants)]
+        }
+        _ => return None,
+    };
+    sentences
+        .into_iter()
+        .flatten()
+        .reduce(|first, second| format!("{first} {second}"))
+}
+
+fn already_allowed(user: &User, grants: &[Grant]) -> Option<String> {
+    // A viewer gains by `read` on a group: it may then move the group.
+    let gains = |grant: &Grant| {
+        (user.role, grant.resource.kind, grant.operation) == (Role::Viewer, ResourceKind::Group, Operation::Read)
+    };
+    allowed_by_role(user, "already", grants.iter().filter(|grant| !gains(grant)))
+}
+
+fn kept_by_role(user: &User, revoked: &[Grant]) -> Option<String> {
+    allowed_by_role(user, "still", revoked.iter())
+}
+
+/// Names the operations that the user's role allows. All `grants` have the same resource.
+fn allowed_by_role<'g>(user: &User, adverb: &str, grants: impl Iterator<Item = &'g Grant>) -> Option<String> {
+    let allowed: Vec<&Grant> = grants.filter(|grant| role_allows(user, grant)).collect();
+    let condition = match (user.role, allowed.first()?.resource.kind) {
+        (Role::Viewer, ResourceKind::Group) => ", unless a grant to another user closes the group",
+        _ => "",
+    };
+    let operations: Vec<String> = allowed.iter().map(|grant| grant.operation.to_string()).collect();
+    Some(format!(
+        "The role {} {adverb} allows {}{condition}. To limit the user to its grants, run ALTER USER {} SET ROLE none.",
+        <&str>::from(user.role),
+        operations.join(", "),
+        Identifier(&user.name),
+    ))
+}
+
+fn role_allows(user: &User, grant: &Grant) -> bool {
+    match grant.operation {
+        Operation::Read | Operation::Describe | Operation::DescribeConfigs => user.role >= Role::Viewer,
+        _ => user.role >= Role::Editor,
+    }
+}
+
+fn closing(grants: &[Grant]) -> Option<String> {
+    let grant = grants.iter().find(|grant| grant.closes_groups())?;
+    Some(format!(
+        "Viewers now need a grant of their own on {}.",
+        target(grant.resource.clone())
+    ))
+}
+
+/// Names the first remaining grant that allows all or a part of what is revoked.
+fn kept_by_grant(user: &User, revoked: &[Grant]) -> Option<String> {
+    let is_revoked = |own: &Grant| {
+        revoked
+            .iter()
+            .any(|grant| grant.operation == own.operation && grant.resource == own.resource)
+    };
+    let keeps = |own: &Grant, grant: &Grant| {
+        let creates_any_topic = own.resource.kind == ResourceKind::Store && own.operation == Operation::Create;
+        own.operation.implies(grant.operation)
+            && (creates_any_topic || own.resource.contains(&grant.resource) || grant.resource.contains(&own.resource))
+    };
+    let kept = user
+        .grants
+        .iter()
+        .find(|own| !is_revoked(own) && revoked.iter().any(|grant| keeps(own, grant)))?;
+    Some(format!(
+        "The user still has the grant {}. Revoke that one, too.",
+        clause(kept)
+    ))
+}
+
+fn clause(grant: Grant) -> String {
+    format!("{} ON {}", grant.operation, target(grant.resource))
+}
+
+/// What a user may do: first by its role, then by each grant.
+pub(super) fn permissions(user: &User, state: &CatalogState) -> Value {
+    const READS: &str = "read all topics";
+    const EDITS: &str = "write, declare, alter and drop topics";
+    const MANAGES_GROUPS: &str = "work in, move, configure and delete all groups";
+    let by_role: &[&str] = match user.role {
+        Role::None => &[],
+        Role::Viewer => &[READS, "work in the groups that no grant closes"],
+        Role::Editor => &[READS, EDITS, MANAGES_GROUPS],
+        Role::Owner => &[READS, EDITS, MANAGES_GROUPS, "manage users and grants"],
+    };
+    let by_scope = match (user.role, user.scope) {
+        (Role::Owner, Scope::Store) => Some("manage namespaces, databases, members, quotas and backups"),
+        (Role::Editor, Scope::Store) => Some("manage namespaces and databases"),
+        (Role::Editor | Role::Owner, Scope::Namespace(_)) => Some("manage databases"),
+        _ => None,
+    };
+    let prefix = state.name_prefix(user.scope);
+    let place = prefix.strip_suffix('.').unwrap_or("the store");
+    let lines = by_role
+        .iter()
+        .copied()
+        .chain(by_scope)
+        .map(|what| format!("{what} in {place}"));
+    Value::Array(lines.chain(user.grants.iter().map(clause)).map(Value::String).collect())
+}
