@@ -51,7 +51,7 @@ pub use model::{
 };
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
-pub use queues::{DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};
+pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
 pub use sign_ins::{Guess, KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES, WrongPasswords};
 pub use state::{

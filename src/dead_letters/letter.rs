@@ -26,6 +26,8 @@ pub(crate) struct LetterFormat {
     source: String,
     partition: u32,
     layout: Layout,
+    /// A letter to another database only refers to its record, because another team may read it.
+    stays_in_database: bool,
     topic: Arc<Topic>,
     max_bytes: usize,
     now_ms: i64,
@@ -70,6 +72,7 @@ impl LetterFormat {
             source: name.unwrap_or_else(|| source.full_name()),
             partition,
             layout,
+            stays_in_database: source.database == topic.database,
             topic: topic.clone(),
             max_bytes: MAX_COPIED_BYTES.min(topic.max_bytes.unwrap_or(writer.max_message_bytes) as usize),
             now_ms: writer.broker.now_ms(),
@@ -130,7 +133,7 @@ impl LetterFormat {
             ("__dlq.errors.message", cause.to_owned()),
         ];
         let bytes: usize = [record.key, record.value].into_iter().flatten().map(<[u8]>::len).sum();
-        let is_copied = copies_record && bytes <= self.max_bytes;
+        let is_copied = copies_record && self.stays_in_database && bytes <= self.max_bytes;
         builder.push(NewRecord {
             key: record.key.filter(|_| is_copied),
             value: record.value.filter(|_| is_copied),
@@ -153,7 +156,7 @@ impl LetterFormat {
         ]);
         reference.extend(has_partition.then(|| ("partition".to_owned(), self.partition.into())));
         let mut whole = reference.clone();
-        if record_memory(&found.record, &found.header) <= MAX_DECODED_BYTES {
+        if self.stays_in_database && record_memory(&found.record, &found.header) <= MAX_DECODED_BYTES {
             whole.insert("value".to_owned(), record_value(&found.record, &found.header));
         }
         let document = Document::encode(&whole, &[], self.max_bytes)

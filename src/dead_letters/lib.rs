@@ -6,19 +6,22 @@
 //!
 //! A crash between the last two steps doubles a letter, but never loses one. While letters can't be written, their records
 //! stay unfinished, so a queue stops when its window is full of them.
+//!
+//! The writer acts for no user: rights were checked when the topic was chosen.
 
 mod letter;
 
+use auth::Auth;
 use auth::topic_names::TopicNames;
-use auth::{AccessTarget, Action, Auth, Principal, QuotaClient, Subject, access_rights};
 use broker::queues::{Acknowledgement, QueueError, QueuePartition, WindowChange, Worker};
 use broker::{AppendError, Broker};
-use cluster::catalog::{CatalogState, DeadLetterTopic, QuotaKind, Topic};
+use cluster::catalog::DeadLetterFault;
 use connections::rate_limited_log::RateLimitedLog;
 use futures::StreamExt;
 use letter::LetterFormat;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::DatabaseId;
 use tokio::time::{sleep, timeout};
 
 /// Stored bytes that one attempt reads, and how many partitions have one at a time.
@@ -34,13 +37,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Why dead letters were not written. Each attempt is repeated.
 #[derive(Debug, thiserror::Error)]
 enum LetterError {
-    #[error("their topic does not exist; create it")]
-    NoTopic,
-    #[error("their topic is compacted, or is the queue's own; choose another one")]
-    UnfitTopic,
-    #[error("the user who chose their topic must have the rights to write to it, and to read the queue's topic")]
-    Forbidden,
-    #[error("the user who chose their topic is above its quota")]
+    #[error(transparent)]
+    Topic(#[from] DeadLetterFault),
+    #[error("the database of the dead-letter topic is above its quota")]
     AboveQuota,
     #[error(transparent)]
     Queue(#[from] QueueError),
@@ -98,9 +97,9 @@ impl DeadLetterWriter {
         let queue = state.queue(source.id, target.queue()).ok_or(QueueError::Dropped)?;
         let offsets = match state.queue_rules(queue).dead_letters {
             Some(chosen) => {
-                let (topic, subject) = destination(&state, source, &chosen)?;
+                let topic = chosen.find(&state, source.id)?;
                 let format = LetterFormat::new(self, &state, queue, (source, target.index), topic);
-                self.write(target, format, &subject).await?
+                self.write(target, format, topic.database).await?
             }
             None => {
                 // The setting was removed, unless this node has not heard of it yet.
@@ -130,12 +129,11 @@ impl DeadLetterWriter {
         &self,
         target: QueuePartition,
         format: LetterFormat,
-        subject: &Subject,
+        payer: DatabaseId,
     ) -> Result<Vec<std::ops::Range<i64>>, LetterError> {
         let queues = &self.broker.queues;
-        let client = QuotaClient { subject, id: None };
         // A producer at its quota always has some debt. Letters must not wait for that to end.
-        if self.auth.quotas.admit(client, QuotaKind::Write).is_err() {
+        if self.auth.quotas.admit_database(payer).is_err() {
             return Err(LetterError::AboveQuota);
         }
         let found = queues.read(target, queues.dead_records(target)?, READ_BYTES).await?;
@@ -145,39 +143,9 @@ impl DeadLetterWriter {
         if let Some(batch) = batch {
             let bytes = batch.bytes.len();
             self.broker.appender.append(vec![batch]).await.await.remove(0)?;
-            self.auth.quotas.charge(client, QuotaKind::Write, bytes);
+            self.auth.quotas.charge_database(payer, bytes);
         }
         let covered = runs.iter().filter(|run| run.start < end);
         Ok(covered.map(|run| run.start..run.end.min(end)).collect())
     }
-}
-
-/// The topic for the letters, and the user in whose name they are written.
-fn destination<'s>(
-    state: &'s CatalogState,
-    source: &Topic,
-    chosen: &DeadLetterTopic,
-) -> Result<(&'s Arc<Topic>, Subject), LetterError> {
-    let [namespace, database, name] = &chosen.path;
-    let topic = state.topic(namespace, database, name).ok_or(LetterError::NoTopic)?;
-    if topic.id == source.id || topic.cleanup.policy.compacts() {
-        return Err(LetterError::UnfitTopic);
-    }
-    let subject = match chosen.user.as_ref().filter(|_| !state.is_open()) {
-        None => Subject::LocalShell,
-        Some(name) => {
-            let user = state.user(name).ok_or(LetterError::Forbidden)?;
-            Subject::User(Principal {
-                name: name.as_str().into(),
-                id: user.id,
-                credential: user.credential,
-            })
-        }
-    };
-    let rights = access_rights(state, &subject).map_err(|_| LetterError::Forbidden)?;
-    if !rights.may(Action::Write, AccessTarget::Topic(topic)) || !rights.may(Action::Read, AccessTarget::Topic(source))
-    {
-        return Err(LetterError::Forbidden);
-    }
-    Ok((topic, subject))
 }

@@ -228,11 +228,6 @@ impl<'s> Access<'s> {
         self.access_rights.map(|rights| rights.scope()).unwrap_or_default()
     }
 
-    /// The name of the caller's user.
-    pub(crate) fn user_name(&self) -> Option<&'s str> {
-        self.access_rights?.name()
-    }
-
     /// Who pays for what the caller stores.
     pub(crate) fn account(&self) -> Account {
         self.access_rights.map(|rights| rights.account()).unwrap_or_default()

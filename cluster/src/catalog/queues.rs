@@ -4,6 +4,7 @@
 
 use super::accounts::Account;
 use super::model::Topic;
+use super::state::CatalogState;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
@@ -71,7 +72,7 @@ pub struct QueueRules {
     pub dead_letters: Option<DeadLetterTopic>,
 }
 
-/// The topic for dead letters. It need not exist.
+/// The topic for dead letters. It need not exist. Rights are checked only when it is chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeadLetterTopic {
@@ -79,8 +80,32 @@ pub struct DeadLetterTopic {
     pub path: [String; 3],
     /// The name as it was given.
     pub name: String,
-    /// The user who chose it. Dead letters are written with the rights of this user. `None`: a caller without restrictions.
-    pub user: Option<String>,
+}
+
+/// Why a topic can't take the dead letters of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DeadLetterFault {
+    /// It was dropped, or never declared.
+    #[error("the dead-letter topic does not exist")]
+    Missing,
+    /// It would lose dead letters, or deliver them again.
+    #[error("the dead-letter topic is compacted, or is the queue's own")]
+    Unfit,
+}
+
+impl DeadLetterTopic {
+    /// The topic, for the dead letters of a queue on `source`.
+    ///
+    /// # Errors
+    /// See [`DeadLetterFault`].
+    pub fn find<'s>(&self, state: &'s CatalogState, source: TopicId) -> Result<&'s Arc<Topic>, DeadLetterFault> {
+        let [namespace, database, name] = &self.path;
+        let topic = state.topic(namespace, database, name).ok_or(DeadLetterFault::Missing)?;
+        if topic.id == source || topic.cleanup.policy.compacts() {
+            return Err(DeadLetterFault::Unfit);
+        }
+        Ok(topic)
+    }
 }
 
 impl Queue {

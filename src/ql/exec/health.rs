@@ -3,6 +3,7 @@
 mod backups;
 mod links;
 mod placement;
+mod queues;
 mod stuck;
 
 use super::super::value::Value;
@@ -42,7 +43,7 @@ const WARNING: &str = "warning";
 /// Something that needs attention.
 struct Problem {
     severity: &'static str,
-    /// `member two`, `group billing`, `range 7`, `partitions`, `backup` or `store`.
+    /// `member two`, `group billing`, `queue mailers`, `range 7`, `partitions`, `backup` or `store`.
     subject: String,
     what: String,
     advice: &'static str,
@@ -69,6 +70,9 @@ pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
     } = engine;
     let no_majority = broker.routes().members().no_majority.clone();
     let mut problems = partition_problems(broker, rights);
+    if no_majority.is_none() {
+        problems.extend(queues::queue_problems(broker, rights).await);
+    }
     let observed = members.observed_members(rights.state);
     let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();

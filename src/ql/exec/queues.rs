@@ -3,7 +3,7 @@
 mod info;
 mod read;
 
-pub(super) use info::info_queues;
+pub(super) use info::{MAX_PARTITIONS, info_queues, may_know};
 pub(super) use read::{QueueRead, is_of_group};
 
 use super::check_writable;
@@ -163,6 +163,12 @@ fn dead_letter_topic(name: &TopicName, source: &Topic, rights: &Rights<'_>) -> R
     if topic.id == source.id {
         return Err(ErrorKind::DeadLetterIsTheTopic);
     }
+    if topic.database != source.database {
+        return Err(ErrorKind::InvalidValue(format!(
+            "dead letters contain messages, which must stay in their database; choose a topic in {}.{}",
+            source.namespace_name, source.database_name
+        )));
+    }
     if topic.cleanup.policy.compacts() {
         return Err(ErrorKind::InvalidValue(format!(
             "{} is compacted, so it would lose dead letters",
@@ -172,7 +178,6 @@ fn dead_letter_topic(name: &TopicName, source: &Topic, rights: &Rights<'_>) -> R
     Ok(DeadLetterTopic {
         path: [&topic.namespace_name, &topic.database_name, &topic.name].map(String::clone),
         name: topic.full_name(),
-        user: rights.access.name().map(str::to_owned),
     })
 }
 

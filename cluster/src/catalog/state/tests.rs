@@ -358,7 +358,6 @@ fn the_dead_letters_of_a_dropped_group_cannot_be_redirected() {
     let to = DeadLetterTopic {
         path: ["shop", "orders", "dead"].map(String::from),
         name: "dead".into(),
-        user: None,
     };
     let redirect = CatalogCommand::RedirectDeadLetters {
         topic: TopicId(1),

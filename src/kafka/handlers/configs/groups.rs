@@ -6,7 +6,8 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::handlers::groups::address;
 use crate::topic_configs::{ConfigKey, ConfigSource, GROUP_KEYS};
-use auth::Action;
+use auth::topic_names::TopicPath;
+use auth::{AccessTarget, Action};
 use cluster::catalog::MAX_GROUP_ID;
 use cluster::catalog::{CatalogCommand, DeadLetterTopic, GroupSetting, SettingValue};
 use consumer_groups::GroupAddress;
@@ -51,24 +52,58 @@ pub(super) fn alter(
         .filter(|_| replace)
         .map(|(setting, _)| Ok((*setting, None)));
     let changes = removed.chain(resource.configs.iter().map(|config| change(access, config)));
-    let mut changes: Vec<_> = changes.collect::<Result<_, _>>()?;
+    let changes: Vec<_> = changes.collect::<Result<_, _>>()?;
     let scope = address.home(access.state());
-    // Copies of records are written with the rights of the user who asks for them.
-    if changes.contains(&(GroupSetting::CopiesDeadRecords, Some(SettingValue::Flag(true))))
-        && changes.iter().all(|(setting, _)| *setting != GroupSetting::DeadLetters)
-        && let Some(topic) = access
-            .state()
-            .group_settings(scope, &address.group)
-            .share_rules()
-            .dead_letters
-    {
-        changes.push((GroupSetting::DeadLetters, dead_letter_topic(access, topic.name)?));
-    }
+    check_copies(access, &address, &changes)?;
     Ok(CatalogCommand::AlterGroup {
         scope,
         group: address.group.to_string(),
         changes,
     })
+}
+
+/// Checks a request that turns on copies of records, or sends them to another topic. The caller must be allowed to copy
+/// them itself: to write to the dead-letter topic, and to read the group's topics.
+fn check_copies(
+    access: &Access<'_>,
+    address: &GroupAddress,
+    changes: &[(GroupSetting, Option<SettingValue>)],
+) -> Result<(), ResponseError> {
+    use GroupSetting::{CopiesDeadRecords, DeadLetters};
+    let state = access.state();
+    let settings = state.group_settings(address.home, &address.group);
+    let changed = |setting: GroupSetting| changes.iter().rfind(|change| change.0 == setting);
+    let value = |setting| changed(setting).map_or_else(|| settings.get(&setting), |change| change.1.as_ref());
+    if changed(DeadLetters).is_none() && changed(CopiesDeadRecords).is_none() {
+        return Ok(());
+    }
+    let (Some(SettingValue::Topic(chosen)), Some(SettingValue::Flag(true))) =
+        (value(DeadLetters), value(CopiesDeadRecords))
+    else {
+        return Ok(());
+    };
+    let [namespace, database, topic] = &chosen.path;
+    if !access.may(
+        Action::Write,
+        AccessTarget::Path(TopicPath {
+            namespace,
+            database,
+            topic,
+        }),
+    ) {
+        return Err(access.refused(Action::Write, &chosen.name, ResponseError::TopicAuthorizationFailed));
+    }
+    let queues = state.share_queues(address.home, &address.group);
+    for source in queues.filter_map(|queue| state.topic_by_id(queue.topic)) {
+        if !access.may(Action::Read, AccessTarget::Topic(source)) {
+            return Err(access.refused(
+                Action::Read,
+                &source.full_name(),
+                ResponseError::TopicAuthorizationFailed,
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn change(access: &Access<'_>, change: &AlterableConfig) -> Result<(GroupSetting, Option<SettingValue>), AdminError> {
@@ -110,7 +145,6 @@ fn dead_letter_topic(access: &Access<'_>, name: String) -> Result<Option<Setting
     }
     Ok(Some(SettingValue::Topic(DeadLetterTopic {
         path: [path.namespace, path.database, path.topic].map(str::to_owned),
-        user: access.user_name().map(str::to_owned),
         name,
     })))
 }

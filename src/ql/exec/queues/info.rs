@@ -12,7 +12,7 @@ use cluster::catalog::{Queue, Scope, Topic};
 
 /// Most partitions that one answer covers, unless a single queue has more. Further queues are left out, so that no user can
 /// make a topic impossible to show.
-const MAX_PARTITIONS: usize = 20_000;
+pub(in crate::exec) const MAX_PARTITIONS: usize = 20_000;
 
 /// The queues of a topic, or those of the selection, as far as the caller may know them.
 pub(in crate::exec) async fn info_queues(
@@ -46,7 +46,7 @@ pub(in crate::exec) async fn info_queues(
     Ok(Value::Array(rows.collect()))
 }
 
-fn may_know(rights: &Rights<'_>, topic: &Topic, queue: &Queue) -> bool {
+pub(in crate::exec) fn may_know(rights: &Rights<'_>, topic: &Topic, queue: &Queue) -> bool {
     let knows_group = match queue.share_database() {
         Some(database) => rights.may_group(Action::Describe, Scope::Database(database), &queue.group),
         None => rights.access.may_message_group(Action::Describe, topic, &queue.group),

@@ -34,7 +34,6 @@ pub async fn run(clients: Clients) {
     let letters = DeadLetterTopic {
         path: ["shop", "orders", LETTERS].map(String::from),
         name: LETTERS.into(),
-        user: None,
     };
     let changes = [
         (GroupSetting::LockDuration, LOCK_MS.into()),

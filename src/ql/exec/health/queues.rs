@@ -1,0 +1,55 @@
+//! Queues that stop because their dead letters are not written.
+
+use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING};
+use crate::exec::queues::{MAX_PARTITIONS, may_know};
+use crate::exec::rights::Rights;
+use broker::Broker;
+use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
+
+const TOPIC_ADVICE: &str = "Declare the dead-letter topic, or choose another one.";
+const WRITE_ADVICE: &str =
+    "If this lasts, check the dead-letter topic's leaders and the quota of its database. The log has the reason.";
+
+/// Queues whose leaders do not answer are left out.
+pub(super) async fn queue_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
+    let state = rights.state;
+    let mut queues: Vec<_> = state
+        .queues()
+        .filter(|queue| state.queue_rules(queue).dead_letters.is_some())
+        .filter_map(|queue| Some((state.topic_by_id(queue.topic)?, queue)))
+        .filter(|(topic, queue)| may_know(rights, topic, queue))
+        .collect();
+    // If there are too many to inspect, those with a known fault come first.
+    queues.sort_by_cached_key(|(_, queue)| fault(state, queue).is_none());
+    let mut partitions = 0;
+    queues.retain(|(topic, queue)| {
+        let has_room = partitions < MAX_PARTITIONS;
+        partitions += queue.partitions(topic).len();
+        has_room
+    });
+    let statuses = tokio::time::timeout(GROUPS_TIMEOUT, broker.queue_statuses(&queues)).await;
+    queues
+        .into_iter()
+        .zip(statuses.unwrap_or_default())
+        .filter_map(|((topic, queue), status)| problem(state, topic, queue, status?.unwritten))
+        .take(MAX_GROUPS)
+        .collect()
+}
+
+fn fault(state: &CatalogState, queue: &Queue) -> Option<DeadLetterFault> {
+    state.queue_rules(queue).dead_letters?.find(state, queue.topic).err()
+}
+
+fn problem(state: &CatalogState, topic: &Topic, queue: &Queue, unwritten: i64) -> Option<Problem> {
+    let limit = state.queue_rules(queue).max_unfinished;
+    let is_stopped = limit.is_some_and(|limit| unwritten >= i64::from(limit));
+    let (reason, advice) = match fault(state, queue) {
+        Some(fault) if unwritten > 0 => (fault.to_string(), TOPIC_ADVICE),
+        None if is_stopped => ("its dead letters are not written yet".to_owned(), WRITE_ADVICE),
+        _ => return None,
+    };
+    let subject = format!("queue {}", queue.group);
+    let verb = if is_stopped { "has stopped" } else { "will stop" };
+    let what = format!("the {subject} on {} {verb}: {reason}", topic.full_name());
+    Some(Problem::new(WARNING, &subject, what, advice))
+}
