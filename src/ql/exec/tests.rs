@@ -3,6 +3,7 @@
 mod compaction;
 mod data;
 mod declarations;
+mod grants;
 mod groups;
 mod members;
 mod overviews;
