@@ -12,6 +12,7 @@
 mod access;
 mod attempts;
 mod audit;
+pub mod group_names;
 mod hasher;
 mod password;
 mod principal;

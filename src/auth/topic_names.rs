@@ -75,7 +75,7 @@ enum NameForm {
 #[derive(Clone, Debug, Default)]
 pub struct TopicNames {
     /// Namespace and database of short names. Always set with plain names.
-    database: Option<(String, String)>,
+    pub(crate) database: Option<(String, String)>,
     form: NameForm,
 }
 
