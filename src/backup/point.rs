@@ -11,7 +11,7 @@ use broker::AppendClockRow;
 use broker::StoredReader;
 use broker::queues::QueuePartition;
 use bytes::Bytes;
-use cluster::catalog::{Queue, SavedCatalog, Topic};
+use cluster::catalog::{Queue, SavedCatalog, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{DatabaseId, PartitionId};
 
@@ -135,7 +135,7 @@ impl Point {
         });
         self.readers.retain(|(database, _), reader| {
             reader.positions.retain(|id, _| !ids.contains(&id.topic));
-            !reader.is_empty() && self.declarations.coordinator_range(*database).is_some()
+            !reader.is_empty() && self.declarations.has_scope(Scope::of_storage_id(*database))
         });
         self.dropped.extend(gone.iter().map(|topic| DroppedTopic {
             name: topic.full_name(),

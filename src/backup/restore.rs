@@ -230,7 +230,7 @@ async fn fill(backup: &Backup, restore: &Restore) -> Result<BackupCommand> {
     let spec = &restore.spec;
     let point = &backup.repeat(|| read_source(backup, spec)).await?;
     let skipped = records::restore(backup, restore, point).await?;
-    let (groups, queues) = backup.repeat(|| readers::restore(backup, restore, point)).await?;
+    let queues = backup.repeat(|| readers::restore(backup, restore, point)).await?;
     let saved = match spec.topic {
         None => point.declarations.with_topics(std::iter::empty()),
         Some(_) => SavedCatalog::default(),
@@ -238,7 +238,6 @@ async fn fill(backup: &Backup, restore: &Restore) -> Result<BackupCommand> {
     Ok(BackupCommand::FinishRestore {
         id: spec.id,
         saved,
-        groups,
         queues,
         skipped,
     })

@@ -174,8 +174,8 @@ async fn changed_readers(
     token: u64,
 ) -> Result<Vec<SavedReader>> {
     let ranges: BTreeSet<RangeId> = catalog
-        .group_databases()
-        .filter_map(|id| catalog.coordinator_range(id))
+        .scopes()
+        .filter_map(|home| catalog.coordinator_range(home.storage_id()))
         .collect();
     let lists = try_join_all(ranges.iter().map(|range| async move {
         let query = ReaderQuery {

@@ -53,11 +53,9 @@ fn topics(reply: &CatalogReply) -> Vec<TopicId> {
     match reply {
         CatalogReply::Topic(topic) => vec![topic.id],
         CatalogReply::Together(replies) => replies.iter().flat_map(topics).collect(),
-        CatalogReply::Done
-        | CatalogReply::Store(_)
-        | CatalogReply::Broker(_)
-        | CatalogReply::Database(_)
-        | CatalogReply::ProducerIds(_) => Vec::new(),
+        CatalogReply::Done | CatalogReply::Store(_) | CatalogReply::Broker(_) | CatalogReply::ProducerIds(_) => {
+            Vec::new()
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use super::declare::Declarations;
 use super::ranges::Ranges;
 use super::{AccessError, DeleteError, OffsetQuery};
 use crate::reads::queries::Queries;
-use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply, Requester, Topic};
+use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply, Requester, Scope, Topic};
 use partition_log::Offset;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,11 +51,11 @@ impl Deleter {
     ///
     /// `by`: the drop is refused if this user's rights have changed. `None`: no rights are checked.
     pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {
-        let coordinator_range = self
-            .catalog
-            .view()
-            .namespace_by_id(topic.namespace)
-            .map(|n| n.coordinator);
+        let view = self.catalog.view();
+        let homes = view.scopes_around(Scope::Database(topic.database));
+        let coordinators: Vec<_> = homes
+            .filter_map(|home| view.coordinator_range(home.storage_id()))
+            .collect();
         let command = CatalogCommand::DropTopic { topic: topic.id };
         // Use the final row: the caller's may be outdated and have fewer partitions.
         let (reply, declared) = self.declarations.declare_local(command.on_behalf_of(by)).await?;
@@ -63,7 +63,7 @@ impl Deleter {
             CatalogReply::Topic(last) => last,
             _ => topic,
         };
-        let ranges: BTreeSet<RangeId> = last.partitions.iter().copied().chain(coordinator_range).collect();
+        let ranges: BTreeSet<RangeId> = last.partitions.iter().copied().chain(coordinators).collect();
         let drops = ranges
             .into_iter()
             .map(|range| self.ranges.drop_in_range(range, last.id));

@@ -3,7 +3,7 @@
 use crate::DeadLetterWriter;
 use broker::AppendBatch;
 use broker::queues::{QueueAnswer, QueueError, QueueRecord, RecordState};
-use cluster::catalog::{CatalogState, GroupSetting, Queue, Scope, Topic};
+use cluster::catalog::{CatalogState, GroupSetting, Queue, Topic};
 use ql::exec::{record_memory, record_value};
 use ql::json::{Document, TYPES_HEADER};
 use ql::{MessagePosition, Object};
@@ -48,7 +48,7 @@ impl LetterFormat {
         (source, partition): (&Topic, u32),
         topic: &Arc<Topic>,
     ) -> Self {
-        let (name, layout) = match queue.share_database().map(Scope::Database) {
+        let (name, layout) = match queue.share_home() {
             Some(home) => {
                 let copies_record = state
                     .group_settings(home, &queue.group)

@@ -39,12 +39,6 @@ impl PendingCommits {
         PendingCommit(self.clone(), commit)
     }
 
-    /// Whether a commit of the group is pending.
-    pub(super) fn has_any(&self, database: DatabaseId, group: &Arc<str>) -> bool {
-        let all = (database, group.clone(), 0)..(database, group.clone(), u64::MAX);
-        self.0.borrow().commits.range(all).next().is_some()
-    }
-
     /// Waits until all commits of the group that are pending now have finished. Does not wait for later ones.
     pub(super) async fn settled(&self, database: DatabaseId, group: &Arc<str>) {
         let before = (database, group.clone(), self.0.borrow().next);

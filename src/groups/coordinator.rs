@@ -20,7 +20,7 @@ use super::consumer::ResolveJob;
 use super::expiry;
 use super::group::{Group, GroupLimits};
 use super::member::{Millis, NEVER, RemovedMember, Ticket};
-use super::placement::{GroupAddress, GroupPlacement};
+use super::placement::{CoordinatorTerm, GroupAddress, GroupPlacement};
 use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
 use super::topics::TopicView;
@@ -36,7 +36,6 @@ use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::ids::DatabaseId;
 use storage::ids::RangeId;
 use storage::tasks;
 use tokio::sync::Semaphore;
@@ -98,10 +97,10 @@ pub(super) struct LiveGroup {
     /// If a waiting request is dropped, the caller learns that this node no longer coordinates the group.
     waiting: HashMap<Ticket, oneshot::Sender<(GroupEffect, Durable)>>,
     last_ticket: u64,
-    /// A group without a database is not stored.
+    /// `None` in a store without namespaces.
     writer: Option<GroupWriter>,
     /// The term of the coordinator range's leadership in which this state was created.
-    term: u64,
+    term: CoordinatorTerm,
     /// When the timer will fire.
     scheduled: Millis,
     /// When the group, if it stays empty, is removed from memory.
@@ -259,25 +258,26 @@ impl Coordinator {
     pub(super) async fn step<R>(
         &self,
         address: &GroupAddress,
-        home: Scope,
         payer: Option<Account>,
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
     ) -> Result<GroupLookup<R>, GroupError> {
+        let home = address.home;
         self.coordinated(home).await?;
         let stepped = {
             let mut groups = self.groups.lock();
-            let key = self.find(&mut groups, address, home)?;
+            let key = (home, address.group.clone());
+            self.load(&mut groups, &key)?;
             self.run(&mut groups, &key, payer, step)
         };
         if let Some((result, durable)) = stepped {
             durable.wait().await?;
             return Ok(GroupLookup::Live(result));
         }
-        let Some(database) = home.database() else {
+        let Some(database) = self.placement.storage(home) else {
             return self.placement.term(home).map(|_| GroupLookup::Stored(None));
         };
         self.broker.positions.read_barrier(database).await?;
-        let metadata = self.stored_metadata(database, &address.group);
+        let metadata = self.stored_metadata(home, &address.group);
         // A node that has given up its copy meanwhile finds nothing.
         self.placement.term(home)?;
         Ok(GroupLookup::Stored(metadata))
@@ -388,11 +388,11 @@ impl Coordinator {
             live.forget_at = now + UNSAVED_GRACE;
         }
         let is_forgotten = live.forget_at <= now;
-        if self.placement.term(key.0) != Ok(term) {
+        if self.placement.leadership(key.0) != Ok(term) {
             groups.remove(key);
         } else if is_forgotten {
             groups.remove(key);
-            self.forget(key, term);
+            self.forget(key, term.1);
         } else {
             self.run(&mut groups, key, None, |_, _| ());
         }
@@ -412,11 +412,13 @@ impl Coordinator {
             .retain(|range, last| is_led(*range, last.term));
         // Many groups share few homes.
         let mut terms = HashMap::new();
-        self.remove_where(|home, term| *terms.entry(home).or_insert_with(|| self.placement.term(home)) != Ok(term));
+        self.remove_where(|home, term| {
+            *terms.entry(home).or_insert_with(|| self.placement.leadership(home)) != Ok(term)
+        });
     }
 
     /// Removes the groups from memory whose home and term match.
-    pub(super) fn remove_where(&self, mut matches: impl FnMut(Scope, u64) -> bool) {
+    pub(super) fn remove_where(&self, mut matches: impl FnMut(Scope, CoordinatorTerm) -> bool) {
         let mut groups = self.groups.lock();
 
         let keys = groups.by_key.iter().filter(|(key, live)| matches(key.0, live.term));
@@ -426,8 +428,8 @@ impl Coordinator {
         drop(groups);
     }
 
-    pub(super) fn is_in_memory(&self, database: DatabaseId, group: &Arc<str>) -> bool {
-        let key = (Scope::Database(database), group.clone());
+    pub(super) fn is_in_memory(&self, home: Scope, group: &Arc<str>) -> bool {
+        let key = (home, group.clone());
         self.groups.lock().by_key.contains_key(&key)
     }
 }

@@ -197,17 +197,6 @@ impl Group {
         }
     }
 
-    /// Prepares the group for another home. The next write stores all of it.
-    pub(crate) fn mark_moved(&mut self) {
-        match self {
-            Self::Classic(group) => group.is_unsaved = true,
-            Self::Consumer(group) | Self::Share(group) => {
-                group.mark_unsaved();
-                group.subscriptions.abandon_job();
-            }
-        }
-    }
-
     /// Takes the answers to waiting requests, and the members that were removed.
     pub(crate) fn take_effects(&mut self) -> (Vec<GroupEffect>, Vec<RemovedMember>) {
         either!(self, group => (std::mem::take(&mut group.effects), std::mem::take(&mut group.removed)))

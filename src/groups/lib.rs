@@ -5,7 +5,7 @@
 //!                                                    \--> responses, which wait until the rows are durable
 //! ```
 //!
-//! A group lives in a database. The coordinator range of its namespace stores its members and committed offsets under
+//! A group has a home and an id. The coordinator range of its home stores its members and committed offsets under
 //! the reader `kafka:<group>`. The next coordinator continues from there.
 
 mod answer;
@@ -43,6 +43,6 @@ pub use list::ListedGroup;
 pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberClaim, SyncRequest};
 pub use offsets::PartitionCommit;
 pub use pages::{GroupPages, GroupSummary, home_of};
-pub use placement::{GroupAddress, GroupPlacement, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name};
+pub use placement::{GroupAddress, GroupPlacement, MAX_READER_NAME, group_of_reader, reader_name};
 pub use share::OffsetReset;
 pub use topics::check_pattern;

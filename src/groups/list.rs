@@ -17,7 +17,7 @@ pub(super) const PAGE_GROUPS: usize = 1000;
 pub struct ListedGroup {
     /// The group id.
     pub group: Arc<str>,
-    /// Its database, or the scope of its users while it has none.
+    /// The database, the namespace or the store that it belongs to.
     pub home: Scope,
     /// The group's type.
     pub group_type: GroupType,
@@ -49,7 +49,7 @@ impl Coordinator {
                 // Another member coordinates the home, maybe only since a moment ago.
                 Err(GroupError::NotCoordinator) => {}
                 // The home stores nothing, or has no coordinator until its members return. List the other groups anyway.
-                Err(_) if home.database().is_none() || !self.placement.can_be_coordinated(home) => {}
+                Err(_) if self.placement.storage(home).is_none() || !self.placement.can_be_coordinated(home) => {}
                 Err(refusal) => return Err(refusal),
             }
             if listed.len() >= PAGE_GROUPS {
@@ -64,11 +64,12 @@ impl Coordinator {
         self.placement.term(home)?;
         self.coordinated_now(home).await?;
         let select = |reader: &StoredReader| (reader.group.clone().unwrap_or_default(), !reader.members.is_empty());
-        let stored = home
-            .database()
-            .map(|id| self.broker.positions.local_page(id, &reader_name(from), most, select));
+        let stored = self
+            .broker
+            .positions
+            .local_page(home.storage_id(), &reader_name(from), most, select);
         let mut rows = BTreeMap::new();
-        for (reader, (metadata, has_members)) in stored.unwrap_or_default() {
+        for (reader, (metadata, has_members)) in stored {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
                 break;
             };
@@ -86,10 +87,7 @@ impl Coordinator {
             );
         }
         let catalog = self.broker.catalog().view();
-        let queues = home
-            .database()
-            .into_iter()
-            .flat_map(|database| catalog.share_queues_from(database, from));
+        let queues = catalog.share_queues_from(home, from);
         for group in queues.map(|queue| &queue.group).dedup().take(most) {
             rows.insert(
                 group.clone(),

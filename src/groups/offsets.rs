@@ -11,11 +11,10 @@ use super::member::MemberClaim;
 use super::placement::{GroupAddress, reader_name};
 use broker::StoredReader;
 use broker::{MemberRows, Position, ReaderChange};
-use cluster::catalog::Scope;
 use cluster::lease::Origin;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::{DatabaseId, PartitionId};
+use storage::ids::PartitionId;
 
 /// A partition in an OffsetCommit request.
 #[derive(Clone, Debug)]
@@ -47,25 +46,10 @@ impl Coordinator {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
-        let home = self.placement.record_home(address).await?;
-        let term = self.coordinated(home).await?;
-        let begun = home
-            .database()
-            .map(|database| self.commits.begin(database, &address.group));
-        self.check_commit(address, home, claim, &mut commits).await?;
-        // Until its first offsets, a group may look unused, and this node's catalog may not show that its record is being
-        // removed. The pending commit stops later removals.
-        if let Some(database) = home.database()
-            && self.is_first_commit(address, database, &commits)
-        {
-            if self.placement.record(address, database).await? != home {
-                return Err(GroupError::NotCoordinator);
-            }
-            // The member may have lost its partitions meanwhile.
-            self.check_commit(address, home, claim, &mut commits).await?;
-        }
-        // The request has no partitions, so there is nothing to write.
-        let Some(database) = home.database() else { return Ok(()) };
+        let database = address.home.storage_id();
+        let term = self.coordinated(address.home).await?;
+        let begun = self.commits.begin(database, &address.group);
+        self.check_commit(address, claim, &mut commits).await?;
         let now = self.broker.now_ms();
         let changes = commits.into_iter().map(|c| match c.offset {
             Offset(..0) => ReaderChange::Delete(c.partition),
@@ -98,16 +82,15 @@ impl Coordinator {
     async fn check_commit(
         &self,
         address: &GroupAddress,
-        home: Scope,
         claim: &MemberClaim,
         commits: &mut Vec<PartitionCommit>,
     ) -> Result<(), GroupError> {
         let topics = self.topics();
-        let checked = self.step(address, home, None, |live, now| {
+        let checked = self.step(address, None, |live, now| {
             live.group.check_commit(claim, commits, &topics, now)
         });
         match checked.await? {
-            GroupLookup::Live(checked) => self.confirm_refusal(home, checked.err()).await.and(checked),
+            GroupLookup::Live(checked) => self.confirm_refusal(address.home, checked.err()).await.and(checked),
             GroupLookup::Stored(Some(stored)) if stored.is_share => Err(GroupError::WrongType),
             // A group without members accepts only commits that claim no membership.
             GroupLookup::Stored(_) if claim.generation < 0 => Ok(()),
@@ -116,19 +99,10 @@ impl Coordinator {
         }
     }
 
-    /// Whether these are the first offsets of a group that needs a record. The users of a database find theirs without one.
-    fn is_first_commit(&self, address: &GroupAddress, database: DatabaseId, commits: &[PartitionCommit]) -> bool {
-        let has_offsets = |stored: &StoredReader| !stored.positions.is_empty();
-        let reader = reader_name(&address.group);
-        address.scope != Scope::Database(database)
-            && commits.iter().any(|commit| commit.offset >= Offset(0))
-            && self.broker.positions.local_reader(database, &reader, has_offsets) != Some(true)
-    }
-
     /// The group's committed offsets, including all commits accepted before. Empty for an unknown group. If they can't
     /// be read, this is an error, never an empty result.
     pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, Position>, GroupError> {
-        let Some(database) = address.home_with_topics(&self.broker.catalog().view()).database() else {
+        let Some(database) = self.placement.storage(address.home) else {
             return Ok(BTreeMap::new());
         };
         self.commits.settled(database, &address.group).await;
@@ -139,7 +113,7 @@ impl Coordinator {
 
     /// What `select` takes from this node's copy of the group's stored state.
     fn local<T>(&self, address: &GroupAddress, select: impl FnOnce(&StoredReader) -> T) -> Option<T> {
-        let database = address.home_with_topics(&self.broker.catalog().view()).database()?;
+        let database = address.home.storage_id();
         self.broker
             .positions
             .local_reader(database, &reader_name(&address.group), select)
@@ -166,7 +140,7 @@ impl Coordinator {
 
     /// About how many bytes a description of the group has.
     pub fn description_bytes(&self, address: &GroupAddress) -> usize {
-        let key = (self.placement.home(address), address.group.clone());
+        let key = (address.home, address.group.clone());
         self.groups.lock().by_key.get(&key).map_or(0, |live| live.group.bytes())
     }
 
@@ -191,9 +165,9 @@ impl Coordinator {
     }
 
     async fn snapshot(&self, address: &GroupAddress) -> Result<Option<GroupSnapshot>, GroupError> {
-        let (topics, home) = (self.topics(), self.placement.home(address));
+        let (topics, home) = (self.topics(), address.home);
         self.coordinated_now(home).await?;
-        let taken = self.step(address, home, None, |live, _| live.group.snapshot(&topics));
+        let taken = self.step(address, None, |live, _| live.group.snapshot(&topics));
         Ok(match taken.await? {
             GroupLookup::Live(snapshot) => Some(snapshot),
             GroupLookup::Stored(stored) => {
@@ -204,22 +178,18 @@ impl Coordinator {
 
     /// Deletes a group with its offsets or queues. The group must have no members.
     pub async fn delete(&self, address: &GroupAddress) -> Result<(), GroupError> {
-        let home = self.placement.home(address);
+        let home = address.home;
         let term = self.coordinated_now(home).await?;
-        let found = self.step(address, home, None, |_, _| ()).await?;
+        let found = self.step(address, None, |_, _| ()).await?;
         let is_unknown = matches!(found, GroupLookup::Stored(None));
         self.groups.lock().unload(&(home, address.group.clone()))?;
-        if let Some(database) = home.database() {
-            if !is_unknown {
-                self.drop_queues(database, &address.group, |_| true).await?;
-                let (name, changes) = (reader_name(&address.group), vec![ReaderChange::DeleteAll]);
-                self.broker.positions.change_in(term, database, &name, changes).await?;
-            }
-            self.remove_records(database, std::slice::from_ref(&address.group))
-                .await;
-        }
         if is_unknown {
             return Err(GroupError::UnknownGroup);
+        }
+        if let Some(database) = self.placement.storage(home) {
+            self.drop_queues(home, &address.group, |_| true).await?;
+            let (name, changes) = (reader_name(&address.group), vec![ReaderChange::DeleteAll]);
+            self.broker.positions.change_in(term, database, &name, changes).await?;
         }
         Ok(())
     }
@@ -237,10 +207,8 @@ impl Coordinator {
 
     /// Deletes the group's offsets in these partitions.
     pub async fn delete_offsets(&self, address: &GroupAddress, partitions: Vec<PartitionId>) -> Result<(), GroupError> {
-        let Some(database) = self.placement.home(address).database() else {
-            return Ok(());
-        };
-        let term = self.coordinated(Scope::Database(database)).await?;
+        let database = address.home.storage_id();
+        let term = self.coordinated(address.home).await?;
         let changes = partitions.into_iter().map(ReaderChange::Delete).collect();
         let (positions, reader) = (&self.broker.positions, reader_name(&address.group));
         Ok(positions.change_in(term, database, &reader, changes).await?)

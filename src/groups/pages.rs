@@ -23,7 +23,7 @@ use storage::ids::{NodeId, PartitionId};
 /// A page ends with the group that brings it to this many positions and topics. They take about a MiB.
 const PAGE_POSITIONS: usize = 50_000;
 
-/// The database of a group, or the scope of its users while it has none.
+/// The database, the namespace or the store that a group belongs to.
 pub fn home_of(group: &GroupSummary) -> Scope {
     decode_scope(group.home)
 }
@@ -72,7 +72,7 @@ impl GroupPages<'_> {
 }
 
 impl Coordinator {
-    /// All groups within a scope, or those of one name: several databases can have one.
+    /// All groups within a scope, or those of one name: several homes can have one.
     ///
     /// # Errors
     /// See [`crate::GroupPlacement::other_coordinators`].
@@ -118,10 +118,10 @@ impl Coordinator {
                 .map(|(id, position)| commit(*id, position))
                 .collect()
         };
-        let stored = row
-            .home
-            .database()
-            .and_then(|id| self.broker.positions.local_reader(id, &reader_name(&row.group), select));
+        let stored = self
+            .broker
+            .positions
+            .local_reader(row.home.storage_id(), &reader_name(&row.group), select);
         let commits: Vec<Commit> = stored.unwrap_or_default();
 
         let snapshot = {

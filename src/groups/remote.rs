@@ -7,7 +7,7 @@
 
 use super::answer::{GroupDescription, GroupError, GroupState};
 use super::coordinator::Coordinator;
-use super::placement::{GroupAddress, TopicEffect};
+use super::placement::GroupAddress;
 use cluster::catalog::Scope;
 use cluster::forward::{ForwardEndpoint, HandlerError};
 use cluster::peer::proto::{self, GroupAnswer, GroupQuery, peer_answer::Part, peer_request::Request};
@@ -21,12 +21,12 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 impl Coordinator {
     /// [`Coordinator::describe`] for a group on any coordinator.
     pub async fn describe_anywhere(&self, address: &GroupAddress) -> Result<Option<GroupDescription>, GroupError> {
-        let Some(node) = self.placement.remote_coordinator(address, TopicEffect::Nothing).await? else {
+        let Some(node) = self.placement.remote_coordinator(address.home)? else {
             return self.describe(address).await;
         };
         let query = Request::Group(GroupQuery {
             group: address.group.to_string(),
-            home: Some(encode_scope(self.placement.home(address))),
+            home: Some(encode_scope(address.home)),
         });
         let answer = self.broker.forward().request(node, query, ANSWER_TIMEOUT).await;
         if let Ok(Part::Group(answer)) = answer {

@@ -6,8 +6,6 @@ use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
 use super::member::{JoinRequest, LeavingMember, MAX_METADATA_BYTES, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
 use broker::GroupMetadata;
-use cluster::catalog::Scope;
-use storage::ids::PartitionId;
 
 impl Coordinator {
     /// JoinGroup. Waits for the rebalance.
@@ -29,7 +27,6 @@ impl Coordinator {
         if session < bounds.start().as_millis() || session > bounds.end().as_millis() {
             return Err(GroupError::InvalidSessionTimeout);
         }
-        let home = self.placement.record_home_for_join(address).await?;
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now: Millis| {
             let (ticket, answer) = live.wait();
@@ -38,12 +35,12 @@ impl Coordinator {
         };
         // A group without members can't know a member id.
         let answer = if join.member_id.is_empty() {
-            self.on_joining(address, home, GroupMetadata::default(), step).await?
+            self.on_joining(address, GroupMetadata::default(), step).await?
         } else {
-            self.on_member(address, home, step).await?
+            self.on_member(address, step).await?
         };
         match answer.await? {
-            GroupEffect::Joined(_, answer) => self.confirm_refusal(home, answer.error).await.map(|()| answer),
+            GroupEffect::Joined(_, answer) => self.confirm_refusal(address.home, answer.error).await.map(|()| answer),
             GroupEffect::Synced(..) => Err(GroupError::NotCoordinator),
         }
     }
@@ -54,14 +51,14 @@ impl Coordinator {
     }
 
     async fn try_sync(&self, address: &GroupAddress, sync: SyncRequest) -> Result<SyncAnswer, GroupError> {
-        let (home, topics) = (self.placement.home(address), self.topics());
-        let answer = self.on_member(address, home, |live, now| {
+        let topics = self.topics();
+        let answer = self.on_member(address, |live, now| {
             let (ticket, answer) = live.wait();
             live.group.sync(sync, ticket, &topics, now);
             Ok(answer)
         });
         match answer.await?.await? {
-            GroupEffect::Synced(_, answer) => self.confirm_refusal(home, answer.error).await.map(|()| answer),
+            GroupEffect::Synced(_, answer) => self.confirm_refusal(address.home, answer.error).await.map(|()| answer),
             GroupEffect::Joined(..) => Err(GroupError::NotCoordinator),
         }
     }
@@ -70,7 +67,7 @@ impl Coordinator {
     pub async fn heartbeat(&self, address: &GroupAddress, claim: &MemberClaim) -> Result<(), GroupError> {
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now| live.group.heartbeat(claim, &topics, now);
-        self.on_member(address, self.placement.home(address), step).await
+        self.on_member(address, step).await
     }
 
     /// LeaveGroup. Returns a result for each entry.
@@ -79,9 +76,7 @@ impl Coordinator {
         address: &GroupAddress,
         leaving: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-        let left = self.on_member(address, self.placement.home(address), |live, now| {
-            Ok(live.group.leave(leaving, now))
-        });
+        let left = self.on_member(address, |live, now| Ok(live.group.leave(leaving, now)));
         match left.await {
             Err(GroupError::UnknownMember) => Ok(vec![Err(GroupError::UnknownMember); leaving.len()]),
             other => other,
@@ -95,8 +90,12 @@ impl Coordinator {
         request: &ConsumerHeartbeat,
     ) -> Result<HeartbeatAnswer, GroupError> {
         let (topics, arrived) = (self.topics(), self.clock.now());
-        let home = self.heartbeat_home(address, request).await?;
-        let settings = self.broker.catalog().view().group_settings(home, &address.group);
+        check_size(address, request)?;
+        let settings = self
+            .broker
+            .catalog()
+            .view()
+            .group_settings(address.home, &address.group);
         let timing = Timing::new(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| {
             let group = match request.epoch {
@@ -106,68 +105,27 @@ impl Coordinator {
             group.heartbeat(request, timing, &topics, now)
         };
         let mut answer = match request.epoch {
-            0 => self.on_joining(address, home, GroupMetadata::default(), step).await?,
-            _ => self.on_member(address, home, step).await?,
+            0 => self.on_joining(address, GroupMetadata::default(), step).await?,
+            _ => self.on_member(address, step).await?,
         };
         answer.interval = self
             .slow_answers
             .lock()
             .interval(answer.interval, timing, arrived, self.clock.now());
-        self.decide_home(address, home, answer.assignment.as_deref().unwrap_or_default())
-            .await?;
         Ok(answer)
-    }
-
-    /// Checks the size of a heartbeat, and finds the home of its group.
-    pub(super) async fn heartbeat_home(
-        &self,
-        address: &GroupAddress,
-        request: &ConsumerHeartbeat,
-    ) -> Result<Scope, GroupError> {
-        if address.is_too_long() {
-            return Err(GroupError::InvalidGroupId);
-        }
-        if request.bytes() > MAX_METADATA_BYTES {
-            return Err(GroupError::MemberTooLarge);
-        }
-        self.placement.record_home_for_join(address).await
-    }
-
-    /// A group without a database is not stored, so its members must not get partitions. Its first topic, which a pattern
-    /// has matched or which was created later, now decides the database. The member asks again there.
-    pub(super) async fn decide_home(
-        &self,
-        address: &GroupAddress,
-        home: Scope,
-        assigned: &[PartitionId],
-    ) -> Result<(), GroupError> {
-        if home.database().is_none()
-            && let [first, ..] = assigned
-            && let Some(topic) = self.broker.catalog().view().topic_by_id(first.topic)
-        {
-            let address = GroupAddress {
-                topic_database: Some(topic.database),
-                ..address.clone()
-            };
-            if self.placement.record_home_for_join(&address).await? != home {
-                return Err(GroupError::NotCoordinator);
-            }
-        }
-        Ok(())
     }
 
     /// Runs the step of a new member. Creates the group if it must, with the metadata `new`.
     pub(super) async fn on_joining<R>(
         &self,
         address: &GroupAddress,
-        home: Scope,
         new: GroupMetadata,
         step: impl Fn(&mut LiveGroup, Millis) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         loop {
-            match self.step(address, home, Some(address.account), &step).await? {
+            match self.step(address, Some(address.account), &step).await? {
                 GroupLookup::Live(result) => return result,
-                GroupLookup::Stored(_) => self.create(address, home, new.clone())?,
+                GroupLookup::Stored(_) => self.create(address, new.clone())?,
             }
         }
     }
@@ -176,18 +134,29 @@ impl Coordinator {
     pub(super) async fn on_member<R>(
         &self,
         address: &GroupAddress,
-        home: Scope,
         step: impl FnOnce(&mut LiveGroup, Millis) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         if address.group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        match self.step(address, home, Some(address.account), step).await? {
+        match self.step(address, Some(address.account), step).await? {
             GroupLookup::Live(result) => {
-                self.confirm_refusal(home, result.as_ref().err().copied()).await?;
+                self.confirm_refusal(address.home, result.as_ref().err().copied())
+                    .await?;
                 result
             }
             GroupLookup::Stored(_) => Err(GroupError::UnknownMember),
         }
     }
+}
+
+/// Checks the size of a heartbeat of KIP-848 or KIP-932.
+pub(super) fn check_size(address: &GroupAddress, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
+    if address.is_too_long() {
+        return Err(GroupError::InvalidGroupId);
+    }
+    if request.bytes() > MAX_METADATA_BYTES {
+        return Err(GroupError::MemberTooLarge);
+    }
+    Ok(())
 }

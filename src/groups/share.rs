@@ -8,12 +8,13 @@ use crate::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing, as_share};
 use crate::coordinator::{Coordinator, LiveGroup};
 use crate::group::Group;
 use crate::placement::GroupAddress;
+use crate::requests::check_size;
 use auth::{AccessRights, AccessTarget, Action};
 use broker::{GroupMetadata, OffsetQuery, PartitionQuery};
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, GroupSetting, Queue, QueueKind, Scope, Topic};
 use jiff::{Span, SpanRelativeTo};
 use std::sync::Arc;
-use storage::ids::{DatabaseId, TopicId};
+use storage::ids::TopicId;
 
 /// Where a share group begins in a topic: `share.auto.offset.reset`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,8 +56,12 @@ impl Coordinator {
     ) -> Result<HeartbeatAnswer, GroupError> {
         let view = self.topics();
         let arrived = self.clock.now();
-        let home = self.heartbeat_home(address, request).await?;
-        let settings = self.broker.catalog().view().group_settings(home, &address.group);
+        check_size(address, request)?;
+        let settings = self
+            .broker
+            .catalog()
+            .view()
+            .group_settings(address.home, &address.group);
         let timing = Timing::of_share_group(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| match &mut live.group {
             Group::Share(group) => group.share_heartbeat(request, timing, &view, now),
@@ -64,27 +69,23 @@ impl Coordinator {
         };
         let (mut answer, topics) = match request.epoch {
             0 => {
-                self.on_joining(address, home, as_share(GroupMetadata::default()), step)
+                self.on_joining(address, as_share(GroupMetadata::default()), step)
                     .await?
             }
-            _ => self.on_member(address, home, step).await?,
+            _ => self.on_member(address, step).await?,
         };
-        self.decide_home(address, home, answer.assignment.as_deref().unwrap_or_default())
-            .await?;
-        if let Some(database) = home.database() {
-            let missing = topics
-                .into_iter()
-                .filter(|topic| view.state.share_queue(database, &address.group, *topic).is_none());
-            let may_read = |topic: &&Arc<Topic>| {
-                let rights = AccessRights::of(&view.state, request.client.user);
-                rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic)))
-            };
-            let missing: Vec<_> = missing
-                .filter_map(|topic| view.state.topic_by_id(topic))
-                .filter(may_read)
-                .collect();
-            Box::pin(self.define_queues(address, database, &missing)).await?;
-        }
+        let missing = topics
+            .into_iter()
+            .filter(|topic| view.state.share_queue(address.home, &address.group, *topic).is_none());
+        let may_read = |topic: &&Arc<Topic>| {
+            let rights = AccessRights::of(&view.state, request.client.user);
+            rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic)))
+        };
+        let missing: Vec<_> = missing
+            .filter_map(|topic| view.state.topic_by_id(topic))
+            .filter(may_read)
+            .collect();
+        Box::pin(self.define_queues(address, &missing)).await?;
         answer.interval = self
             .slow_answers
             .lock()
@@ -93,34 +94,21 @@ impl Coordinator {
     }
 
     /// Prepares a reset: checks that the group has no members, and gives it a queue on each topic. That may create the group
-    /// (KAFKA-19662). Returns its database, if it has one.
-    pub async fn prepare_share_reset(
-        &self,
-        address: &GroupAddress,
-        topics: &[&Arc<Topic>],
-    ) -> Result<Option<DatabaseId>, GroupError> {
-        let database = self.placement.record_home(address).await?.database();
+    /// (KAFKA-19662).
+    pub async fn prepare_share_reset(&self, address: &GroupAddress, topics: &[&Arc<Topic>]) -> Result<(), GroupError> {
+        if address.is_too_long() {
+            return Err(GroupError::InvalidGroupId);
+        }
         match self.check_empty_share_group(address).await {
-            Ok(()) | Err(GroupError::UnknownGroup) => {}
-            Err(refusal) => return Err(refusal),
+            Ok(()) | Err(GroupError::UnknownGroup) => self.define_queues(address, topics).await,
+            Err(refusal) => Err(refusal),
         }
-        if let Some(database) = database {
-            self.define_queues(address, database, topics).await?;
-            // Until it had queues, the group was unused, so a sweep may have removed the record of its home.
-            if self.placement.record(address, database).await?.database() != Some(database) {
-                return Err(GroupError::NotCoordinator);
-            }
-        }
-        Ok(database)
     }
 
     /// Drops the queues that a share group without members has on these topics.
     pub async fn delete_share_offsets(&self, address: &GroupAddress, topics: &[TopicId]) -> Result<(), GroupError> {
         self.check_empty_share_group(address).await?;
-        let Some(database) = self.placement.home(address).database() else {
-            return Ok(());
-        };
-        self.drop_queues(database, &address.group, |topic| topics.contains(&topic))
+        self.drop_queues(address.home, &address.group, |topic| topics.contains(&topic))
             .await
     }
 
@@ -136,25 +124,20 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn has_queues(&self, database: DatabaseId, group: &str) -> bool {
-        self.broker
-            .catalog()
-            .view()
-            .share_queues(database, group)
-            .next()
-            .is_some()
+    pub(super) fn has_queues(&self, home: Scope, group: &str) -> bool {
+        self.broker.catalog().view().share_queues(home, group).next().is_some()
     }
 
     /// Drops a group's queues on the topics that match.
     pub(super) async fn drop_queues(
         &self,
-        database: DatabaseId,
+        home: Scope,
         group: &str,
         matches: impl Fn(TopicId) -> bool,
     ) -> Result<(), GroupError> {
         let view = self.broker.catalog().view();
         let queues: Vec<_> = view
-            .share_queues(database, group)
+            .share_queues(home, group)
             .filter(|queue| matches(queue.topic))
             .collect();
         if queues.is_empty() {
@@ -163,12 +146,7 @@ impl Coordinator {
         self.declare(CatalogCommand::drop_queues(queues)).await
     }
 
-    async fn define_queues(
-        &self,
-        address: &GroupAddress,
-        database: DatabaseId,
-        topics: &[&Arc<Topic>],
-    ) -> Result<(), GroupError> {
+    async fn define_queues(&self, address: &GroupAddress, topics: &[&Arc<Topic>]) -> Result<(), GroupError> {
         if topics.is_empty() {
             return Ok(());
         }
@@ -178,7 +156,7 @@ impl Coordinator {
             .broker
             .catalog()
             .view()
-            .group_settings(Scope::Database(database), &address.group);
+            .group_settings(address.home, &address.group);
         let reset = settings
             .get(&GroupSetting::OffsetReset)
             .and_then(|value| OffsetReset::parse(&value.to_string()));
@@ -188,7 +166,7 @@ impl Coordinator {
                 id: Default::default(),
                 topic: topic.id,
                 group: address.group.clone(),
-                kind: QueueKind::Share(database),
+                kind: QueueKind::Share(address.home),
                 starts: self.starts(topic, reset.unwrap_or_default()).await?,
                 stream_start: None,
                 account: address.account,

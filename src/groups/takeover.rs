@@ -1,4 +1,4 @@
-//! Takes over the groups of a namespace, and makes sure that this node still coordinates them.
+//! Takes over the groups of a home, and makes sure that this node still coordinates them.
 //!
 //! A node that is cut off does not learn that it was replaced. It would keep members in a group that the new
 //! coordinator has removed them from. So it confirms its lead with a majority before it answers, once in a while.
@@ -12,7 +12,6 @@ use cluster::catalog::Scope;
 use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
-use storage::ids::DatabaseId;
 
 /// How long a confirmation of the lead is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
@@ -29,7 +28,7 @@ pub(super) struct Confirmation {
     at: Millis,
 }
 
-/// Loads the groups of each namespace that this node begins to coordinate. Requests load their own group, but members
+/// Loads the groups of each home that this node begins to coordinate. Requests load their own group, but members
 /// that have died must expire, too.
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let Some(groups) = coordinator.upgrade() else { return };
@@ -38,11 +37,11 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
     drop(groups);
     let mut loaded = BTreeMap::new();
     while let Some(groups) = coordinator.upgrade() {
-        let coordinated = groups.placement.coordinated_databases();
-        loaded.retain(|database, term| coordinated.get(database) == Some(term));
-        for (&database, &term) in &coordinated {
-            if !loaded.contains_key(&database) && groups.load_all(database).await.is_ok() {
-                loaded.insert(database, term);
+        let coordinated = groups.placement.coordinated_homes();
+        loaded.retain(|home, term| coordinated.get(home) == Some(term));
+        for (&home, &term) in &coordinated {
+            if !loaded.contains_key(&home) && groups.load_all(home).await.is_ok() {
+                loaded.insert(home, term);
             }
         }
         drop(groups);
@@ -56,14 +55,13 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
 }
 
 impl Coordinator {
-    /// Loads all groups of the database that have members and are not in memory.
-    async fn load_all(&self, database: DatabaseId) -> Result<(), GroupError> {
-        let home = Scope::Database(database);
+    /// Loads all groups of the home that have members and are not in memory.
+    async fn load_all(&self, home: Scope) -> Result<(), GroupError> {
         self.coordinated(home).await?;
         for reader in self
             .broker
             .positions
-            .local_readers(database, |reader| !reader.members.is_empty())
+            .local_readers(home.storage_id(), |reader| !reader.members.is_empty())
         {
             if let Some(group) = group_of_reader(&reader) {
                 self.load(&mut self.groups.lock(), &(home, group.into()))?;
@@ -82,26 +80,26 @@ impl Coordinator {
     /// starting.
     pub(super) async fn coordinated(&self, home: Scope) -> Result<u64, GroupError> {
         let term = self.placement.term(home);
-        let Some(database) = home.database().filter(|_| term != Err(GroupError::NotCoordinator)) else {
+        if term == Err(GroupError::NotCoordinator) || self.placement.storage(home).is_none() {
             return term;
-        };
+        }
         let confirmed = self.confirmation(&self.groups.lock(), home);
         match confirmed {
             Some(last) if term == Ok(last.term) && self.clock.now() < last.at + CONFIRMATION_LIFETIME => term,
-            _ => self.confirm(database).await,
+            _ => self.confirm(home).await,
         }
     }
 
     /// Confirms with a majority that this node leads the coordinator range. Its copy then has all stored groups.
     /// Returns the term.
-    pub(super) async fn confirm(&self, database: DatabaseId) -> Result<u64, GroupError> {
-        let (at, home) = (self.clock.now(), Scope::Database(database));
+    pub(super) async fn confirm(&self, home: Scope) -> Result<u64, GroupError> {
+        let at = self.clock.now();
         let range = self
             .placement
             .coordinator_range(home)
             .ok_or(GroupError::NotCoordinator)?;
         // Boxed, because it is rare, and every request would have its size.
-        if let Err(error) = Box::pin(self.broker.positions.read_barrier(database)).await {
+        if let Err(error) = Box::pin(self.broker.positions.read_barrier(home.storage_id())).await {
             let last = self.confirmation(&self.groups.lock(), home);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
                 self.groups.lock().confirmed.remove(&range);
@@ -117,20 +115,17 @@ impl Coordinator {
 
     /// Like [`Self::coordinated`], but it trusts no earlier confirmation. For answers that a client takes as final.
     pub(super) async fn coordinated_now(&self, home: Scope) -> Result<u64, GroupError> {
-        match (self.placement.term(home), home.database()) {
+        match (self.placement.term(home), self.placement.storage(home)) {
             (term @ Err(GroupError::NotCoordinator), _) | (term, None) => term,
-            (_, Some(database)) => self.confirm(database).await,
+            (_, Some(_)) => self.confirm(home).await,
         }
     }
 
     /// Confirms the lead before a refusal that costs a member its partitions: the member may know a newer coordinator.
     pub(super) async fn confirm_refusal(&self, home: Scope, refusal: Option<GroupError>) -> Result<(), GroupError> {
-        match home
-            .database()
-            .filter(|_| refusal.is_some_and(GroupError::ends_membership))
-        {
-            Some(database) => self.confirm(database).await.map(drop),
-            None => Ok(()),
+        if refusal.is_some_and(GroupError::ends_membership) && self.placement.storage(home).is_some() {
+            self.confirm(home).await?;
         }
+        Ok(())
     }
 }

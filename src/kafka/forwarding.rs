@@ -25,7 +25,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
 use cluster::peer::proto::{self, KafkaRequest, peer_answer::Part, peer_request::Request};
 use connections::BytePermit;
-use consumer_groups::{GroupError, TopicEffect};
+use consumer_groups::GroupError;
 use futures::future::{BoxFuture, join_all};
 use itertools::Itertools;
 use kafka_protocol::messages::*;
@@ -58,7 +58,7 @@ pub(super) async fn answer<Q: GroupRequest>(
 ) -> Result<BytesMut, RequestError> {
     let request: Q = dispatch::decode(call.version, body.clone())?;
     request.note_on(&call.peer);
-    let places = coordinators(call, &request).await;
+    let places = coordinators(call, &request);
     let first = places.first().copied().flatten();
     let is_heartbeat = matches!(
         call.api.key,
@@ -68,11 +68,7 @@ pub(super) async fn answer<Q: GroupRequest>(
     let response = match first {
         _ if places.iter().any(|place| *place != first) => split(call, &request, &places, handler).await?,
         None => handler.run(call, request).await,
-        // FindCoordinator does not know the topics of an OffsetFetch. For a group without a database, it may name this
-        // node again.
-        Some(node) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node, repeatable) => {
-            handler.run(&refused(call), request).await
-        }
+        Some(node) if call.must_redirect(node, repeatable) => handler.run(&refused(call), request).await,
         Some(node) => match forward_request(call, node, &body, Q::TIMEOUT).await {
             Ok(answer) => return Ok(answer.into()),
             Err(_) => handler.run(&refused(call), request).await,
@@ -82,21 +78,18 @@ pub(super) async fn answer<Q: GroupRequest>(
 }
 
 /// The node that must answer for each group; `None`: this node.
-async fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<NodeId>> {
+fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<NodeId>> {
     if call.is_forwarded || !call.broker().forward().reaches_others() {
         return Vec::new();
     }
-    let (placement, mut places) = (&call.shared.groups.placement, Vec::new());
-    for named in request.groups(call.version) {
-        let address = request.address(call, &Access::new(call, &call.view()), &named);
-        // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
-        let place = match address {
-            Ok(address) => placement.remote_coordinator(&address, Q::TOPIC_EFFECT).await.ok(),
-            Err(_) => None,
-        };
-        places.push(place.flatten());
-    }
-    places
+    let state = call.view();
+    let access = Access::new(call, &state);
+    // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
+    let place = |name: &GroupId| {
+        let address = groups::address(call, &access, Q::ACTION, name).ok()?;
+        call.shared.groups.placement.remote_coordinator(address.home).ok()?
+    };
+    request.groups(call.version).into_iter().map(place).collect()
 }
 
 /// Sends each node its part of the request and merges the responses.

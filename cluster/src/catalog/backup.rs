@@ -2,7 +2,7 @@
 
 use super::command::CatalogCommand;
 use super::queues::Queue;
-use super::state::{CatalogState, GroupRecord, SavedCatalog};
+use super::state::{CatalogState, SavedCatalog};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage::ids::TopicId;
@@ -87,7 +87,6 @@ pub enum BackupCommand {
     FinishRestore {
         id: Uuid,
         saved: SavedCatalog,
-        groups: Vec<GroupRecord>,
         /// The queues of the restored topics. They begin with their first unfinished records.
         #[serde(default)]
         queues: Vec<Queue>,

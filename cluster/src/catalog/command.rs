@@ -10,17 +10,16 @@ use super::error::CatalogError;
 use super::grants::Grant;
 use super::group_settings::{GroupSetting, SettingValue};
 use super::member::MemberCommand;
-use super::model::{Acknowledge, PasswordHash, Role, Scope, Topic, User};
+use super::model::{Acknowledge, PasswordHash, Role, Topic, User};
 use super::queues::{DeadLetterTopic, Queue};
 use super::quotas::{QuotaEntity, QuotaKind};
 use super::sign_ins::Guess;
-use super::state::GroupRecord;
 use super::version::check_supported;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use storage::ids::{BrokerId, DatabaseId, NodeId, QueueId, RangeId, TopicId, UserId};
+use storage::ids::{BrokerId, NodeId, QueueId, RangeId, TopicId, UserId};
 use storage::machine::{NewerVersion, Payload};
 use uuid::Uuid;
 
@@ -204,23 +203,9 @@ pub enum CatalogCommand {
     AlterTopic { topic: TopicId, changes: Vec<TopicChange> },
     /// Drops a topic with all its data.
     DropTopic { topic: TopicId },
-    /// Records the database of a group. The first record for its scope wins.
-    RecordGroup(GroupRecord),
-    /// Marks the records of unused groups with the id of a removal, as far as they name this database.
-    MarkEndingGroups {
-        database: DatabaseId,
-        groups: Vec<String>,
-        removal: Uuid,
-    },
-    /// Removes those of them that still have this mark, and no queues.
-    ForgetGroups {
-        database: DatabaseId,
-        groups: Vec<String>,
-        removal: Uuid,
-    },
     /// Sets or removes settings of a group.
     AlterGroup {
-        scope: Scope,
+        scope: ScopeName,
         group: String,
         changes: Vec<(GroupSetting, Option<SettingValue>)>,
     },
@@ -373,8 +358,6 @@ pub enum CatalogReply {
     Store(Uuid),
     /// The node's broker id in the Kafka protocol.
     Broker(BrokerId),
-    /// The database of the group.
-    Database(DatabaseId),
     /// First id of the block.
     ProducerIds(i64),
     /// One reply for each command of `Together`.

@@ -135,8 +135,11 @@ pub struct RangeRow {
     pub lost: bool,
     /// Number of partitions on it, for even placement.
     pub partitions: u32,
-    /// Number of namespaces whose coordinator range it is. A dropped database that still has groups counts as one.
+    /// Number of namespaces whose coordinator range it is.
     pub coordinated_namespaces: u32,
+    /// Whether it is the coordinator range of the groups whose home is the store.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub coordinates_store: bool,
     /// The ranges that its first partitions came through by splits, the oldest first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ancestors: Vec<RangeId>,
@@ -166,9 +169,9 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl RangeRow {
-    /// Whether it has no partitions, and coordinates no namespace.
+    /// Whether it has no partitions, and coordinates no groups.
     pub fn is_empty(&self) -> bool {
-        self.partitions == 0 && self.coordinated_namespaces == 0
+        self.partitions == 0 && self.coordinated_namespaces == 0 && !self.coordinates_store
     }
 
     /// Whether more than half of its voters meet a condition.
@@ -227,6 +230,28 @@ pub enum Scope {
 }
 
 impl Scope {
+    /// The storage id of the store. Those of namespaces follow it, and the ids of databases stay below it.
+    pub(super) const STORE_STORAGE_ID: u32 = 1 << 31;
+
+    /// The id under which a coordinator range stores the readers of this scope. A database uses its own id. The store
+    /// and the namespaces use ids that no database gets.
+    pub fn storage_id(self) -> DatabaseId {
+        match self {
+            Self::Store => DatabaseId(Self::STORE_STORAGE_ID),
+            Self::Namespace(id) => DatabaseId(Self::STORE_STORAGE_ID + id.0),
+            Self::Database(id) => id,
+        }
+    }
+
+    /// The reverse of [`Self::storage_id`].
+    pub fn of_storage_id(id: DatabaseId) -> Self {
+        match id.0.checked_sub(Self::STORE_STORAGE_ID) {
+            None => Self::Database(id),
+            Some(0) => Self::Store,
+            Some(namespace) => Self::Namespace(NamespaceId(namespace)),
+        }
+    }
+
     /// The database, if it is one.
     pub fn database(self) -> Option<DatabaseId> {
         match self {

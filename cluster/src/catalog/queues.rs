@@ -3,12 +3,12 @@
 //! The catalog has the declaration of a queue. Its progress is in the ranges of the topic's partitions.
 
 use super::accounts::Account;
-use super::model::Topic;
+use super::model::{Scope, Topic};
 use super::state::CatalogState;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
-use storage::ids::{DatabaseId, QueueId, TopicId};
+use storage::ids::{QueueId, TopicId};
 
 /// One group on one topic. It never changes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,8 +47,8 @@ pub struct StreamStart {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum QueueKind {
-    /// A share group of Kafka (KIP-932) that lives in this database. The group's settings are its rules.
-    Share(DatabaseId),
+    /// A share group of Kafka (KIP-932) with this home. The group's settings are its rules.
+    Share(Scope),
     /// A message group, for TessariQL and Redis clients.
     Message {
         /// Its only partition; `None`: it has all.
@@ -130,13 +130,13 @@ impl Queue {
 
     /// `share` or `message`.
     pub fn type_name(&self) -> &'static str {
-        self.share_database().map_or("message", |_| "share")
+        self.share_home().map_or("message", |_| "share")
     }
 
-    /// The database of its share group; `None` for a message group.
-    pub fn share_database(&self) -> Option<DatabaseId> {
+    /// The home of its share group; `None` for a message group.
+    pub fn share_home(&self) -> Option<Scope> {
         match self.kind {
-            QueueKind::Share(database) => Some(database),
+            QueueKind::Share(home) => Some(home),
             QueueKind::Message { .. } => None,
         }
     }

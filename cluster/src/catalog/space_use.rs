@@ -17,9 +17,7 @@ impl CatalogCommand {
             | Self::DropNamespace { .. }
             | Self::DropDatabase { .. }
             | Self::DropTopic { .. }
-            | Self::DropQueues(_)
-            | Self::MarkEndingGroups { .. }
-            | Self::ForgetGroups { .. } => SpaceUse::Deletion,
+            | Self::DropQueues(_) => SpaceUse::Deletion,
             Self::InitializeStore { .. }
             | Self::JoinNode { .. }
             | Self::Member(_)
@@ -40,7 +38,6 @@ impl CatalogCommand {
             | Self::DefineUser { .. }
             | Self::Grant { .. }
             | Self::AlterQuota { .. }
-            | Self::RecordGroup(_)
             | Self::DefineQueue(_)
             | Self::RedirectDeadLetters { .. }
             | Self::AlterGroup { .. } => SpaceUse::Growth,

@@ -13,7 +13,6 @@ use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
 use super::sign_ins::SignIns;
 use dropped::Dropped;
-use groups::{DroppedDatabase, GroupRecords};
 use imbl::{OrdMap, OrdSet};
 use queues::DeclaredQueues;
 use serde::{Deserialize, Serialize};
@@ -39,7 +38,6 @@ mod splits;
 mod topics;
 
 pub use charges::MAX_DECLARED_BYTES;
-pub use groups::{GroupRecord, MAX_GROUP_RECORD_BYTES};
 pub use pool::MAX_REPLICAS;
 pub(crate) use racks::Candidate;
 pub(super) use rows::Rows;
@@ -72,8 +70,6 @@ pub struct CatalogState {
     retired_term: u64,
     moves: MoveSettings,
     pub(super) backup: BackupState,
-    groups: GroupRecords,
-    dropped_databases: OrdMap<DatabaseId, DroppedDatabase>,
     group_settings: OrdMap<(Scope, String), GroupSettings>,
     queues: DeclaredQueues,
     dropped: Dropped,
@@ -334,10 +330,11 @@ impl CatalogState {
                     default_retain_ms: None,
                     coordinator: self.pick_coordinator_range(replication)?,
                 };
-                self.next.namespace += 1;
+                self.next.namespace = next_scope_id(self.next.namespace)?;
                 self.admit(self.container_charge(Scope::Store))?;
                 self.namespace_names.insert(row.id, name.clone());
                 self.namespaces.insert(name, Arc::new(row));
+                self.place_store_groups();
             }
             CatalogCommand::AlterNamespace {
                 name,
@@ -364,7 +361,7 @@ impl CatalogState {
                     return name_taken(ObjectKind::Database, name, if_not_exists);
                 }
                 let id = DatabaseId(self.next.database);
-                self.next.database += 1;
+                self.next.database = next_scope_id(self.next.database)?;
                 self.admit(self.container_charge(Scope::Namespace(namespace)))?;
                 let row = Arc::new(Database { id, namespace, name });
                 self.databases.insert(key, row.clone());
@@ -382,23 +379,12 @@ impl CatalogState {
             } => return self.define_topic(&namespace, &database, name, if_not_exists, spec, uuid, now_ms),
             CatalogCommand::AlterTopic { topic, changes } => return self.alter_topic(topic, changes),
             CatalogCommand::DropTopic { topic } => return self.drop_topic(topic),
-            CatalogCommand::RecordGroup(record) => return self.record_group(record),
-            CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(scope, group, changes)?,
+            CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(&scope, group, changes)?,
             CatalogCommand::DefineQueue(queue) => return self.define_queue(*queue),
             CatalogCommand::RedirectDeadLetters { topic, group, to } => {
                 self.redirect_dead_letters(topic, &group, &to)?
             }
             CatalogCommand::DropQueues(ids) => self.drop_queues(ids),
-            CatalogCommand::MarkEndingGroups {
-                database,
-                groups,
-                removal,
-            } => self.mark_ending_groups(database, &groups, removal),
-            CatalogCommand::ForgetGroups {
-                database,
-                groups,
-                removal,
-            } => self.forget_groups(database, &groups, removal),
             CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {
                 return self.apply_command(*command);
             }
@@ -490,7 +476,6 @@ impl CatalogState {
         check_empty(ObjectKind::Database, &name, ObjectKind::Topic, topics)?;
         let users = self.users_on(Scope::Database(row.id));
         check_empty(ObjectKind::Database, &name, ObjectKind::User, users)?;
-        self.keep_coordinator(&row);
         self.end_groups_of(Scope::Database(row.id));
         self.charges
             .remove(self.container_charge(Scope::Namespace(row.namespace)));
@@ -505,15 +490,26 @@ impl CatalogState {
         check_empty(ObjectKind::Namespace, name, ObjectKind::Database, databases)?;
         let users = self.users_on(Scope::Namespace(row.id));
         check_empty(ObjectKind::Namespace, name, ObjectKind::User, users)?;
+        self.end_groups_of(Scope::Namespace(row.id));
         self.namespaces.remove(name);
         self.namespace_names.remove(&row.id);
         self.change_range(row.coordinator, |range| {
             range.coordinated_namespaces = range.coordinated_namespaces.saturating_sub(1);
         });
-        self.end_groups_of(Scope::Namespace(row.id));
+        self.place_store_groups();
         self.charges.remove(self.container_charge(Scope::Store));
         Ok(())
     }
+}
+
+/// The id after that of a namespace or a database. See [`Scope::storage_id`] for the limit.
+fn next_scope_id(id: u32) -> Result<u32, CatalogError> {
+    if id >= Scope::STORE_STORAGE_ID {
+        return Err(CatalogError::InvalidValue(
+            "no ids for namespaces or databases are left".into(),
+        ));
+    }
+    Ok(id + 1)
 }
 
 fn is_served(topic: &&Arc<Topic>) -> bool {

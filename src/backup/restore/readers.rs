@@ -5,21 +5,17 @@ use crate::Backup;
 use crate::error::{Result, within};
 use crate::point::{Point, SavedPartition};
 use broker::{Position, StoredReader};
-use cluster::catalog::{Account, CatalogState, GroupRecord, Queue, QueueKind, Restore, Scope};
+use cluster::catalog::{Account, CatalogState, Queue, QueueKind, Restore, Scope, Topic};
 use consumer_groups::group_of_reader;
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::BTreeMap;
-use storage::ids::{DatabaseId, PartitionId, TopicId, UserId};
+use storage::ids::{PartitionId, TopicId, UserId};
 
 const PARALLEL_READERS: usize = 256;
 
-/// Returns the catalog's records for the groups, and the queues.
-pub(super) async fn restore(
-    backup: &Backup,
-    restore: &Restore,
-    point: &Point,
-) -> Result<(Vec<GroupRecord>, Vec<Queue>)> {
+/// Returns the queues.
+pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<Vec<Queue>> {
     let catalog = backup.broker.catalog().view();
     let users = point
         .declarations
@@ -31,16 +27,19 @@ pub(super) async fn restore(
         topics: restore.topics.iter().copied().collect(),
         users: users.collect(),
     };
-    let mut records = Vec::new();
     let mut running = FuturesUnordered::new();
     for ((saved_database, name), reader) in &point.readers {
         let positions = mapping.positions(reader, backup.broker.now_ms());
-        let Some(topic) = positions.first().and_then(|(id, _)| catalog.topic_by_id(id.topic)) else {
+        let mut saved_topics = reader.positions.keys().map(|id| id.topic);
+        let Some((saved_topic, topic)) = saved_topics.find_map(|id| Some((id, mapping.topic(id)?))) else {
             continue;
         };
-        let database = match group_of_reader(name) {
-            Some(group) => mapping.place_group(group, *saved_database, topic.database, &mut records),
-            None => topic.database,
+        let home = match group_of_reader(name) {
+            Some(group) => mapping.home(group, Scope::of_storage_id(*saved_database), saved_topic),
+            None => Some(Scope::Database(topic.database)),
+        };
+        let Some(database) = home.map(Scope::storage_id) else {
+            continue;
         };
         if running.len() == PARALLEL_READERS {
             running.try_next().await?;
@@ -56,9 +55,9 @@ pub(super) async fn restore(
     let queues = point
         .declarations
         .queues()
-        .filter_map(|saved| mapping.queue(saved, &mut records))
+        .filter_map(|saved| mapping.queue(saved))
         .collect();
-    Ok((records, queues))
+    Ok(queues)
 }
 
 /// Translates the ids of a point to those of the store.
@@ -72,6 +71,12 @@ struct Mapping<'r> {
 impl Mapping<'_> {
     fn scope(&self, saved: Scope) -> Option<Scope> {
         self.catalog.same_scope(&self.point.declarations, saved)
+    }
+
+    fn topic(&self, saved: TopicId) -> Option<&Topic> {
+        self.catalog
+            .topic_by_id(*self.topics.get(&saved)?)
+            .map(|topic| &**topic)
     }
 
     /// The tenant pays in place of a user that the store does not have yet.
@@ -107,8 +112,8 @@ impl Mapping<'_> {
     }
 
     /// The queue begins with its first unfinished records. `None` if its topic is not restored.
-    fn queue(&self, saved: &Queue, records: &mut Vec<GroupRecord>) -> Option<Queue> {
-        let topic = self.catalog.topic_by_id(*self.topics.get(&saved.topic)?)?;
+    fn queue(&self, saved: &Queue) -> Option<Queue> {
+        let topic = self.topic(saved.topic)?;
         let start = |index| {
             let stored = self.point.partitions.get(&PartitionId {
                 topic: saved.topic,
@@ -127,45 +132,27 @@ impl Mapping<'_> {
             account: self.account(saved.account),
             ..saved.clone()
         };
-        if let QueueKind::Share(database) = &mut queue.kind {
-            *database = self.place_group(&saved.group, *database, topic.database, records);
+        if let QueueKind::Share(home) = &mut queue.kind {
+            *home = self.home(&saved.group, *home, saved.topic)?;
         }
         Some(queue)
     }
 
-    /// The database of a group: where its users find it now, or else where it was, or else that of its topic. Adds its
-    /// records to `records`.
-    fn place_group(
-        &self,
-        group: &str,
-        saved: DatabaseId,
-        of_topic: DatabaseId,
-        records: &mut Vec<GroupRecord>,
-    ) -> DatabaseId {
-        let own = self
-            .point
-            .declarations
-            .records_of_group(group)
-            .filter(|record| record.database == saved);
-        let own: Vec<_> = own
-            .filter_map(|record| Some((self.scope(record.scope)?, record.account)))
-            .collect();
-        let current = own
-            .iter()
-            .find_map(|(scope, _)| self.catalog.group_database(*scope, group));
-        let database = current
-            .or_else(|| self.scope(Scope::Database(saved))?.database())
-            .unwrap_or(of_topic);
-        let reaching = own
-            .into_iter()
-            .filter(|(scope, _)| self.catalog.is_within(Scope::Database(database), *scope));
-        records.extend(reaching.map(|(scope, account)| GroupRecord {
-            group: group.into(),
-            scope,
-            database,
-            account: self.account(account),
-            removal: None,
-        }));
-        database
+    /// The home of the same name. If the store has none, the groups of a topic's own database and namespace follow the
+    /// topic to its new name. Other groups have ended with their homes.
+    fn home(&self, group: &str, saved: Scope, saved_topic: TopicId) -> Option<Scope> {
+        if let Some(home) = self.scope(saved) {
+            return Some(home);
+        }
+        let before = self.point.declarations.topic_by_id(saved_topic)?;
+        let now = self.topic(saved_topic)?;
+        match saved {
+            Scope::Database(id) if id == before.database => Some(Scope::Database(now.database)),
+            Scope::Namespace(id) if id == before.namespace => Some(Scope::Namespace(now.namespace)),
+            _ => {
+                tracing::warn!(group, "a group is not restored, because its database is not declared");
+                None
+            }
+        }
     }
 }

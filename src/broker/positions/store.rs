@@ -19,6 +19,8 @@ use storage::machine::Payload;
 const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the positions of readers and consumer groups.
+///
+/// For a group, `database` is the [storage id](cluster::catalog::Scope::storage_id) of its home.
 pub struct PositionStore {
     catalog: Catalog,
     ranges: Arc<Ranges>,
@@ -200,7 +202,6 @@ impl PositionStore {
         &self,
         databases: &BTreeSet<DatabaseId>,
         topic: TopicId,
-        reader: Option<&str>,
     ) -> (Vec<StoredPosition>, Option<PositionError>) {
         let coordinator_ranges: BTreeSet<RangeId> = {
             let view = self.catalog.view();
@@ -210,7 +211,6 @@ impl PositionStore {
             self.list_positions(PositionQuery {
                 range: range.0,
                 topic: Some(topic.0),
-                reader: reader.map(str::to_owned),
                 ..PositionQuery::default()
             })
         });
@@ -299,10 +299,7 @@ fn select(positions: &Positions, query: &PositionQuery) -> Vec<PositionRow> {
         .databases()
         .filter(|of| query.database.is_none() || *of == database)
     {
-        for (name, reader) in positions
-            .readers(of)
-            .filter(|(name, _)| query.reader.as_ref().is_none_or(|wanted| wanted == *name))
-        {
+        for (name, reader) in positions.readers(of) {
             for (id, position) in reader.in_topic(topic) {
                 bytes += size_of::<PositionRow>() + name.len() + position.metadata.len();
                 rows.push(row(of, name.clone(), *id, position.clone()));

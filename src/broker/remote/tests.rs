@@ -319,15 +319,12 @@ async fn positions_are_the_same_from_every_member() {
         }
         let all = member.positions.in_topic(&topic).await.unwrap();
         assert_eq!(all, [("r".to_owned(), 1, position.clone())]);
-        let (kept, missed) = member.positions.in_databases(&[database].into(), topic.id, None).await;
+        let (kept, missed) = member.positions.in_databases(&[database].into(), topic.id).await;
         assert_eq!(
             (kept, missed),
             (vec![(database, "r".to_owned(), 1, position.clone())], None)
         );
-        let (others, _) = member
-            .positions
-            .in_databases(&[DatabaseId(99)].into(), topic.id, None)
-            .await;
+        let (others, _) = member.positions.in_databases(&[DatabaseId(99)].into(), topic.id).await;
         assert_eq!(others, []);
     }
     assert_eq!(leaders, 1);

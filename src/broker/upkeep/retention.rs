@@ -107,14 +107,13 @@ impl Retention {
     }
 }
 
-/// Some of the groups whose databases have ended. One that still has an offset stays: the catalog may lack its record.
+/// Some of the groups whose homes were dropped.
 fn abandoned_readers(catalog: &CatalogState, positions: &Positions) -> Vec<(DatabaseId, String)> {
     let ended = positions.databases().filter(|database| catalog.has_ended(*database));
     let readers = ended.flat_map(|database| {
-        let unused = positions
+        positions
             .readers(database)
-            .filter(|(_, reader)| reader.positions.is_empty());
-        unused.map(move |(name, _)| (database, name.clone()))
+            .map(move |(name, _)| (database, name.clone()))
     });
     readers.take(MAX_DELETED_READERS).collect()
 }

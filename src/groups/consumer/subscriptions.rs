@@ -198,11 +198,6 @@ impl Subscriptions {
         self.job.take()
     }
 
-    /// The result of a running job will not arrive.
-    pub(crate) fn abandon_job(&mut self) {
-        (self.is_job_running, self.version) = (false, None);
-    }
-
     /// Takes resolved topics, unless they need more than `room` further bytes.
     pub(super) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics, room: usize) {
         self.is_job_running = false;

@@ -1,4 +1,4 @@
-//! Brings groups into memory: stored ones, new ones, and those that have got a database.
+//! Brings groups into memory: stored ones and new ones.
 
 use super::empty_bytes;
 use super::{Coordinator, GroupKey, LiveGroup, LiveGroups};
@@ -6,55 +6,34 @@ use crate::answer::GroupError;
 use crate::consumer::as_share;
 use crate::group::Group;
 use crate::member::NEVER;
-use crate::placement::{GroupAddress, reader_name};
+use crate::placement::{CoordinatorTerm, GroupAddress, reader_name};
 use crate::writer::GroupWriter;
 use broker::StoredReader;
 use broker::{GroupMetadata, MemberRows};
 use cluster::catalog::Account;
 use cluster::catalog::Scope;
 use std::collections::HashMap;
-use storage::ids::DatabaseId;
+use storage::ids::SYSTEM_RANGE;
 
 impl Coordinator {
-    /// The key of the group. If the group has members, it is in memory afterwards.
-    pub(super) fn find(
-        &self,
-        groups: &mut LiveGroups,
-        address: &GroupAddress,
-        home: Scope,
-    ) -> Result<GroupKey, GroupError> {
-        let key: GroupKey = (home, address.group.clone());
-        let term = self.load(groups, &key)?;
-        let moves = home != address.scope && !groups.by_key.contains_key(&key);
-        if let Some(mut live) = moves
-            .then(|| groups.remove(&(address.scope, address.group.clone())))
-            .flatten()
-        {
-            // The group has got its database. Move it there, with its members.
-            live.group.mark_moved();
-            // The timer has the old key.
-            (live.term, live.writer, live.scheduled) = (term, self.writer(&key, term), NEVER);
-            groups.insert(key.clone(), live);
-        }
-        Ok(key)
-    }
-
     /// Loads a group that has members, unless it is in memory. Returns the term in which this node coordinates it.
-    pub(crate) fn load(&self, groups: &mut LiveGroups, key: &GroupKey) -> Result<u64, GroupError> {
+    pub(crate) fn load(&self, groups: &mut LiveGroups, key: &GroupKey) -> Result<CoordinatorTerm, GroupError> {
         if groups.closed {
             return Err(GroupError::NotCoordinator);
         }
-        let term = self.placement.term(key.0);
+        let term = self.placement.leadership(key.0);
         match groups.by_key.get(key) {
             Some(live) if term == Ok(live.term) => return term,
             // Another coordinator may have run the group since this state was created.
             Some(_) => drop(groups.remove(key)),
             None => {}
         }
-        let (term, Scope::Database(_)) = (term?, key.0) else {
-            return term;
-        };
-        if self.confirmation(groups, key.0).is_none_or(|last| last.term != term) {
+        let term = term?;
+        let (range, number) = term;
+        if range == SYSTEM_RANGE {
+            return Ok(term);
+        }
+        if groups.confirmed.get(&range).is_none_or(|last| last.term != number) {
             return Err(GroupError::CoordinatorLoading);
         }
         if let Some((metadata, members, account)) = self.stored(key).filter(|(_, members, _)| !members.is_empty()) {
@@ -67,34 +46,32 @@ impl Coordinator {
         let select = |reader: &StoredReader| Some((reader.group.clone()?, reader.members.clone(), reader.account));
         self.broker
             .positions
-            .local_reader(home.database()?, &reader_name(group), select)?
+            .local_reader(home.storage_id(), &reader_name(group), select)?
     }
 
     /// The metadata of a group in this node's copy; `None` if the group does not exist. A share group exists as long as it has a queue.
-    pub(super) fn stored_metadata(&self, database: DatabaseId, group: &str) -> Option<GroupMetadata> {
+    pub(super) fn stored_metadata(&self, home: Scope, group: &str) -> Option<GroupMetadata> {
         let stored = self
             .broker
             .positions
-            .local_reader(database, &reader_name(group), |reader| {
+            .local_reader(home.storage_id(), &reader_name(group), |reader| {
                 reader.group.clone().unwrap_or_default()
             });
-        if self.has_queues(database, group) {
+        if self.has_queues(home, group) {
             return Some(as_share(stored.unwrap_or_default()));
         }
         stored
     }
 
     /// Creates a group in memory, unless it is there. `new`: its metadata, if it does not exist.
-    pub(crate) fn create(&self, address: &GroupAddress, home: Scope, new: GroupMetadata) -> Result<(), GroupError> {
+    pub(crate) fn create(&self, address: &GroupAddress, new: GroupMetadata) -> Result<(), GroupError> {
         let mut groups = self.groups.lock();
-        let key = (home, address.group.clone());
+        let key = (address.home, address.group.clone());
         let term = self.load(&mut groups, &key)?;
         if groups.by_key.contains_key(&key) {
             return Ok(());
         }
-        let stored = home
-            .database()
-            .and_then(|database| self.stored_metadata(database, &address.group));
+        let stored = self.stored_metadata(address.home, &address.group);
         let group = self.restore(stored.unwrap_or(new), MemberRows::new());
         if empty_bytes(&key) + group.bytes() as u64 > groups.charges.room(address.account, self.config.max_bytes as u64)
         {
@@ -105,7 +82,7 @@ impl Coordinator {
     }
 
     /// Puts a group into memory, and starts its timer.
-    fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: u64, account: Account, group: Group) {
+    fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: CoordinatorTerm, account: Account, group: Group) {
         let live = LiveGroup {
             group,
             account,
@@ -120,9 +97,8 @@ impl Coordinator {
         self.run(groups, key, None, |_, _| ());
     }
 
-    fn writer(&self, (home, group): &GroupKey, term: u64) -> Option<GroupWriter> {
-        home.database()
-            .map(|database| GroupWriter::new(self.broker.clone(), database, group, term))
+    fn writer(&self, (home, group): &GroupKey, (range, term): CoordinatorTerm) -> Option<GroupWriter> {
+        (range != SYSTEM_RANGE).then(|| GroupWriter::new(self.broker.clone(), home.storage_id(), group, term))
     }
 
     pub(crate) fn restore(&self, metadata: GroupMetadata, members: MemberRows) -> Group {

@@ -11,11 +11,11 @@ use broker::testing::replicated::ReplicatedCluster;
 use broker::testing::store::{NODE, Store, partitions};
 use broker::{Position, ReaderChange};
 use bytes::Bytes;
-use cluster::catalog::{CatalogCommand, Topic};
+use cluster::catalog::Topic;
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::future::Future;
-use storage::ids::{NodeId, PartitionId, SYSTEM_RANGE};
+use storage::ids::{DatabaseId, NodeId, PartitionId, SYSTEM_RANGE};
 
 /// Fails a test that would wait for ever.
 async fn soon<T>(what: impl Future<Output = T>) -> T {
@@ -31,12 +31,12 @@ fn quick() -> GroupConfig {
     }
 }
 
+/// A group of the topic's database, or else of the store.
 fn at(group: &str, topic: Option<&Topic>) -> GroupAddress {
-    GroupAddress {
-        group: Arc::from(group),
-        topic_database: topic.map(|t| t.database),
-        ..GroupAddress::default()
-    }
+    GroupAddress::new(
+        group,
+        topic.map_or(Scope::Store, |topic| Scope::Database(topic.database)),
+    )
 }
 
 fn join(member: &str) -> JoinRequest {
@@ -117,8 +117,6 @@ async fn offsets_and_members_survive_a_crash() {
 
     let store = store.crash().await;
     let groups = Coordinator::new(store.broker.clone(), quick());
-    // No topic was named: the catalog knows the group's database.
-    let address = at("billing", None);
     let offsets = groups.offsets(&address).await.unwrap();
     assert_eq!(offsets.len(), 1);
     let position = &offsets[&PartitionId {
@@ -147,10 +145,7 @@ async fn the_next_coordinator_continues_the_generations() {
         let view = many.member(1).broker.catalog().view();
         view.coordinator_range(topic.database).unwrap()
     };
-    let address = GroupAddress {
-        scope: Scope::Database(topic.database),
-        ..at("billing", None)
-    };
+    let address = at("billing", Some(&topic));
     let mut last = 0;
     for id in [2, 3, 1] {
         many.give(coordinator_range, id).await;
@@ -165,24 +160,22 @@ async fn the_next_coordinator_continues_the_generations() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_keeps_its_members_when_it_gets_a_database() {
+async fn a_member_from_before_the_first_namespace_joins_again_and_is_stored() {
     let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
-    let (member, generation) = settle(&groups, &at("g", None)).await;
-    assert_eq!(
-        groups.placement.coordinator_of(&at("g", None)),
-        Ok((SYSTEM_RANGE, NODE))
-    );
-    let me = claim(&member, generation);
-    groups
-        .commit(&at("g", Some(&topic)), &me, commit(&topic, 0, 5))
-        .await
-        .unwrap();
-    assert_eq!(groups.heartbeat(&at("g", None), &me).await, Ok(()));
-    assert_eq!(groups.placement.home(&at("g", None)), Scope::Database(topic.database));
-    assert_eq!(groups.list(Scope::Store, None, None).await.unwrap().len(), 1);
-    assert_eq!(groups.offsets(&at("g", None)).await.unwrap().len(), 1);
+    let address = at("g", None);
+    until("the node coordinates", || groups.placement.term(Scope::Store).is_ok()).await;
+    assert_eq!(groups.placement.coordinator(Scope::Store), Ok((SYSTEM_RANGE, NODE)));
+    let (member, generation) = settle(&groups, &address).await;
+    store.topic("orders", partitions(1)).await;
+    let refused = groups.heartbeat(&address, &claim(&member, generation)).await;
+    assert_eq!(refused, Err(GroupError::UnknownMember));
+    let (member, generation) = settle(&groups, &address).await;
+    groups.close();
+
+    let store = store.crash().await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    assert_eq!(groups.heartbeat(&address, &claim(&member, generation)).await, Ok(()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,8 +186,6 @@ async fn offset_fetch_includes_pending_commits() {
     let address = at("billing", Some(&topic));
     let (member, generation) = settle(&groups, &address).await;
     let me = claim(&member, generation);
-    // The first commit also waits for the catalog, so one poll would not submit it.
-    groups.commit(&address, &me, commit(&topic, 0, 0)).await.unwrap();
     for offset in 1..50 {
         let begun = groups.commit(&address, &me, commit(&topic, 0, offset));
         let mut begun = std::pin::pin!(begun);
@@ -294,142 +285,16 @@ async fn an_empty_group_without_offsets_is_forgotten_and_one_with_offsets_is_kep
         leave(&groups, &address, member).await;
     }
     soon(async {
-        while groups.describe(&at("passing", None)).await.unwrap().is_some() || !groups.groups.lock().by_key.is_empty()
+        while groups.describe(&at("passing", Some(&topic))).await.unwrap().is_some()
+            || !groups.groups.lock().by_key.is_empty()
         {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    let lasting = groups.describe(&at("lasting", None)).await.unwrap().unwrap();
+    let lasting = groups.describe(&at("lasting", Some(&topic))).await.unwrap().unwrap();
     assert_eq!(&*lasting.protocol_type, "consumer");
     assert_eq!(groups.memory().0, 0);
-}
-
-/// Regression: the catalog kept a row for every group name that was ever used.
-#[tokio::test(flavor = "multi_thread")]
-async fn deleted_groups_are_removed_from_the_catalog() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let config = GroupConfig {
-        forget_empty: Duration::ZERO,
-        ..quick()
-    };
-    let groups = Coordinator::new(store.broker.clone(), config);
-    let recorded = |group: &str| store.broker.catalog().view().group_database(Scope::Store, group);
-    let (asks, commits, passes) = (
-        at("asks", Some(&topic)),
-        at("commits", Some(&topic)),
-        at("passes", Some(&topic)),
-    );
-
-    assert!(groups.offsets(&asks).await.unwrap().is_empty());
-    assert_eq!(recorded("asks"), None, "an OffsetFetch records nothing");
-
-    let no_member = claim("", -1);
-    groups.commit(&commits, &no_member, commit(&topic, 0, 1)).await.unwrap();
-    assert_eq!(recorded("commits"), Some(topic.database));
-    groups.delete(&commits).await.unwrap();
-    assert_eq!(recorded("commits"), None);
-
-    let (member, _) = settle(&groups, &passes).await;
-    assert_eq!(recorded("passes"), Some(topic.database));
-    leave(&groups, &passes, member).await;
-    soon(async {
-        while recorded("passes").is_some() {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
-}
-
-/// Regression: the group could commit, but its offsets were reported as missing.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_group_recreated_during_its_removal_keeps_its_database() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let address = at("g", Some(&topic));
-    let no_member = claim("", -1);
-    groups.commit(&address, &no_member, commit(&topic, 0, 1)).await.unwrap();
-    groups.remove_records(topic.database, &[address.group]).await;
-    let recorded = store.broker.catalog().view().group_database(Scope::Store, "g");
-    assert_eq!(recorded, Some(topic.database));
-}
-
-/// On one thread, so that the commit begins before the mark is applied.
-#[tokio::test]
-async fn a_first_commit_stops_a_removal_that_its_coordinator_has_not_seen() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let address = at("g", Some(&topic));
-    groups.placement.record_home(&address).await.unwrap();
-
-    let catalog = store.broker.catalog();
-    let (database, removal) = (topic.database, uuid::Uuid::new_v4());
-    let mark = CatalogCommand::MarkEndingGroups {
-        database,
-        groups: vec!["g".into()],
-        removal,
-    };
-    let no_member = claim("", -1);
-    let first_commit = groups.commit(&address, &no_member, commit(&topic, 0, 1));
-    let (marked, committed) = futures::join!(catalog.propose(mark), first_commit);
-    assert!(marked.is_ok() && committed.is_ok());
-    let forget = CatalogCommand::ForgetGroups {
-        database,
-        groups: vec!["g".into()],
-        removal,
-    };
-    catalog.propose(forget).await.unwrap();
-    assert_eq!(catalog.view().group_database(Scope::Store, "g"), Some(database));
-}
-
-/// On one thread, so that the reset still sees the record, and defines its queue behind the removal.
-#[tokio::test]
-async fn a_share_group_that_is_reset_during_its_removal_keeps_its_database() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let coordinator = Coordinator::new(store.broker.clone(), quick());
-    let address = at("g", Some(&topic));
-    coordinator.placement.record_home(&address).await.unwrap();
-
-    let catalog = store.broker.catalog();
-    let (database, removal, groups) = (topic.database, uuid::Uuid::new_v4(), vec!["g".to_owned()]);
-    let mark = catalog.propose(CatalogCommand::MarkEndingGroups {
-        database,
-        groups: groups.clone(),
-        removal,
-    });
-    let forget = catalog.propose(CatalogCommand::ForgetGroups {
-        database,
-        groups,
-        removal,
-    });
-    let topics = [&topic];
-    let (marked, forgotten, reset) = futures::join!(mark, forget, coordinator.prepare_share_reset(&address, &topics));
-    assert!(marked.is_ok() && forgotten.is_ok());
-    assert_eq!(reset, Ok(Some(database)));
-    assert_eq!(catalog.view().group_database(Scope::Store, "g"), Some(database));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refused_first_commit_writes_nothing_to_the_catalog() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let address = at("g", Some(&topic));
-    let (_, generation) = settle(&groups, &address).await;
-    let catalog = store.broker.catalog();
-    let (before, _) = catalog.propose_at(CatalogCommand::ReadBarrier).await.unwrap();
-    let stranger = claim("stranger", generation);
-    for _ in 0..100 {
-        let refused = groups.commit(&address, &stranger, commit(&topic, 0, 1)).await;
-        assert_eq!(refused, Err(GroupError::UnknownMember));
-    }
-    let (after, _) = catalog.propose_at(CatalogCommand::ReadBarrier).await.unwrap();
-    // Background work may have added a few entries.
-    assert!(after.0 - before.0 < 100);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -485,10 +350,7 @@ async fn a_replaced_coordinator_answers_waiting_requests() {
     let groups = Coordinator::new(many.member(2).broker.clone(), quick());
     let coordinates = || groups.placement.term(Scope::Database(topic.database)).is_ok();
     until("the member knows that it coordinates the group", coordinates).await;
-    let address = GroupAddress {
-        scope: Scope::Database(topic.database),
-        ..at("billing", None)
-    };
+    let address = at("billing", Some(&topic));
     let patient = || JoinRequest {
         session_timeout: 600_000,
         rebalance_timeout: 600_000,

@@ -132,10 +132,9 @@ export async function severalTopics(all, signal) {
   return results.map((result, at) => ({ ...all[at], ...result.value }));
 }
 
-/** A group. Its namespace tells it from others of the same name. */
-export async function group({ namespace, name: called }, signal) {
-  const select = namespace ? `USE NAMESPACE ${name(namespace)}; ` : "";
-  return (await ask(`${select}INFO FOR GROUP ${string(called)}`, signal)).at(-1).value;
+/** A group, by its name in the list of groups. */
+export async function group({ name: called }, signal) {
+  return (await ask(`INFO FOR GROUP ${string(called)}`, signal)).at(-1).value;
 }
 
 /** The statement that reads messages. `after`: a position in `partition`, or one for each partition. */

@@ -1,16 +1,10 @@
 //! The group requests: which groups each names, and how it is split among their coordinators.
 
-use crate::access::Access;
-use crate::call::KafkaCall;
 use crate::call::KafkaPeer;
-use crate::handlers::groups;
 use auth::Action;
-use consumer_groups::GroupAddress;
-use consumer_groups::{TopicEffect, consumer_protocol};
 use itertools::Itertools;
-use kafka_protocol::ResponseError;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable};
 use std::time::Duration;
 
 /// Timeout for the response of another member.
@@ -18,8 +12,6 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for requests that wait for other group members: as long as the client waits and the coordinator lives.
 const REBALANCE_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
 
-/// A group in a request, and the topics named with it.
-type NamedGroup = (StrBytes, Vec<String>);
 /// Partial responses, each with the indexes of its groups in the request.
 type Parts<T> = Vec<(Vec<usize>, T)>;
 
@@ -28,21 +20,9 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     type Answer: Decodable + Encodable + Send;
     /// The right it needs on the groups.
     const ACTION: Action = Action::Read;
-    /// The effect of the topics in the request on a group without a database.
-    const TOPIC_EFFECT: TopicEffect = TopicEffect::Nothing;
     const TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
-    fn groups(&self, version: i16) -> Vec<NamedGroup>;
-
-    /// The address of one of them, as the request's handler finds it.
-    fn address(
-        &self,
-        call: &KafkaCall,
-        access: &Access<'_>,
-        (group, topics): &NamedGroup,
-    ) -> Result<GroupAddress, ResponseError> {
-        groups::address(call, access, Self::ACTION, group, topics.iter().map(String::as_str))
-    }
+    fn groups(&self, version: i16) -> Vec<&GroupId>;
 
     /// Notes what the connection must remember of the request, before it is forwarded.
     fn note_on(&self, _peer: &KafkaPeer) {}
@@ -57,14 +37,6 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     }
 }
 
-fn without_topics(group: &GroupId) -> Vec<NamedGroup> {
-    vec![(group.0.clone(), Vec::new())]
-}
-
-fn with_topics<'a>(group: &GroupId, topics: impl Iterator<Item = &'a TopicName>) -> Vec<NamedGroup> {
-    vec![(group.0.clone(), topics.map(|name| name.to_string()).collect())]
-}
-
 /// Merges lists in the order of the request.
 fn in_order<A, T>(parts: Parts<A>, list: fn(A) -> Vec<T>) -> Vec<T> {
     let all = parts.into_iter().flat_map(|(at, part)| at.into_iter().zip(list(part)));
@@ -77,14 +49,10 @@ fn select<T: Clone>(of: &[T], wanted: &[usize]) -> Vec<T> {
 
 impl GroupRequest for JoinGroupRequest {
     type Answer = JoinGroupResponse;
-    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
     const TIMEOUT: Duration = REBALANCE_TIMEOUT;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        let consumes = &*self.protocol_type == consumer_protocol::CONSUMER;
-        let mut protocols = self.protocols.iter().filter(|_| consumes);
-        let topics = protocols.find_map(|p| consumer_protocol::topics(&p.metadata));
-        vec![(self.group_id.0.clone(), topics.into_iter().flatten().collect())]
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }
 
@@ -92,37 +60,32 @@ impl GroupRequest for SyncGroupRequest {
     type Answer = SyncGroupResponse;
     const TIMEOUT: Duration = REBALANCE_TIMEOUT;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        without_topics(&self.group_id)
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }
 
 impl GroupRequest for HeartbeatRequest {
     type Answer = HeartbeatResponse;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        without_topics(&self.group_id)
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }
 
 impl GroupRequest for LeaveGroupRequest {
     type Answer = LeaveGroupResponse;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        without_topics(&self.group_id)
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }
 
 impl GroupRequest for OffsetCommitRequest {
     type Answer = OffsetCommitResponse;
-    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
-    fn address(&self, call: &KafkaCall, access: &Access<'_>, _: &NamedGroup) -> Result<GroupAddress, ResponseError> {
-        groups::commit_address(call, access, self)
-    }
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }
 
@@ -130,24 +93,20 @@ impl GroupRequest for OffsetDeleteRequest {
     type Answer = OffsetDeleteResponse;
     const ACTION: Action = Action::Delete;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }
 
 impl GroupRequest for OffsetFetchRequest {
     type Answer = OffsetFetchResponse;
     const ACTION: Action = Action::Describe;
-    const TOPIC_EFFECT: TopicEffect = TopicEffect::Routed;
 
-    fn groups(&self, version: i16) -> Vec<NamedGroup> {
+    fn groups(&self, version: i16) -> Vec<&GroupId> {
         if version < 8 {
-            return with_topics(&self.group_id, self.topics.iter().flatten().map(|topic| &topic.name));
+            return vec![&self.group_id];
         }
-        let groups = self.groups.iter();
-        groups
-            .flat_map(|group| with_topics(&group.group_id, group.topics.iter().flatten().map(|topic| &topic.name)))
-            .collect()
+        self.groups.iter().map(|group| &group.group_id).collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
@@ -163,8 +122,8 @@ impl GroupRequest for DescribeGroupsRequest {
     type Answer = DescribeGroupsResponse;
     const ACTION: Action = Action::Describe;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.groups.iter().flat_map(without_topics).collect()
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        self.groups.iter().collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
@@ -180,8 +139,8 @@ impl GroupRequest for DeleteGroupsRequest {
     type Answer = DeleteGroupsResponse;
     const ACTION: Action = Action::Delete;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.groups_names.iter().flat_map(without_topics).collect()
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        self.groups_names.iter().collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
@@ -197,10 +156,9 @@ impl GroupRequest for DeleteGroupsRequest {
 
 impl GroupRequest for ConsumerGroupHeartbeatRequest {
     type Answer = ConsumerGroupHeartbeatResponse;
-    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        with_topics(&self.group_id, self.subscribed_topic_names.iter().flatten())
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 
     fn note_on(&self, peer: &KafkaPeer) {
@@ -214,8 +172,8 @@ impl GroupRequest for ConsumerGroupDescribeRequest {
     type Answer = ConsumerGroupDescribeResponse;
     const ACTION: Action = Action::Describe;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.group_ids.iter().flat_map(without_topics).collect()
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        self.group_ids.iter().collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
@@ -229,10 +187,9 @@ impl GroupRequest for ConsumerGroupDescribeRequest {
 
 impl GroupRequest for ShareGroupHeartbeatRequest {
     type Answer = ShareGroupHeartbeatResponse;
-    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        with_topics(&self.group_id, self.subscribed_topic_names.iter().flatten())
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 
     fn note_on(&self, peer: &KafkaPeer) {
@@ -246,8 +203,8 @@ impl GroupRequest for ShareGroupDescribeRequest {
     type Answer = ShareGroupDescribeResponse;
     const ACTION: Action = Action::Describe;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.group_ids.iter().flat_map(without_topics).collect()
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        self.group_ids.iter().collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
@@ -261,10 +218,9 @@ impl GroupRequest for ShareGroupDescribeRequest {
 
 impl GroupRequest for AlterShareGroupOffsetsRequest {
     type Answer = AlterShareGroupOffsetsResponse;
-    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }
 
@@ -272,7 +228,7 @@ impl GroupRequest for DeleteShareGroupOffsetsRequest {
     type Answer = DeleteShareGroupOffsetsResponse;
     const ACTION: Action = Action::Delete;
 
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        without_topics(&self.group_id)
+    fn groups(&self, _version: i16) -> Vec<&GroupId> {
+        vec![&self.group_id]
     }
 }

@@ -16,15 +16,14 @@ pub(crate) use share_offsets::{alter_share_group_offsets, delete_share_group_off
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors;
+use auth::group_names::GroupNameError;
 use auth::{AccessTarget, Action};
 use bytes::Bytes;
-use cluster::catalog::Scope;
 use connections::NoMemory;
 use consumer_groups::{
     AssignmentProtocol, GroupAddress, GroupError, JoinAnswer, JoinRequest, LeavingMember, MemberClaim, SyncAnswer,
-    SyncRequest, consumer_protocol,
+    SyncRequest,
 };
-use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -32,7 +31,6 @@ use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
-use storage::ids::DatabaseId;
 
 pub(crate) fn error(refusal: GroupError) -> ResponseError {
     match refusal {
@@ -64,107 +62,41 @@ pub(super) fn code<T>(result: &Result<T, GroupError>) -> i16 {
     result.as_ref().map_or_else(|refusal| error(*refusal).code(), |_| 0)
 }
 
-/// Finds the group of a request and checks the right to `action`. `topics` are the topics in the request. Those that
-/// the caller may not read have no influence on the group's database.
-pub(crate) fn address<'a>(
+/// Finds the group that the caller means by a name, and checks the right to `action`.
+pub(crate) fn address(
     call: &KafkaCall,
     access: &Access<'_>,
     action: Action,
-    group: &str,
-    topics: impl IntoIterator<Item = &'a str>,
+    name: &str,
 ) -> Result<GroupAddress, ResponseError> {
-    let is_of_tool = match call.api.key {
-        ApiKey::FindCoordinator => false,
-        ApiKey::AlterShareGroupOffsets => true,
-        _ => action != Action::Read,
-    };
-    find_address(call, access, action, group, topics, is_of_tool)
+    find_group(call, access, action, name).map_err(error)
 }
 
-/// The same for a commit. One without a member may be a tool's reset.
-pub(crate) fn commit_address(
-    call: &KafkaCall,
-    access: &Access<'_>,
-    request: &OffsetCommitRequest,
-) -> Result<GroupAddress, ResponseError> {
-    let topics = request.topics.iter().map(|topic| topic.name.as_str());
-    find_address(
-        call,
-        access,
-        Action::Read,
-        &request.group_id,
-        topics,
-        request.generation_id_or_member_epoch < 0,
-    )
-}
-
-fn find_address<'a>(
-    call: &KafkaCall,
-    access: &Access<'_>,
-    action: Action,
-    group: &str,
-    topics: impl IntoIterator<Item = &'a str>,
-    is_of_tool: bool,
-) -> Result<GroupAddress, ResponseError> {
+fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> Result<GroupAddress, GroupError> {
     if let Some(refusal) = call.refused {
-        return Err(error(refusal));
+        return Err(refusal);
     }
-    let state = access.state();
-    let mut topics = topics
-        .into_iter()
-        .filter_map(|name| access.names.topic(state, name).ok());
-    let topic_action = if action == Action::Describe {
-        action
-    } else {
-        Action::Read
-    };
-    let first = topics.find(|topic| access.may(topic_action, AccessTarget::Topic(topic)));
-    let mut address = GroupAddress {
-        topic_database: first.map(|topic| topic.database),
-        ..own_address(access, group)
-    };
-    if is_of_tool && let Some(database) = only_other_database(access, action, &address) {
-        address.scope = Scope::Database(database);
+    match access.names.group(access.state(), access.scope(), name) {
+        Ok((home, id)) if access.may_group(action, home, id) => Ok(GroupAddress {
+            group: id.into(),
+            home,
+            name: name.into(),
+            account: access.account(),
+        }),
+        Err(why @ GroupNameError::NoDefaultDatabase) => {
+            let log = &call.shared.invalid_names_log;
+            log.log_limited(|more| tracing::warn!(more, "a group has no coordinator: {why}"));
+            Err(GroupError::CoordinatorNotAvailable)
+        }
+        // Only a caller who may use the groups of all homes learns that one is missing.
+        Err(GroupNameError::UnknownHome) if access.may(Action::Declare, AccessTarget::Store) => {
+            Err(GroupError::InvalidGroupId)
+        }
+        Ok(_) | Err(GroupNameError::UnknownHome) => {
+            access.refused(action, name, ResponseError::GroupAuthorizationFailed);
+            Err(GroupError::NotAuthorized)
+        }
     }
-    if !access.may_group(action, address.home_with_topics(state), group) {
-        return Err(access.refused(action, group, ResponseError::GroupAuthorizationFailed));
-    }
-    Ok(address)
-}
-
-/// The group that the caller means by an id, whatever its rights.
-fn own_address(access: &Access<'_>, group: &str) -> GroupAddress {
-    let (state, scope) = (access.state(), access.scope());
-    let default_database = access
-        .names
-        .default_database(state)
-        .filter(|id| state.is_within(Scope::Database(*id), scope));
-    GroupAddress {
-        default_database,
-        account: access.account(),
-        ..GroupAddress::new(group, scope)
-    }
-}
-
-/// If the caller has no such group, its tools reach the only one of that id which other users have within its scope.
-/// Only editors and owners can change it that way: a grant is for the groups of its own user.
-fn only_other_database(access: &Access<'_>, action: Action, address: &GroupAddress) -> Option<DatabaseId> {
-    let state = access.state();
-    let only_looks = matches!(action, Action::Describe | Action::DescribeConfigs) && address.default_database.is_none();
-    let has_own = state.group_database(address.scope, &address.group).is_some();
-    if access.names.plain_database().is_some() || has_own || !(only_looks || access.may_somewhere(Action::Declare)) {
-        return None;
-    }
-    let is_meant = |id: &DatabaseId| {
-        state.is_within(Scope::Database(*id), address.scope)
-            && address.topic_database.is_none_or(|of_topic| of_topic == *id)
-    };
-    state
-        .records_of_group(&address.group)
-        .map(|record| record.database)
-        .filter(is_meant)
-        .all_equal_value()
-        .ok()
 }
 
 /// Reserves the memory for a copy of a group's state and its encoding. Groups that make the answer too large get an
@@ -178,16 +110,9 @@ async fn reserve_for_group(call: &KafkaCall, stored_bytes: usize) -> Result<(), 
     reserved.map_err(errors::no_memory)
 }
 
-/// The group of a member's own request, which names these topics.
-fn own_group<'a>(
-    call: &KafkaCall,
-    group: &str,
-    topics: impl IntoIterator<Item = &'a str>,
-) -> Result<GroupAddress, GroupError> {
-    let state = call.view();
-    let access = Access::new(call, &state);
-    let refused = call.refused.unwrap_or(GroupError::NotAuthorized);
-    address(call, &access, Action::Read, group, topics).map_err(|_| refused)
+/// The group of a member's own request.
+fn own_group(call: &KafkaCall, name: &str) -> Result<GroupAddress, GroupError> {
+    find_group(call, &Access::new(call, &call.view()), Action::Read, name)
 }
 
 /// Fails if the caller lost its right to the group while it waited. It stays a member until its
@@ -195,7 +120,7 @@ fn own_group<'a>(
 fn check_still_authorized(call: &KafkaCall, group: &str, answered: Option<GroupError>) -> Result<(), GroupError> {
     match answered {
         Some(_) => Ok(()),
-        None => own_group(call, group, []).map(drop),
+        None => own_group(call, group).map(drop),
     }
 }
 
@@ -234,8 +159,8 @@ pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorR
             TRANSACTION => return Err(ResponseError::TransactionalIdAuthorizationFailed),
             _ => return Err(ResponseError::InvalidRequest),
         }
-        let address = address(call, &access, Action::Describe, key, [])?;
-        let (coordinator_range, node) = call.shared.groups.placement.coordinator_of(&address).map_err(error)?;
+        let address = address(call, &access, Action::Describe, key)?;
+        let (coordinator_range, node) = call.shared.groups.placement.coordinator(address.home).map_err(error)?;
         brokers
             .shown(node, coordinator_range)
             .ok_or(ResponseError::CoordinatorNotAvailable)
@@ -299,18 +224,13 @@ pub(crate) async fn join_group(call: &KafkaCall, request: JoinGroupRequest) -> J
         requires_known_id: call.version >= 4,
         can_skip_assignment: call.version >= 9,
     };
-    let protocols = join.protocols.iter();
-    let mut protocols = protocols.filter(|_| &*join.protocol_type == consumer_protocol::CONSUMER);
-    let subscribed = protocols
-        .find_map(|p| consumer_protocol::topics(&p.metadata))
-        .unwrap_or_default();
-    let address = own_group(call, &request.group_id, subscribed.iter().map(String::as_str));
+    let address = own_group(call, &request.group_id);
     drop(request);
     let member = join.member_id.clone();
     let answer = async {
         let address = address?;
         let answer = call.shared.groups.join(&address, join).await;
-        check_still_authorized(call, &address.group, answer.error).map(|()| answer)
+        check_still_authorized(call, &address.name, answer.error).map(|()| answer)
     };
     let answer = answer.await;
     let answer = answer.unwrap_or_else(|refusal| JoinAnswer::refused(refusal, member));
@@ -343,7 +263,7 @@ pub(crate) async fn sync_group(call: &KafkaCall, request: SyncGroupRequest) -> S
     if call.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         return SyncGroupResponse::default().with_error_code(ResponseError::InconsistentGroupProtocol.code());
     }
-    let address = own_group(call, &request.group_id, []);
+    let address = own_group(call, &request.group_id);
     let sync = SyncRequest {
         claim: claim(&request.member_id, &request.group_instance_id, request.generation_id),
         protocol_type: request.protocol_type.as_ref().map(text),
@@ -358,7 +278,7 @@ pub(crate) async fn sync_group(call: &KafkaCall, request: SyncGroupRequest) -> S
     let answer = async {
         let address = address?;
         let answer = call.shared.groups.sync(&address, sync).await;
-        check_still_authorized(call, &address.group, answer.error).map(|()| answer)
+        check_still_authorized(call, &address.name, answer.error).map(|()| answer)
     };
     let answer = answer.await.unwrap_or_else(SyncAnswer::refused);
     SyncGroupResponse::default()
@@ -378,7 +298,7 @@ fn sync_error(refusal: GroupError) -> ResponseError {
 
 pub(crate) async fn heartbeat(call: &KafkaCall, request: HeartbeatRequest) -> HeartbeatResponse {
     let claim = claim(&request.member_id, &request.group_instance_id, request.generation_id);
-    let answer = match own_group(call, &request.group_id, []) {
+    let answer = match own_group(call, &request.group_id) {
         Ok(address) => call.shared.groups.heartbeat(&address, &claim).await,
         Err(refusal) => Err(refusal),
     };
@@ -394,7 +314,7 @@ pub(crate) async fn leave_group(call: &KafkaCall, mut request: LeaveGroupRequest
         instance: instance(&m.group_instance_id),
     });
     let leaving: Vec<LeavingMember> = leaving.collect();
-    let results = match own_group(call, &request.group_id, []) {
+    let results = match own_group(call, &request.group_id) {
         Ok(address) => call.shared.groups.leave(&address, &leaving).await,
         Err(refusal) => Err(refusal),
     };

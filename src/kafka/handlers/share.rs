@@ -19,7 +19,8 @@ use crate::partitions;
 use crate::share_sessions::{SharePartition, ShareSession};
 use auth::Action;
 use broker::queues::{MAX_WORKER_NAME, QueuePartition};
-use cluster::catalog::{CatalogState, GroupSettings, MAX_GROUP_ID, Scope, Topic};
+use cluster::catalog::{CatalogState, GroupSettings, MAX_GROUP_ID, Topic};
+use consumer_groups::GroupAddress;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
@@ -27,15 +28,14 @@ use kafka_protocol::protocol::StrBytes;
 /// The group of a request, which the caller may read, in one view of the catalog.
 struct ShareAccess<'s> {
     access: Access<'s>,
-    group: &'s str,
-    home: Scope,
+    address: GroupAddress,
 }
 
 impl<'s> ShareAccess<'s> {
     fn new(call: &'s KafkaCall, state: &'s CatalogState, group: &'s str) -> Result<Self, ResponseError> {
         let access = Access::new(call, state);
-        let home = address(call, &access, Action::Read, group, [])?.home(state);
-        Ok(Self { access, group, home })
+        let address = address(call, &access, Action::Read, group)?;
+        Ok(Self { access, address })
     }
 
     /// The group's queue in a partition that the caller may read. Its coordinator declares it before any member is assigned to it.
@@ -43,9 +43,9 @@ impl<'s> ShareAccess<'s> {
         let topic = self.access.topic_by_id(Action::Read, id)?;
         let index = partitions::index(topic, index)?;
         let queue = self
-            .home
-            .database()
-            .and_then(|database| self.access.state().share_queue(database, self.group, topic.id));
+            .access
+            .state()
+            .share_queue(self.address.home, &self.address.group, topic.id);
         Ok((
             topic,
             QueuePartition::new(queue.ok_or(ResponseError::UnknownTopicOrPartition)?, index),
@@ -53,7 +53,9 @@ impl<'s> ShareAccess<'s> {
     }
 
     fn settings(&self) -> GroupSettings {
-        self.access.state().group_settings(self.home, self.group)
+        self.access
+            .state()
+            .group_settings(self.address.home, &self.address.group)
     }
 
     fn lock_ms(&self) -> i32 {
@@ -67,7 +69,7 @@ impl<'s> ShareAccess<'s> {
             .ok_or(ResponseError::InvalidRequest)?;
         call.peer
             .share_sessions
-            .take(&call.broker().queues, self.group, member, epoch)
+            .take(&call.broker().queues, &self.address.name, member, epoch)
     }
 }
 

@@ -6,6 +6,7 @@ use super::ScriptRun;
 use super::groups::group_name;
 use super::rights::Rights;
 use auth::AccessTarget;
+use auth::group_names::is_full_name;
 use cluster::catalog::ObjectKind;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -42,7 +43,15 @@ impl ScriptRun<'_> {
             ErrorKind::NotGranted { table, .. } => (table.as_str(), names(ObjectKind::Topic, &rights)),
             ErrorKind::NoSuchGroup(name) => {
                 let groups = timeout(GROUPS_TIMEOUT, self.engine.groups.group_names(&rights)).await;
-                (group_name(name), groups.unwrap_or_default())
+                let (id, groups) = (group_name(name), groups.unwrap_or_default());
+                let ending = format!(":{id}");
+                if let Some(full) = groups
+                    .iter()
+                    .find(|other| is_full_name(other) && other.ends_with(&ending))
+                {
+                    return Some(full.clone());
+                }
+                (id, groups)
             }
             _ => return None,
         };

@@ -5,15 +5,13 @@ use super::super::nearest::MAX_CANDIDATES;
 use super::super::value::Value;
 use super::ANSWER_BYTES;
 use super::OBJECT_BYTES;
-use super::leader_retry::{retry_without_leader, with_commit_timeout};
-use super::readers::{is_recorded, kafka_scope};
+use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use crate::MessagePosition;
 use auth::topic_names::NameError;
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
 use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
-use cluster::catalog::CatalogError;
 use cluster::catalog::Scope;
 use cluster::catalog::{Namespace, Topic};
 use consumer_groups::{
@@ -25,7 +23,6 @@ use partition_log::Offset;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage::ids::DatabaseId;
 use storage::ids::{NamespaceId, TopicId};
 
 /// The least size of a group in the answer of INFO FOR GROUPS, without its topics.
@@ -71,6 +68,17 @@ pub(super) fn group_name(name: &str) -> &str {
     group_of_reader(name).unwrap_or(name)
 }
 
+/// The home and the id of the group that the caller means by a name without `kafka:`.
+pub(super) fn resolve<'n>(name: &'n str, rights: &Rights<'_>) -> Result<(Scope, &'n str), ErrorKind> {
+    let found = rights.names.group(rights.state, rights.access.scope(), name);
+    found.map_err(|why| ErrorKind::InvalidValue(format!("can't find the group {name}: {why}")))
+}
+
+/// The reverse of [`resolve`].
+pub(super) fn listed_name(home: Scope, id: &str, rights: &Rights<'_>) -> String {
+    rights.names.group_name(rights.state, rights.access.scope(), home, id)
+}
+
 fn list_error(why: GroupError) -> ErrorKind {
     ErrorKind::NoLeader(format!("can't list the consumer groups: {why}"))
 }
@@ -95,9 +103,9 @@ impl GroupDirectory {
         }
     }
 
-    /// Describes a group. The one in the selected namespace is preferred.
+    /// Describes a group.
     pub(super) async fn info_group(&self, name: &str, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-        let found = retry_without_leader(&self.broker, || self.find_group(name, None, rights)).await?;
+        let found = retry_without_leader(&self.broker, || self.find_group(name, rights)).await?;
 
         let described = self.describe(&found.group, home_of(&found)).await?;
         let described = described.ok_or_else(|| ErrorKind::NoSuchGroup(name.to_owned()))?;
@@ -126,7 +134,10 @@ impl GroupDirectory {
         let protocol = Some(&*described.protocol).filter(|protocol| !protocol.is_empty());
         Ok(Value::object([
             ("members", Value::Array(described.members.iter().map(member).collect())),
-            ("name", reader_name(&found.group).into()),
+            (
+                "name",
+                reader_name(&listed_name(home_of(&found), &found.group, rights)).into(),
+            ),
             ("protocol", protocol.map(str::to_owned).into()),
             ("state", described.state.name().into()),
             ("topics", Value::Array(topics.collect())),
@@ -163,11 +174,7 @@ impl GroupDirectory {
             .pages(rights.access.scope(), None)
             .map_err(list_error)?;
         while let Some(mut groups) = next_page(&mut pages, rights).await? {
-            groups.retain(|group| {
-                let is_selected =
-                    selected.is_none_or(|selected| rights.state.namespace_of(home_of(group)) == Some(selected));
-                is_selected && is_visible(group, rights)
-            });
+            groups.retain(|group| is_visible(group, rights) && selected.is_none_or(|id| concerns(group, id, rights)));
             let mut rest = &groups[..];
             while !rest.is_empty() {
                 let (mut backlogs, mut partitions) = (Vec::new(), 0);
@@ -208,103 +215,35 @@ impl GroupDirectory {
             && let Ok(Some(groups)) = pages.next().await
         {
             let seen = groups.into_iter().filter(|group| is_visible(group, rights));
-            names.extend(seen.map(|group| group.group));
+            names.extend(seen.map(|group| listed_name(home_of(&group), &group.group, rights)));
         }
         names
     }
 
-    /// The group of this name that the caller may know. If several databases have one, it is the one that reads
-    /// `topic`, else the one of the topic's database, of the selection, or of the caller's Kafka clients.
-    pub(super) async fn find_group(
-        &self,
-        name: &str,
-        topic: Option<&Topic>,
-        rights: &Rights<'_>,
-    ) -> Result<GroupSummary, ErrorKind> {
-        let group = group_name(name);
-        let mut found = Vec::new();
-        let mut pages = self
-            .coordinator
-            .pages(rights.access.scope(), Some(group))
-            .map_err(list_error)?;
+    /// The group of this name, if the caller may know it.
+    pub(super) async fn find_group(&self, name: &str, rights: &Rights<'_>) -> Result<GroupSummary, ErrorKind> {
+        let (home, id) = resolve(group_name(name), rights)?;
+        let mut pages = self.coordinator.pages(home, Some(id)).map_err(list_error)?;
         while let Some(groups) = next_page(&mut pages, rights).await? {
-            found.extend(groups.into_iter().filter(|group| is_listed(group, rights)));
-        }
-        let is_hidden = !found.is_empty();
-        found.retain(|group| may_know(group, rights));
-        let near = [
-            topic.map(|topic| Scope::Database(topic.database)),
-            rights
-                .selected_database()
-                .ok()
-                .map(|(_, database)| Scope::Database(database.id)),
-            selected_namespace(rights).map(Scope::Namespace),
-            rights
-                .state
-                .group_database(rights.access.scope(), group)
-                .map(Scope::Database),
-        ];
-        let preference = |group: &GroupSummary| {
-            let reads = topic.is_some_and(|topic| group.positions.iter().any(|at| at.topic == topic.id.0));
-            (
-                reads,
-                near.map(|near| near.is_some_and(|near| rights.state.is_within(home_of(group), near))),
-            )
-        };
-        match found.into_iter().max_by_key(preference) {
-            Some(group) => Ok(group),
-            None if is_hidden => Err(rights.refusal(Action::Read, name)),
-            None => Err(ErrorKind::NoSuchGroup(name.to_owned())),
-        }
-    }
-
-    /// Lets Kafka clients find the positions that a statement sets for a group.
-    pub(super) async fn record(&self, group: &str, database: DatabaseId, rights: &Rights<'_>) -> Result<(), ErrorKind> {
-        if is_recorded(rights, group, database) {
-            return Ok(());
-        }
-        let address = GroupAddress {
-            topic_database: Some(database),
-            account: rights.access.account(),
-            ..GroupAddress::new(group, kafka_scope(rights, database))
-        };
-        match self.coordinator.placement.record_home(&address).await {
-            Ok(_) => Ok(()),
-            Err(GroupError::NoRoomForOffsets) => Err(CatalogError::NoRoom.into()),
-            Err(error) => Err(list_error(error)),
-        }
-    }
-
-    /// Records a group again after a statement has set what may be its first positions. Until then it may have looked unused,
-    /// so a removal of its records may be under way. A failure is only logged, because the positions are stored.
-    pub(super) async fn keep_records(&self, group: &str, database: DatabaseId, rights: &Rights<'_>) {
-        let known = rights
-            .state
-            .records_of_group(group)
-            .filter(|record| record.database == database);
-        let mut scopes: Vec<_> = known.map(|record| (record.scope, record.account)).collect();
-        if scopes.is_empty() {
-            scopes.push((kafka_scope(rights, database), rights.access.account()));
-        }
-        for (scope, account) in scopes {
-            let address = GroupAddress {
-                account,
-                ..GroupAddress::new(group, scope)
-            };
-            let recorded = with_commit_timeout(self.coordinator.placement.record(&address, database)).await;
-            if !matches!(recorded, Ok(Ok(_))) {
-                tracing::info!(group, "can't record the group again; its next commit will");
+            match groups
+                .into_iter()
+                .find(|group| home_of(group) == home && is_listed(group, rights))
+            {
+                Some(group) if may_know(&group, rights) => return Ok(group),
+                Some(_) => return Err(rights.refusal(Action::Read, name)),
+                None => {}
             }
         }
+        Err(ErrorKind::NoSuchGroup(name.to_owned()))
     }
 
     /// Refuses to move the position of a group with members, as Kafka does: they would continue
     /// from their own position and then commit it.
-    pub(super) async fn check_movable(&self, reader: &str, database: DatabaseId) -> Result<(), ErrorKind> {
+    pub(super) async fn check_movable(&self, reader: &str, home: Scope) -> Result<(), ErrorKind> {
         let Some(group) = group_of_reader(reader) else {
             return Ok(());
         };
-        match self.describe(group, Scope::Database(database)).await? {
+        match self.describe(group, home).await? {
             Some(described) if !described.members.is_empty() => Err(ErrorKind::GroupHasMembers(reader.to_owned())),
             _ => Ok(()),
         }
@@ -361,24 +300,38 @@ async fn next_page(pages: &mut GroupPages<'_>, rights: &Rights<'_>) -> Result<Op
     Ok(page)
 }
 
-/// All partitions of the topics in which the group committed or to which it subscribes, as far as the caller may
-/// see them: messages in partitions without a commit count as lag, too.
-fn backlogs<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
+/// The topics in which the group committed or to which it subscribes, as far as the caller may see them.
+fn topics_of<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<&'s Arc<Topic>> {
     let state = rights.state;
+    let committed = group
+        .positions
+        .iter()
+        .filter_map(|at| state.topic_by_id(TopicId(at.topic)));
+    let names = member_names(group, rights);
+    let named = group.topics.iter().filter_map(|name| names.topic(state, name).ok());
+    let topics: BTreeMap<TopicId, &Arc<Topic>> = committed.chain(named).map(|topic| (topic.id, topic)).collect();
+    topics
+        .into_values()
+        .filter(|topic| rights.sees(AccessTarget::Topic(topic)))
+        .collect()
+}
+
+/// Whether the group belongs to the namespace, or reads one of its topics.
+fn concerns(group: &GroupSummary, namespace: NamespaceId, rights: &Rights<'_>) -> bool {
+    rights.state.namespace_of(home_of(group)) == Some(namespace)
+        || topics_of(group, rights)
+            .iter()
+            .any(|topic| topic.namespace == namespace)
+}
+
+/// All partitions of the group's topics: messages in partitions without a commit count as lag, too.
+fn backlogs<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
     let positions = group
         .positions
         .iter()
         .map(|at| ((at.topic, at.index), Offset(at.offset)));
     let positions: BTreeMap<(u64, u32), Offset> = positions.collect();
-    let committed = positions
-        .keys()
-        .filter_map(|(topic, _)| state.topic_by_id(TopicId(*topic)));
-    let names = member_names(group, rights);
-    let named = group.topics.iter().filter_map(|name| names.topic(state, name).ok());
-    let topics: BTreeMap<TopicId, &Arc<Topic>> = committed.chain(named).map(|topic| (topic.id, topic)).collect();
-    let seen = topics
-        .into_values()
-        .filter(|topic| rights.sees(AccessTarget::Topic(topic)));
+    let seen = topics_of(group, rights).into_iter();
     let partitions = seen.flat_map(|topic| (0..topic.partitions.len() as u32).map(move |index| (topic, index)));
     let backlog = |(topic, partition): (&'s Arc<Topic>, u32)| Backlog {
         topic,
@@ -399,7 +352,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> Grou
             .unwrap_or_else(|| Topic::full_name(topic))
     };
     GroupRow {
-        name: group.group.clone(),
+        name: listed_name(home_of(group), &group.group, rights),
         namespace: namespace_of(group, rights).map(|namespace| namespace.name.clone()),
         state: group.state.clone(),
         group_type: group.group_type.clone(),

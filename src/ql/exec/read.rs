@@ -10,16 +10,15 @@ use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
-use super::readers::{position_at, position_database};
+use super::readers::{find_reader, position_at};
 use super::rights::Rights;
 use super::scan::{Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
 use auth::Action;
 use broker::{Broker, PositionError, ReaderChange};
-use cluster::catalog::Scope;
 use cluster::catalog::Topic;
-use consumer_groups::{MAX_READER_NAME, group_of_reader};
+use consumer_groups::group_of_reader;
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -84,10 +83,6 @@ impl MessageReader {
     ) -> Result<Outcome, ErrorKind> {
         let topic = rights.topic(&read.topic, Action::Read)?;
         if let Some(consumer) = &read.consumer {
-            if consumer.is_empty() || consumer.len() > MAX_READER_NAME {
-                let message = format!("a reader's name has 1 to {MAX_READER_NAME} bytes");
-                return Err(ErrorKind::InvalidValue(message));
-            }
             if group_of_reader(consumer).is_none() {
                 let action = if read.moves_reader() {
                     Action::Move
@@ -122,14 +117,13 @@ impl MessageReader {
             let scan = self.scanner.scan(work.scan(start)).await?;
             return Ok(work.answer(scan, Vec::new()));
         };
-        let database = position_database(&self.broker, consumer, topic, work.rights).await?;
-        if let Some(group) = group_of_reader(consumer) {
-            work.rights.may_move(Scope::Database(database), group, consumer)?;
-            self.groups.record(group, database, work.rights).await?;
+        let (home, reader) = find_reader(consumer, topic, work.rights)?;
+        if let Some(group) = group_of_reader(&reader) {
+            work.rights.may_move(home, group, consumer)?;
         }
-        self.groups.check_movable(consumer, database).await?;
+        self.groups.check_movable(&reader, home).await?;
         for _ in 0..MAX_MOVE_RETRIES {
-            if let Some(answer) = self.advance(work, start.as_deref(), database, consumer).await? {
+            if let Some(answer) = self.advance(work, start.as_deref(), home.storage_id(), &reader).await? {
                 return Ok(answer);
             }
         }
@@ -200,15 +194,8 @@ impl MessageReader {
         changes.extend(
             (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.rights.access.account().for_readers())),
         );
-        let moves_stored = |change: &ReaderChange| matches!(change, ReaderChange::SetIf(_, Some(_), _));
-        let may_be_first = !changes.is_empty() && !changes.iter().any(moves_stored);
         match with_commit_timeout(self.broker.positions.change(database, consumer, changes)).await? {
-            Ok(()) => {
-                if may_be_first && let Some(group) = group_of_reader(consumer) {
-                    self.groups.keep_records(group, database, work.rights).await;
-                }
-                Ok(Some(work.answer(scan, notes)))
-            }
+            Ok(()) => Ok(Some(work.answer(scan, notes))),
             Err(PositionError::Moved) => Ok(None),
             Err(error) => Err(error.into()),
         }

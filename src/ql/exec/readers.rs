@@ -1,8 +1,9 @@
-//! Finds the readers of a topic and the database that stores their positions.
+//! Finds the readers of a topic and their homes.
 //!
-//! Usually that is the topic's database. A Kafka group (`kafka:..`) has its own, and may read topics of others.
+//! A named reader belongs to the topic's database. A Kafka group (`kafka:..`) has the home that its name means.
 
 use super::super::error::ErrorKind;
+use super::groups::{listed_name, resolve};
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use auth::Action;
@@ -11,7 +12,7 @@ use broker::{Broker, Position};
 use cluster::catalog::Scope;
 use cluster::catalog::Topic;
 use connections::NoMemory;
-use consumer_groups::group_of_reader;
+use consumer_groups::{MAX_READER_NAME, group_of_reader, reader_name};
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::DatabaseId;
@@ -29,16 +30,26 @@ pub(super) fn position_at(next: Offset, commit_ms: i64) -> Position {
     }
 }
 
-/// The other databases whose groups the caller may be allowed to know.
-fn other_databases(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
-    let others = rights.state.group_databases().filter(|id| *id != topic.database);
-    others
-        .filter(|id| rights.state.is_within(Scope::Database(*id), rights.access.scope()))
+/// The storage ids of the other homes whose groups the caller may be allowed to know.
+fn other_homes(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
+    let homes = rights
+        .state
+        .scopes()
+        .filter(|home| rights.state.is_within(*home, rights.access.scope()));
+    homes
+        .map(Scope::storage_id)
+        .filter(|id| *id != topic.database)
         .collect()
 }
 
-fn may_know(rights: &Rights<'_>, database: DatabaseId, reader: &str) -> bool {
-    group_of_reader(reader).is_none_or(|group| rights.may_group(Action::Describe, Scope::Database(database), group))
+/// The name of a stored reader for the caller; `None` if the caller may not know it.
+fn visible_name(rights: &Rights<'_>, home: Scope, reader: String) -> Option<String> {
+    let Some(id) = group_of_reader(&reader) else {
+        return Some(reader);
+    };
+    rights
+        .may_group(Action::Describe, home, id)
+        .then(|| reader_name(&listed_name(home, id, rights)))
 }
 
 /// Reserves the memory of positions that have arrived.
@@ -49,8 +60,7 @@ fn reserve<'p>(rights: &Rights<'_>, rows: impl Iterator<Item = (&'p String, &'p 
     )
 }
 
-/// The readers of a topic; `None` if its database has no leader. If several databases know a name, the topic's
-/// own takes precedence.
+/// The readers of a topic; `None` if its database has no leader.
 pub(super) async fn readers_of(
     broker: &Broker,
     topic: &Topic,
@@ -65,9 +75,9 @@ pub(super) async fn readers_of(
         own => own?,
     };
     reserve(rights, own.iter().map(|(reader, _, position)| (reader, position)))?;
-    let (mut in_others, missed) = broker
+    let (in_others, missed) = broker
         .positions
-        .in_databases(&other_databases(rights, topic), topic.id, None)
+        .in_databases(&other_homes(rights, topic), topic.id)
         .await;
     reserve(
         rights,
@@ -76,14 +86,12 @@ pub(super) async fn readers_of(
     if let Some(why) = missed {
         tracing::debug!(%why, "the information about a topic is incomplete");
     }
-    in_others.sort_by_key(|(database, ..)| *database);
     let own = own
         .into_iter()
         .map(|(reader, partition, position)| (topic.database, reader, partition, position));
     let mut readers = Readers::new();
-    let mut database_of = BTreeMap::new();
     for (database, reader, partition, position) in own.chain(in_others) {
-        if may_know(rights, database, &reader) && *database_of.entry(reader.clone()).or_insert(database) == database {
+        if let Some(reader) = visible_name(rights, Scope::of_storage_id(database), reader) {
             readers
                 .entry(reader)
                 .or_default()
@@ -93,57 +101,15 @@ pub(super) async fn readers_of(
     Ok(Some(readers))
 }
 
-/// The database that stores the reader's positions in the topic, or will store them.
-pub(super) async fn position_database(
-    broker: &Broker,
-    reader: &str,
-    topic: &Topic,
-    rights: &Rights<'_>,
-) -> Result<DatabaseId, ErrorKind> {
-    let (own, others) = (topic.database, other_databases(rights, topic));
-    let Some(group) = group_of_reader(reader).filter(|_| !others.is_empty()) else {
-        return Ok(own);
+/// The home of the reader that the caller means by a name, and the name under which it is stored there.
+pub(super) fn find_reader(name: &str, topic: &Topic, rights: &Rights<'_>) -> Result<(Scope, String), ErrorKind> {
+    let (home, reader) = match group_of_reader(name) {
+        Some(group) => resolve(group, rights).map(|(home, id)| (home, reader_name(id)))?,
+        None => (Scope::Database(topic.database), name.to_owned()),
     };
-    if broker
-        .positions
-        .of_reader(own, reader)
-        .await?
-        .iter()
-        .any(|(partition, _)| partition.topic == topic.id)
-    {
-        return Ok(own);
+    if reader.is_empty() || reader.len() > MAX_READER_NAME {
+        let message = format!("a reader's name has 1 to {MAX_READER_NAME} bytes");
+        return Err(ErrorKind::InvalidValue(message));
     }
-    let (in_others, missed) = broker.positions.in_databases(&others, topic.id, Some(reader)).await;
-    let kept = in_others
-        .into_iter()
-        .filter(|(database, ..)| may_know(rights, *database, reader));
-    match (kept.map(|(database, ..)| database).min(), missed) {
-        (Some(database), _) => Ok(database),
-        // An unreachable database may have the position. Starting at the oldest message would be wrong.
-        (None, Some(error)) => Err(error.into()),
-        (None, None) if is_recorded(rights, group, own) => Ok(own),
-        (None, None) => Ok(rights
-            .state
-            .group_database(kafka_scope(rights, own), group)
-            .unwrap_or(own)),
-    }
-}
-
-/// Whether Kafka clients can find the group in this database.
-pub(super) fn is_recorded(rights: &Rights<'_>, group: &str, database: DatabaseId) -> bool {
-    rights
-        .state
-        .records_of_group(group)
-        .any(|record| record.database == database)
-}
-
-/// The scope whose groups the caller means in a database: its own, unless plain names hide that database from its Kafka clients.
-pub(super) fn kafka_scope(rights: &Rights<'_>, database: DatabaseId) -> Scope {
-    let is_hidden =
-        rights.names.plain_database().is_some() && rights.names.default_database(rights.state) != Some(database);
-    if is_hidden {
-        Scope::Database(database)
-    } else {
-        rights.access.scope()
-    }
+    Ok((home, reader))
 }

@@ -13,7 +13,6 @@ use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
 use auth::Action;
 use broker::{Broker, OffsetQuery, PartitionQuery, ReaderChange};
-use cluster::catalog::Scope;
 use cluster::catalog::Topic;
 use consumer_groups::home_of;
 use consumer_groups::reader_name;
@@ -43,12 +42,10 @@ async fn reset_once(
     topic: &Arc<Topic>,
     rights: &Rights<'_>,
 ) -> Result<Value, ErrorKind> {
-    let group = groups.find_group(&reset.group, Some(topic), rights).await?;
-    // A group without a database gets that of its first topic.
-    let database = home_of(&group).database().unwrap_or(topic.database);
+    let group = groups.find_group(&reset.group, rights).await?;
+    let home = home_of(&group);
     if !reset.preview {
-        rights.may_move(Scope::Database(database), &group.group, &reset.group)?;
-        groups.record(&group.group, database, rights).await?;
+        rights.may_move(home, &group.group, &reset.group)?;
     }
     if !reset.preview && group.members > 0 {
         return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
@@ -99,8 +96,7 @@ async fn reset_once(
     if !reset.preview {
         changes.push(ReaderChange::ChargeTo(rights.access.account()));
         let reader = reader_name(&group.group);
-        with_commit_timeout(broker.positions.change(database, &reader, changes)).await??;
-        groups.keep_records(&group.group, database, rights).await;
+        with_commit_timeout(broker.positions.change(home.storage_id(), &reader, changes)).await??;
     }
     Ok(Value::Array(rows))
 }

@@ -106,9 +106,10 @@ fn other_databases_are_hidden_from_kafka_clients_and_plain_topics_are_on_all_por
     let mut node = Process::start(&[AUTO_CREATE]);
     node.script(BANK);
     node.script("DEFINE NAMESPACE main; USE NAMESPACE main; DEFINE DATABASE other; DEFINE TOPIC main.other.t");
+    node.script("USE NAMESPACE main; DEFINE DATABASE main");
     let mut wire = Wire::connect(node.kafka);
     let id = topic_id(&mut wire, "bank.accounts.loans");
-    let request = commit(&text("hidden"), &topic_name("main.other.t"), &[(0, 0)]);
+    let request = commit(&text("@main.main:hidden"), &topic_name("main.other.t"), &[(0, 0)]);
     let _: OffsetCommitResponse = wire.call(ApiKey::OffsetCommit, 8, &request);
     node.kill();
     node.add_argument(PLAIN);

@@ -43,7 +43,6 @@ pub struct Node {
     pub id: NodeId,
     pub broker: Arc<Broker>,
     pub backup: Arc<Backup>,
-    pub groups: Arc<Coordinator>,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
     pub folder_damage: watch::Receiver<Option<String>>,
@@ -119,7 +118,6 @@ impl Beginning {
         let stop_reason = Arc::new(OnceLock::new());
         let node = Node {
             id: store.id,
-            groups: groups.clone(),
             readiness: store.readiness(serving.subscribe()),
             broker: store.broker.clone(),
             backup: store.backup.clone(),

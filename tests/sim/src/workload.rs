@@ -4,7 +4,6 @@
 mod admin;
 mod backups;
 mod declare;
-mod dropped_databases;
 mod groups;
 mod members;
 mod producer;
@@ -130,9 +129,6 @@ impl Clients {
                     .push(tokio::spawn(members::run(self.clone(), group_type, number)));
             }
         }
-        working
-            .producers
-            .push(tokio::spawn(dropped_databases::run(self.clone())));
         working.readers.push(tokio::spawn(queues::run(self.clone())));
         working.producers.push(tokio::spawn(trimmer::run(self.clone())));
         working.producers.push(tokio::spawn(trimmer::purge(self.clone())));

@@ -21,8 +21,6 @@ impl CatalogState {
             databases: _,
             topics: _,
             ranges: _,
-            groups: _,
-            dropped_databases: _,
             queues: _,
             // The caller judges the members.
             members: _,

@@ -112,7 +112,7 @@ impl CatalogState {
             MemberCommand::Place { range, voters, leader } => self.place(range, voters, leader)?,
             MemberCommand::MarkLost { range } => {
                 self.change_range(range, |row| row.lost = true);
-                self.end_lost_groups();
+                self.place_store_groups();
             }
             MemberCommand::RemoveRange { range } => self.remove_range(range)?,
             MemberCommand::RetireRange { range, term } => {

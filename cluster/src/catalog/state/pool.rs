@@ -13,7 +13,7 @@ const RANGES_PER_MEMBER: usize = 2;
 /// A pool whose ranges all lack voters gets a further one, up to this many times its usual size.
 const MAX_POOL_GROWTH: usize = 4;
 /// The replication factor of a namespace that declares none.
-const DEFAULT_REPLICAS: u8 = 3;
+pub(super) const DEFAULT_REPLICAS: u8 = 3;
 /// Most replicas of one range. More don't make writes safer in practice.
 pub const MAX_REPLICAS: u8 = 7;
 
@@ -41,8 +41,8 @@ impl CatalogState {
             namespaces.insert(namespace.id, replicas);
             want(namespace.coordinator, replicas);
         }
-        for dropped in self.dropped_databases.values() {
-            want(dropped.coordinator, self.replicas(dropped.replication));
+        if let Some(range) = self.store_coordinator() {
+            want(range, self.replicas(None));
         }
         for topic in self.topics_by_id.values() {
             let replicas = namespaces.get(&topic.namespace).copied().unwrap_or(1);
@@ -172,20 +172,30 @@ impl CatalogState {
             wanted = (count + 1).clamp(wanted, wanted * MAX_POOL_GROWTH);
         }
         for _ in count..wanted {
-            let candidate = |node| Candidate {
-                node,
-                is_last_resort: self.avoided.contains(&node),
-                rank: self.ranges().filter(|row| row.voters.contains(&node)).count(),
-            };
-            let mut voters = self.choose(founders.iter().copied().map(candidate).collect(), replicas);
-            voters.sort_unstable();
-            self.add_range(RangeRow {
-                founders: voters.clone(),
-                voters,
-                replication,
-                ..RangeRow::default()
-            });
+            self.found_range(replication);
         }
+    }
+
+    /// Adds an empty range to a pool. `None` if no member can hold it.
+    pub(super) fn found_range(&mut self, replication: Option<u8>) -> Option<RangeId> {
+        let candidate = |node| Candidate {
+            node,
+            is_last_resort: self.avoided.contains(&node),
+            rank: self.ranges().filter(|row| row.voters.contains(&node)).count(),
+        };
+        let founders = self.holders().filter(|node| !self.is_excluded(*node));
+        let candidates: Vec<_> = founders.map(candidate).collect();
+        if candidates.is_empty() {
+            return None;
+        }
+        let mut voters = self.choose(candidates, self.replicas(replication));
+        voters.sort_unstable();
+        Some(self.add_range(RangeRow {
+            founders: voters.clone(),
+            voters,
+            replication,
+            ..RangeRow::default()
+        }))
     }
 
     /// Adds a row under the next id, and returns that.

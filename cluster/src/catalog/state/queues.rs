@@ -11,7 +11,7 @@ use crate::catalog::queues::{DeadLetterTopic, Queue, QueueKind, QueueRules};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use storage::ids::{DatabaseId, QueueId, TopicId};
+use storage::ids::{QueueId, TopicId};
 
 /// The limit on the declarations of all queues, in bytes.
 const MAX_QUEUE_BYTES: u64 = 64 << 20;
@@ -19,8 +19,8 @@ const MAX_QUEUE_BYTES: u64 = 64 << 20;
 /// Lists and the backup have an entry for each partition of a queue.
 const PARTITION_BYTES: u64 = 256;
 
-/// The database of a share group, the group, the topic, and the only partition.
-type NameKey = (Option<DatabaseId>, Arc<str>, TopicId, Option<u32>);
+/// The home of a share group, the group, the topic, and the only partition.
+type NameKey = (Option<Scope>, Arc<str>, TopicId, Option<u32>);
 
 /// The declared queues.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ impl From<DeclaredQueues> for QueueRows {
 
 fn name_key(queue: &Queue) -> NameKey {
     (
-        queue.share_database(),
+        queue.share_home(),
         queue.group.clone(),
         queue.topic,
         queue.only_partition(),
@@ -147,33 +147,31 @@ impl CatalogState {
     }
 
     /// The queue of a share group on a topic.
-    pub fn share_queue(&self, database: DatabaseId, group: &str, topic: TopicId) -> Option<&Arc<Queue>> {
-        self.queues.by_name.get(&(Some(database), group.into(), topic, None))
+    pub fn share_queue(&self, home: Scope, group: &str, topic: TopicId) -> Option<&Arc<Queue>> {
+        self.queues.by_name.get(&(Some(home), group.into(), topic, None))
     }
 
     /// The queues of a share group.
-    pub fn share_queues(&self, database: DatabaseId, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
-        self.share_queues_from(database, group)
+    pub fn share_queues(&self, home: Scope, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
+        self.share_queues_from(home, group)
             .take_while(move |queue| *queue.group == *group)
     }
 
-    /// The queues of a database's share groups, from a group id on.
-    pub fn share_queues_from(&self, database: DatabaseId, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
+    /// The queues of a home's share groups, from a group id on.
+    pub fn share_queues_from(&self, home: Scope, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
         let later = self
             .queues
             .by_name
-            .range((Some(database), Arc::from(group), TopicId(0), None)..);
+            .range((Some(home), Arc::from(group), TopicId(0), None)..);
         later
             .map(|(_, queue)| queue)
-            .take_while(move |queue| queue.share_database() == Some(database))
+            .take_while(move |queue| queue.share_home() == Some(home))
     }
 
     /// The rules that a queue has now.
     pub fn queue_rules(&self, queue: &Queue) -> QueueRules {
         match &queue.kind {
-            QueueKind::Share(database) => self
-                .group_settings(Scope::Database(*database), &queue.group)
-                .share_rules(),
+            QueueKind::Share(home) => self.group_settings(*home, &queue.group).share_rules(),
             QueueKind::Message { rules, .. } => rules.clone(),
         }
     }
@@ -191,19 +189,15 @@ impl CatalogState {
                 .zip(other.only_partition())
                 .is_none_or(|(own, other)| own == other)
         };
-        let is_taken = match queue.share_database() {
-            Some(database) if self.coordinator_range(database).is_none() => {
-                return Err(unknown(ObjectKind::Database, database));
+        let is_taken = match queue.share_home() {
+            Some(home) if !self.has_scope(home) => {
+                return Err(unknown(ObjectKind::Group, &queue.group));
             }
-            Some(database) => self.share_queue(database, &queue.group, queue.topic).is_some(),
+            Some(home) => self.share_queue(home, &queue.group, queue.topic).is_some(),
             None => self.message_queues(queue.topic, &queue.group).any(overlaps),
         };
         if is_taken {
-            return name_taken(
-                ObjectKind::Group,
-                queue.group.to_string(),
-                queue.share_database().is_some(),
-            );
+            return name_taken(ObjectKind::Group, queue.group.to_string(), queue.share_home().is_some());
         }
         if queue.only_partition().is_none() {
             queue.starts.resize(partitions, 0);

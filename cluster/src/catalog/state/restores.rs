@@ -2,7 +2,7 @@
 //!
 //! Restored topics, users and groups are charged, but never refused for lack of room: they did fit when they were saved.
 
-use super::{CatalogState, GroupRecord};
+use super::CatalogState;
 use crate::catalog::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
 use crate::catalog::command::{CatalogCommand, UserRef};
 use crate::catalog::error::{CatalogError, ObjectKind};
@@ -27,14 +27,12 @@ impl CatalogState {
             BackupCommand::FinishRestore {
                 id,
                 saved,
-                groups,
                 queues,
                 skipped,
             } => {
                 if let Some(restore) = self.end_restore(id, RestoreState::Done(skipped)) {
                     self.restore_users(&saved);
                     self.restore_settings(&saved);
-                    self.restore_groups(groups);
                     queues.into_iter().for_each(|queue| self.queues.add(queue));
                     self.serve_restored(&restore)?;
                 }
@@ -213,8 +211,6 @@ impl CatalogState {
             namespaces: _,
             databases: _,
             topics: _,
-            groups: _,
-            dropped_databases: _,
             queues: _,
             users: _,
             next: _,
@@ -256,17 +252,6 @@ impl CatalogState {
             if !self.group_settings.contains_key(&key) {
                 self.charges.add(self.row_charge(scope, &(&key, settings)));
                 self.group_settings.insert(key, settings.clone());
-            }
-        }
-    }
-
-    fn restore_groups(&mut self, records: Vec<GroupRecord>) {
-        for record in records {
-            let has_place = self.has_scope(record.scope) && self.coordinator_range(record.database).is_some();
-            if let Some(known) = self.group_record(record.scope, &record.group).cloned() {
-                self.groups.set_mark(known, None);
-            } else if has_place {
-                self.groups.insert(record);
             }
         }
     }

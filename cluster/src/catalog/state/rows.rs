@@ -1,7 +1,6 @@
 //! The catalog as it is stored in checkpoints and snapshots: its rows, without indexes.
 
 use super::dropped::Dropped;
-use super::groups::{DroppedDatabase, GroupRecords};
 use super::queues::DeclaredQueues;
 use super::{CatalogState, NextIds};
 use crate::catalog::accounts::Charges;
@@ -15,7 +14,7 @@ use crate::catalog::sign_ins::SignIns;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use storage::ids::{DatabaseId, NodeId};
+use storage::ids::NodeId;
 use uuid::Uuid;
 
 #[derive(Serialize, Deserialize)]
@@ -38,8 +37,6 @@ pub(crate) struct Rows {
     moves: MoveSettings,
     #[serde(default, skip_serializing_if = "is_default")]
     backup: BackupState,
-    groups: GroupRecords,
-    dropped_databases: Vec<(DatabaseId, DroppedDatabase)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     group_settings: Vec<((Scope, String), GroupSettings)>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -73,8 +70,6 @@ impl From<&CatalogState> for Rows {
             retired_term: s.retired_term,
             moves: s.moves,
             backup: s.backup.clone(),
-            groups: s.groups.clone(),
-            dropped_databases: s.dropped_databases.clone().into_iter().collect(),
             group_settings: s.group_settings.clone().into_iter().collect(),
             queues: s.queues.clone(),
             dropped: s.dropped.clone(),
@@ -115,8 +110,6 @@ impl From<Rows> for CatalogState {
             retired_term: r.retired_term,
             moves: r.moves,
             backup: r.backup,
-            groups: r.groups,
-            dropped_databases: r.dropped_databases.into_iter().collect(),
             group_settings: r.group_settings.into_iter().collect(),
             queues: r.queues,
             dropped: r.dropped,

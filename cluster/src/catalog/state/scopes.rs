@@ -1,10 +1,31 @@
 //! How the store, its namespaces and their databases contain each other.
 
 use super::CatalogState;
+use crate::catalog::command::ScopeName;
 use crate::catalog::model::Scope;
 use storage::ids::NamespaceId;
 
 impl CatalogState {
+    /// The store, its namespaces and their databases.
+    pub fn scopes(&self) -> impl Iterator<Item = Scope> {
+        let namespaces = self.namespace_names.keys().copied().map(Scope::Namespace);
+        let databases = self.databases_by_id.keys().copied().map(Scope::Database);
+        [Scope::Store].into_iter().chain(namespaces).chain(databases)
+    }
+
+    /// The name of a scope; `None` if it is not declared.
+    pub fn name_of_scope(&self, scope: Scope) -> Option<ScopeName> {
+        let namespace = || self.namespace_names.get(&self.namespace_of(scope)?).cloned();
+        Some(match scope {
+            Scope::Store => ScopeName::Store,
+            Scope::Namespace(_) => ScopeName::Namespace(namespace()?),
+            Scope::Database(id) => ScopeName::Database {
+                namespace: namespace()?,
+                name: self.database_by_id(id)?.name.clone(),
+            },
+        })
+    }
+
     /// Whether the scope is declared.
     pub fn has_scope(&self, scope: Scope) -> bool {
         match scope {
@@ -14,15 +35,12 @@ impl CatalogState {
         }
     }
 
-    /// The namespace that a scope is, or is in. A dropped database has one as long as it has groups.
+    /// The namespace that a scope is, or is in.
     pub fn namespace_of(&self, scope: Scope) -> Option<NamespaceId> {
         match scope {
             Scope::Store => None,
             Scope::Namespace(id) => Some(id),
-            Scope::Database(id) => match self.database_by_id(id) {
-                Some(database) => Some(database.namespace),
-                None => Some(self.dropped_databases.get(&id)?.namespace),
-            },
+            Scope::Database(id) => Some(self.database_by_id(id)?.namespace),
         }
     }
 

@@ -1,7 +1,7 @@
 use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
 use super::*;
-use crate::catalog::{Account, DeadLetterTopic, GroupSetting};
+use crate::catalog::{DeadLetterTopic, GroupSetting};
 use proptest::prelude::*;
 
 fn started() -> CatalogState {
@@ -187,145 +187,39 @@ fn partitions_only_grow() {
     assert_eq!(s.topic_by_id(id).unwrap().partitions.len(), 5);
 }
 
-fn record(group: &str, scope: Scope, database: DatabaseId) -> CatalogCommand {
-    CatalogCommand::RecordGroup(GroupRecord {
-        group: group.into(),
-        scope,
-        database,
-        account: Account::default(),
-        removal: None,
-    })
-}
-
-fn forget(group: &str, database: DatabaseId) -> CatalogCommand {
-    CatalogCommand::Batch(steps_to_forget(database, group).into())
-}
-
-fn steps_to_forget(database: DatabaseId, group: &str) -> [CatalogCommand; 2] {
-    let groups = vec![group.to_owned()];
-    let removal = Uuid::new_v4();
-    [
-        CatalogCommand::MarkEndingGroups {
-            database,
-            groups: groups.clone(),
-            removal,
-        },
-        CatalogCommand::ForgetGroups {
-            database,
-            groups,
-            removal,
-        },
-    ]
-}
-
-#[test]
-fn a_group_that_commits_while_it_is_being_forgotten_keeps_its_record() {
-    let mut s = with_database();
-    let database = s.database("shop", "orders").unwrap().id;
-    let commit = record("g", Scope::Store, database);
-    let [mark, forget] = steps_to_forget(database, "g");
-    s.apply(CatalogCommand::Batch(vec![commit.clone(), mark, commit, forget]))
-        .unwrap();
-    assert_eq!(s.group_database(Scope::Store, "g"), Some(database));
-}
-
-#[test]
-fn the_late_mark_of_another_removal_does_not_complete_a_stopped_one() {
-    let mut s = with_database();
-    let database = s.database("shop", "orders").unwrap().id;
-    let commit = record("g", Scope::Store, database);
-    let [mark, forget] = steps_to_forget(database, "g");
-    let [late_mark, _] = steps_to_forget(database, "g");
-    s.apply(CatalogCommand::Batch(vec![
-        commit.clone(),
-        mark,
-        commit,
-        late_mark,
-        forget,
-    ]))
-    .unwrap();
-    assert_eq!(s.group_database(Scope::Store, "g"), Some(database));
-}
-
 fn stored(state: &CatalogState) -> CatalogState {
     let text = serde_json::to_vec(&Rows::from(state)).unwrap();
     serde_json::from_slice::<Rows>(&text).unwrap().into()
 }
 
 #[test]
-fn a_group_keeps_the_database_recorded_first() {
+fn the_settings_of_a_group_end_only_with_its_own_home() {
     let mut s = with_database();
-    s.apply(database("shop", "other")).unwrap();
-    let [orders, other] = ["orders", "other"].map(|name| s.database("shop", name).unwrap().id);
-    assert_eq!(
-        s.apply(record("g", Scope::Store, orders)),
-        Ok(CatalogReply::Database(orders))
-    );
-    assert_eq!(
-        s.apply(record("g", Scope::Store, other)),
-        Ok(CatalogReply::Database(orders))
-    );
-    assert_eq!(
-        s.apply(record("g", Scope::Database(other), other)),
-        Ok(CatalogReply::Database(other))
-    );
-    s.apply(forget("g", other)).unwrap();
-    assert_eq!(s.group_database(Scope::Store, "g"), Some(orders));
-    s.apply(forget("g", orders)).unwrap();
-    assert_eq!(s.groups, GroupRecords::default());
-}
-
-#[test]
-fn a_setting_from_before_a_group_had_a_database_can_be_deleted() {
-    let mut s = with_database();
-    let orders = s.database("shop", "orders").unwrap().id;
-    let alter = |scope, value| CatalogCommand::AlterGroup {
-        scope,
-        group: "g".into(),
-        changes: vec![(GroupSetting::SessionTimeout, value)],
-    };
-    s.apply(alter(Scope::Store, Some(50_000.into()))).unwrap();
-    s.apply(record("g", Scope::Store, orders)).unwrap();
-    assert_eq!(s.group_settings(Scope::Database(orders), "g").len(), 1);
-    s.apply(alter(Scope::Database(orders), None)).unwrap();
-    assert!(s.group_settings(Scope::Database(orders), "g").is_empty());
-}
-
-#[test]
-fn a_dropped_database_keeps_its_coordinator_until_its_last_group_ends() {
-    let mut s = with_database();
-    let orders = s.database("shop", "orders").unwrap().id;
-    let (own, range) = (Scope::Database(orders), s.coordinator_range(orders).unwrap());
-    let changes = vec![(GroupSetting::SessionTimeout, Some(50_000.into()))];
-    let commands = vec![
-        record("wide", Scope::Store, orders),
-        record("own", own, orders),
-        CatalogCommand::AlterGroup {
-            scope: own,
-            group: "own".into(),
-            changes,
-        },
+    let homes: Vec<_> = s.scopes().collect();
+    for home in &homes {
+        assert_eq!(Scope::of_storage_id(home.storage_id()), *home);
+        assert!(s.group_settings(*home, "g").is_empty());
+        let alter = CatalogCommand::AlterGroup {
+            scope: s.name_of_scope(*home).unwrap(),
+            group: "g".into(),
+            changes: vec![(GroupSetting::SessionTimeout, Some(50_000.into()))],
+        };
+        s.apply(alter).unwrap();
+    }
+    let drops = vec![
         CatalogCommand::DropDatabase {
             namespace: "shop".into(),
             name: "orders".into(),
         },
         CatalogCommand::DropNamespace { name: "shop".into() },
     ];
-    s.apply(CatalogCommand::Batch(commands)).unwrap();
-    assert_eq!(
-        (s.coordinator_range(orders), s.group_records().count()),
-        (Some(range), 1)
-    );
-    assert!(!s.spare_ranges().contains(&range));
-    assert_eq!((stored(&s), s.charges.total()), (s.clone(), 0));
-    for end in [
-        forget("wide", orders),
-        CatalogCommand::Member(crate::catalog::MemberCommand::MarkLost { range }),
-    ] {
-        let mut s = s.clone();
-        s.apply(end).unwrap();
-        assert!(s.has_ended(orders) && s.range(range).unwrap().is_empty());
+    s.apply(CatalogCommand::Batch(drops)).unwrap();
+    for home in homes {
+        assert_eq!(s.group_settings(home, "g").is_empty(), home != Scope::Store);
+        assert_eq!(s.has_ended(home.storage_id()), home != Scope::Store);
     }
+    assert!(s.ranges().all(|row| row.is_empty()));
+    assert_eq!(stored(&s), s);
 }
 
 #[test]
@@ -433,8 +327,6 @@ fn every_command_reads_as_it_was_written() {
             changes,
         },
         CatalogCommand::DropTopic { topic: TopicId(1) },
-        record("g", Scope::Store, DatabaseId(1)),
-        forget("g", DatabaseId(1)),
         CatalogCommand::AllocateProducerIds { count: 3 },
         CatalogCommand::Batch(vec![namespace("shop"), CatalogCommand::Batch(vec![topic("a", 1)])]),
     ];

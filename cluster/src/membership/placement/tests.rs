@@ -215,7 +215,7 @@ fn a_range_keeps_its_voters_if_no_other_member_can_hold_it() {
     place(&mut state, &nodes([]));
     assert_eq!(held(&state), before);
     place(&mut state, &nodes([1]));
-    assert_eq!(held(&state), [(1, 4)].into());
+    assert_eq!(held(&state), [(1, state.ranges().count())].into());
 }
 
 #[derive(Clone, Debug)]

@@ -22,7 +22,6 @@ async fn reach(groups: &Coordinator, address: &GroupAddress, member: &mut Consum
                 Ok(HeartbeatAnswer { epoch, assignment, .. }) => {
                     (member.epoch, member.owned) = (epoch, Some(assignment.unwrap().into_iter().collect()));
                 }
-                Err(GroupError::NotCoordinator) => {}
                 Err(error) => panic!("{error}"),
             }
             tokio::task::yield_now().await;
@@ -32,14 +31,13 @@ async fn reach(groups: &Coordinator, address: &GroupAddress, member: &mut Consum
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pattern_decides_the_database_before_any_partition_is_assigned() {
+async fn a_member_with_a_pattern_survives_a_crash_and_gets_later_topics() {
     let store = Store::new().await;
-    let topic = store.topic("orders", partitions(2)).await;
+    store.topic("orders", partitions(2)).await;
     store.topic("others", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
     let (address, mut member) = (at("g", None), joining("m", Some(r".*\.ord.rs")));
     reach(&groups, &address, &mut member, 2).await;
-    assert_eq!(groups.placement.home(&address), Scope::Database(topic.database));
     groups.close();
 
     let store = store.crash().await;

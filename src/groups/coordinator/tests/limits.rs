@@ -1,8 +1,6 @@
 //! Limits, and the expiry of offsets.
 
 use super::*;
-use cluster::catalog::{GroupRecord, MAX_GROUP_RECORD_BYTES};
-use storage::ids::UserId;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_on_groups_and_members_are_enforced() {
@@ -80,12 +78,6 @@ async fn long_group_ids_are_refused() {
         let committed = groups.commit(&address, &no_member, commit(&topic, 0, 1)).await;
         assert_eq!(committed.err(), refused, "{length}");
         assert_eq!(soon(groups.join(&address, join(""))).await.error, refused, "{length}");
-        let recorded = store
-            .broker
-            .catalog()
-            .view()
-            .group_database(Scope::Store, &address.group);
-        assert_eq!(recorded.is_some(), refused.is_none(), "{length}");
     }
 }
 
@@ -112,8 +104,6 @@ async fn offsets_of_groups_without_members_expire() {
     assert_eq!((kept(&idle).await, kept(&busy).await), (2, 1), "all are newer");
     groups.expire(retention + later()).await;
     assert_eq!((kept(&idle).await, kept(&busy).await), (0, 1), "one has a member");
-    let recorded = |group: &str| store.broker.catalog().view().group_database(Scope::Store, group);
-    assert_eq!((recorded("idle"), recorded("busy")), (None, Some(topic.database)));
 
     // When its last member leaves, the offsets are kept from that time on, although the last commit is old.
     tokio::time::sleep(Duration::from_millis(5)).await;
@@ -124,57 +114,6 @@ async fn offsets_of_groups_without_members_expire() {
     assert_eq!(kept(&busy).await, 1);
     groups.expire(retention + later()).await;
     assert_eq!(kept(&busy).await, 0);
-}
-
-/// Regression: test runs that each invent a group name filled the catalog's group records, and no new group could join.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_can_read_when_the_catalog_is_full_of_groups() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let account = Account {
-        namespace: Some(topic.namespace),
-        database: Some(topic.database),
-        user: Some(UserId(1)),
-        is_for_readers: false,
-    };
-    // One record stands for many. It takes the user's share, but for less than another one needs.
-    let group = "g".repeat(MAX_GROUP_RECORD_BYTES as usize / 8 - 250).into();
-    let record = GroupRecord {
-        group,
-        scope: Scope::Store,
-        database: topic.database,
-        account,
-        removal: None,
-    };
-    store
-        .broker
-        .catalog()
-        .propose(CatalogCommand::RecordGroup(record))
-        .await
-        .unwrap();
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let address = GroupAddress {
-        account,
-        ..at("new", Some(&topic))
-    };
-    let (member, generation) = settle(&groups, &address).await;
-    let me = claim(&member, generation);
-    assert_eq!(groups.heartbeat(&address, &me).await, Ok(()));
-    assert!(groups.offsets(&address).await.unwrap().is_empty());
-    let refused = groups.commit(&address, &me, commit(&topic, 0, 5)).await;
-    assert_eq!(refused, Err(GroupError::NoRoomForOffsets));
-
-    soon(groups.commit(
-        &at("of another user", Some(&topic)),
-        &claim("", -1),
-        commit(&topic, 0, 5),
-    ))
-    .await
-    .unwrap();
-    // The record has no group, so the next check removes it.
-    groups.expire(0).await;
-    soon(groups.commit(&address, &me, commit(&topic, 0, 5))).await.unwrap();
-    assert_eq!(groups.offsets(&address).await.unwrap().len(), 1);
 }
 
 /// Regression: readers of TessariQL had no limit, and once they had filled the range, no new group could commit.
@@ -213,37 +152,10 @@ async fn other_readers_leave_room_for_new_groups() {
         .unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_records_of_groups_end_with_their_last_topic() {
-    let store = Store::new().await;
-    let (dropped, kept) = (
-        store.topic("dropped", partitions(1)).await,
-        store.topic("kept", partitions(1)).await,
-    );
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    for (group, topic) in [("ends", &dropped), ("stays", &dropped), ("stays", &kept)] {
-        groups
-            .commit(&at(group, Some(topic)), &claim("", -1), commit(topic, 0, 1))
-            .await
-            .unwrap();
-    }
-    store.broker.deleter.drop_topic(dropped, None).await.unwrap();
-    let is_recorded = |group| {
-        store
-            .broker
-            .catalog()
-            .view()
-            .group_database(Scope::Store, group)
-            .is_some()
-    };
-    until("the record is removed", || !is_recorded("ends")).await;
-    assert!(is_recorded("stays"));
-}
-
 #[test]
 fn all_that_the_limits_admit_fits_into_a_snapshot() {
     let of_range = GroupConfig::default().max_bytes as u64 + broker::BrokerConfig::default().max_position_bytes;
-    let of_catalog = cluster::catalog::MAX_DECLARED_BYTES + MAX_GROUP_RECORD_BYTES;
+    let of_catalog = cluster::catalog::MAX_DECLARED_BYTES;
     // The other half is for the rows of partitions and producers.
     assert!(of_range.max(of_catalog) <= cluster::raft::MAX_SNAPSHOT as u64 / 2);
 }

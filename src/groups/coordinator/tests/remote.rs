@@ -25,10 +25,7 @@ async fn every_member_describes_a_group_the_same_way() {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "orders", partitions(1)).await;
     let groups = coordinated_by_second(&many, topic.database).await;
-    let address = GroupAddress {
-        scope: Scope::Database(topic.database),
-        ..at("billing", None)
-    };
+    let address = at("billing", Some(&topic));
     settle(&groups[1], &address).await;
     let described = groups[1].describe(&address).await.unwrap().unwrap();
     assert_eq!((described.state, described.members.len()), (GroupState::Stable, 1));
@@ -68,10 +65,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
     for committed in futures::future::join_all(commits).await {
         committed.unwrap();
     }
-    let live = GroupAddress {
-        scope: Scope::Database(topic.database),
-        ..at("live", None)
-    };
+    let live = at("live", Some(topic));
     settle(&groups[1], &live).await;
     for requested in &groups {
         let mut all = BTreeMap::new();

@@ -6,17 +6,19 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::handlers::groups::address;
 use crate::topic_configs::{ConfigKey, ConfigSource, GROUP_KEYS};
+use auth::group_names::{full_name, is_full_name};
 use auth::topic_names::TopicPath;
 use auth::{AccessTarget, Action};
-use cluster::catalog::MAX_GROUP_ID;
 use cluster::catalog::{CatalogCommand, DeadLetterTopic, GroupSetting, SettingValue};
+use cluster::catalog::{MAX_GROUP_ID, ScopeName};
 use consumer_groups::GroupAddress;
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 
 fn group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> Result<GroupAddress, AdminError> {
-    let address = address(call, access, action, name, [])?;
-    if name.is_empty() || name.len() > MAX_GROUP_ID {
+    let address = address(call, access, action, name)?;
+    if address.group.is_empty() || address.group.len() > MAX_GROUP_ID {
         return Err(invalid_request(format!("a group id has 1 to {MAX_GROUP_ID} bytes")));
     }
     Ok(address)
@@ -24,7 +26,7 @@ fn group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> R
 
 pub(super) fn entries(call: &KafkaCall, access: &Access<'_>, name: &str) -> Result<Vec<ConfigEntry>, AdminError> {
     let address = group(call, access, Action::DescribeConfigs, name)?;
-    let settings = access.state().group_settings(address.home(access.state()), name);
+    let settings = access.state().group_settings(address.home, &address.group);
     let entry = |(setting, key): &'static (GroupSetting, ConfigKey)| {
         let own = settings.get(setting);
         let own = own.map(|value| (key.name, (value.to_string(), ConfigSource::Group)));
@@ -47,19 +49,58 @@ pub(super) fn alter(
     replace: bool,
 ) -> Result<CatalogCommand, AdminError> {
     let address = group(call, access, Action::AlterConfigs, &resource.resource_name)?;
+    check_unambiguous(call, access, &address)?;
     let removed = GROUP_KEYS
         .iter()
         .filter(|_| replace)
         .map(|(setting, _)| Ok((*setting, None)));
     let changes = removed.chain(resource.configs.iter().map(|config| change(access, config)));
     let changes: Vec<_> = changes.collect::<Result<_, _>>()?;
-    let scope = address.home(access.state());
     check_copies(access, &address, &changes)?;
-    Ok(CatalogCommand::AlterGroup {
-        scope,
+    let (home, mut commands) = declared_home(access, &address)?;
+    commands.push(CatalogCommand::AlterGroup {
+        scope: home,
         group: address.group.to_string(),
         changes,
-    })
+    });
+    Ok(CatalogCommand::Batch(commands))
+}
+
+/// Settings precede their group, so nothing would show that they went to the wrong one. A caller who may also configure
+/// what other users mean by this id must therefore name the group in full.
+fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), AdminError> {
+    if is_full_name(&address.name) || access.scope().database().is_some() {
+        return Ok(());
+    }
+    let (state, id) = (access.state(), &*address.group);
+    let scopes = state.users().map(|user| user.scope).unique();
+    let other = scopes
+        .map(|scope| call.shared.names.group_home(state, scope))
+        .find(|home| *home != address.home && access.may_group(Action::AlterConfigs, *home, id));
+    let Some(other) = other else { return Ok(()) };
+    let own = match access.names.undeclared_home(state, access.scope()) {
+        Some((namespace, database)) => format!("@{namespace}.{database}:{id}, once that database is declared"),
+        None => full_name(state, address.home, id),
+    };
+    Err(invalid_request(format!(
+        "each team has its own group {id}; name one in full, such as {}. Yours is {own}",
+        full_name(state, other, id)
+    )))
+}
+
+/// The name of a group's home, and the commands that declare it. The database of plain names begins with its first use.
+fn declared_home(access: &Access<'_>, address: &GroupAddress) -> Result<(ScopeName, Vec<CatalogCommand>), AdminError> {
+    let state = access.state();
+    match access.names.undeclared_home(state, access.scope()).cloned() {
+        Some((namespace, name)) if !is_full_name(&address.name) => {
+            let commands = state.commands_to_define(&namespace, &name);
+            Ok((ScopeName::Database { namespace, name }, commands))
+        }
+        _ => {
+            let home = state.name_of_scope(address.home).ok_or(ResponseError::InvalidGroupId)?;
+            Ok((home, Vec::new()))
+        }
+    }
 }
 
 /// Checks a request that turns on copies of records, or sends them to another topic. The caller must be allowed to copy

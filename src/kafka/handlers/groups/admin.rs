@@ -2,11 +2,12 @@
 
 use super::offsets::topic_list;
 use super::offsets::{exists, partition};
+use super::reserve_for_group;
 use super::{address, error, string};
-use super::{own_address, reserve_for_group};
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors;
+use auth::group_names::is_full_name;
 use auth::{AccessTarget, Action};
 use cluster::catalog::{Scope, Topic};
 use consumer_groups::{GroupAddress, GroupType};
@@ -31,7 +32,7 @@ pub(crate) async fn describe_groups(call: &KafkaCall, request: DescribeGroupsReq
             Ok(address) => {
                 let mut group = describe(call, &access, &address).await;
                 if call.version >= 3 && request.include_authorized_operations && group.error_code == 0 {
-                    group.authorized_operations = access.group_operations(address.home(&state), &id);
+                    group.authorized_operations = access.group_operations(address.home, &address.group);
                 }
                 group
             }
@@ -48,7 +49,7 @@ pub(super) async fn to_describe(
     access: &Access<'_>,
     id: &str,
 ) -> Result<GroupAddress, ResponseError> {
-    let address = address(call, access, Action::Describe, id, [])?;
+    let address = address(call, access, Action::Describe, id)?;
     reserve_for_group(call, call.shared.groups.description_bytes(&address)).await?;
     Ok(address)
 }
@@ -59,7 +60,7 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
     match call.shared.groups.describe(address).await {
         Ok(Some(_)) if hidden => {
             let error = ResponseError::GroupAuthorizationFailed;
-            answer.with_error_code(access.refused(Action::Read, &address.group, error).code())
+            answer.with_error_code(access.refused(Action::Read, &address.name, error).code())
         }
         Ok(Some(group)) if group.group_type == GroupType::Classic => {
             let members = group.members.into_iter().map(|m| {
@@ -87,7 +88,7 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
             match call.version {
                 6.. => answer
                     .with_error_code(ResponseError::GroupIdNotFound.code())
-                    .with_error_message(Some(string(&format!("Group {} {problem}.", address.group)))),
+                    .with_error_message(Some(string(&format!("Group {} {problem}.", address.name)))),
                 _ => answer,
             }
         }
@@ -146,11 +147,14 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
             .iter()
             .filter(|g| wanted(&states, g.state.name()) && wanted(&types, g.group_type.name()) && is_listed(&access, g))
         {
-            let bytes = size_of::<ListedGroup>() + group.group.len() + group.protocol_type.len();
+            let name = access
+                .names
+                .group_name(&state, access.scope(), group.home, &group.group);
+            let bytes = size_of::<ListedGroup>() + name.len() + group.protocol_type.len();
             call.answer.try_reserve(2 * bytes).map_err(errors::no_memory)?;
             groups.push(
                 ListedGroup::default()
-                    .with_group_id(GroupId(string(&group.group)))
+                    .with_group_id(GroupId(string(&name)))
                     .with_protocol_type(string(&group.protocol_type))
                     .with_group_state(StrBytes::from_static_str(group.state.name()))
                     .with_group_type(StrBytes::from_static_str(group.group_type.name())),
@@ -163,11 +167,12 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
     }
 }
 
-/// With a database for short names, a caller sees only the groups that it reaches by their ids.
+/// With plain names, each database is a Kafka cluster, so a caller's list has only the groups of its own.
 fn is_listed(access: &Access<'_>, group: &consumer_groups::ListedGroup) -> bool {
-    let own = own_address(access, &group.group);
-    let sees_others = own.default_database.is_none() && access.names.plain_database().is_none();
-    (sees_others || own.home(access.state()) == group.home)
+    let names = &access.names;
+    let is_in_cluster =
+        names.plain_database().is_none() || names.group_home(access.state(), access.scope()) == group.home;
+    is_in_cluster
         && (access.may_group(Action::Describe, group.home, &group.group) || access.may_list_groups(group.home))
 }
 
@@ -183,23 +188,20 @@ pub(crate) async fn delete_groups(call: &KafkaCall, request: DeleteGroupsRequest
 async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let address = address(call, &access, Action::Delete, id, [])?;
+    let address = address(call, &access, Action::Delete, id)?;
     may_delete(call, &access, &address).await?;
     let deleted = call.shared.groups.delete(&address).map_err(error);
     call.audited(id.to_owned(), deleted).await.map_err(|error| error.code)
 }
 
-/// Deleting a group deletes its offsets, so all their topics must be in the caller's scope, and have names for it.
+/// Deleting a group deletes its offsets, so all their topics must be in the caller's scope. They must also have names
+/// for the caller, unless it reaches beyond its own cluster with a full name.
 async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), ResponseError> {
     let state = access.state();
-    let is_own =
-        |topic: &Topic| access.names.reaches(topic) && state.is_within(Scope::Database(topic.database), access.scope());
+    let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);
+    let is_own = |topic: &Topic| is_named(topic) && state.is_within(Scope::Database(topic.database), access.scope());
     let positions = call.shared.groups.offsets(address).await.map_err(error)?;
-    let queues = address
-        .home(state)
-        .database()
-        .into_iter()
-        .flat_map(|database| state.share_queues(database, &address.group));
+    let queues = state.share_queues(address.home, &address.group);
     let topics = positions
         .keys()
         .map(|partition| partition.topic)
@@ -208,7 +210,7 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
         .filter_map(|topic| state.topic_by_id(topic))
         .all(|topic| is_own(topic))
     {
-        return Err(access.refused(Action::Delete, &address.group, ResponseError::GroupAuthorizationFailed));
+        return Err(access.refused(Action::Delete, &address.name, ResponseError::GroupAuthorizationFailed));
     }
     Ok(())
 }
@@ -221,8 +223,7 @@ pub(crate) async fn offset_delete(call: &KafkaCall, request: OffsetDeleteRequest
 async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Result<OffsetDeleteResponse, ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let names = request.topics.iter().map(|t| t.name.as_str());
-    let address = address(call, &access, Action::Delete, &request.group_id, names)?;
+    let address = address(call, &access, Action::Delete, &request.group_id)?;
     if request.group_id.is_empty() {
         return Err(ResponseError::InvalidGroupId);
     }
@@ -258,7 +259,7 @@ async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Resul
     });
     let topics = topics.collect();
     if !deleted.is_empty() {
-        let what = format!("{} in {}", address.group, topic_list(&state, deleted.iter().copied()));
+        let what = format!("{} in {}", address.name, topic_list(&state, deleted.iter().copied()));
         call.audited(what, groups.delete_offsets(&address, deleted).map_err(error))
             .await
             .map_err(|error| error.code)?;

@@ -81,9 +81,9 @@ pub(super) fn subscriber_address<'a>(
     call: &KafkaCall,
     access: &Access<'_>,
     group: &str,
-    mut names: impl Iterator<Item = &'a str> + Clone,
+    mut names: impl Iterator<Item = &'a str>,
 ) -> Result<GroupAddress, ResponseError> {
-    let address = address(call, access, Action::Read, group, names.clone())?;
+    let address = address(call, access, Action::Read, group)?;
     // A name without a topic is no error: the topic may be created later.
     let forbidden = ResponseError::TopicAuthorizationFailed;
     if names.any(|name| access.topic(Action::Describe, name).err() == Some(forbidden)) {
@@ -213,7 +213,7 @@ pub(super) async fn visible_group(
             .refused(Action::Read, id, ResponseError::TopicAuthorizationFailed)
             .into());
     }
-    Ok((group, access.group_operations(address.home(state), id)))
+    Ok((group, access.group_operations(address.home, &address.group)))
 }
 
 /// The id of a member's topic, and the name under which the caller sees it.

@@ -55,7 +55,7 @@ pub(super) fn topic_list(state: &CatalogState, partitions: impl Iterator<Item = 
 pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let state = call.view();
     let access = Access::new(call, &state);
-    let address = super::commit_address(call, &access, &request);
+    let address = address(call, &access, Action::Read, &request.group_id);
     let longest = call.shared.groups.config().max_offset_metadata;
     let mut commits = Vec::new();
     // The error of each partition; `None`: the coordinator decides.
@@ -93,11 +93,11 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             let claim = claim(&request.member_id, &request.group_instance_id, generation);
             // A consumer that assigns its own partitions commits like a tool. Only its first commit is logged.
             let is_reset = generation < 0
-                && (call.shared.committers.is_new((&address.group, call.peer.remote))
+                && (call.shared.committers.is_new((&address.name, call.peer.remote))
                     || call.shared.groups.is_reset(address, &commits));
             let topics = || topic_list(&state, commits.iter().map(|commit| commit.partition));
             let entry =
-                is_reset.then(|| call.begin_audit(format_args!("{} in {}, without a member", address.group, topics())));
+                is_reset.then(|| call.begin_audit(format_args!("{} in {}, without a member", address.name, topics())));
             let outcome = call.shared.groups.commit(address, &claim, commits).await;
             if let Some(entry) = entry {
                 entry.finish(&outcome, |error| *error == GroupError::CoordinatorNotAvailable);
@@ -187,8 +187,7 @@ async fn read(
 ) -> Result<Vec<OffsetFetchResponseTopics>, ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let names = requested.iter().flatten().map(|(name, _)| name.as_str());
-    let address = address(call, &access, Action::Describe, group, names)?;
+    let address = address(call, &access, Action::Describe, group)?;
     reserve_for_group(call, call.shared.groups.offsets_bytes(&address)).await?;
     let positions = call.shared.groups.offsets(&address).await.map_err(error)?;
     let Some(requested) = requested else {

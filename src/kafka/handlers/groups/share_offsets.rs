@@ -29,9 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn queue_of<'s>(access: &Access<'s>, address: &GroupAddress, topic: &Topic) -> Option<&'s Arc<Queue>> {
-    access
-        .state()
-        .share_queue(address.home(access.state()).database()?, &address.group, topic.id)
+    access.state().share_queue(address.home, &address.group, topic.id)
 }
 
 /// Any member answers it, because the leaders of the partitions have the offsets.
@@ -53,7 +51,7 @@ pub(crate) async fn describe_share_group_offsets(
 async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTopic>, ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let address = address(call, &access, Action::Describe, &query.group_id, [])?;
+    let address = address(call, &access, Action::Describe, &query.group_id)?;
     let wanted = match query.topics {
         Some(topics) => topics
             .into_iter()
@@ -102,12 +100,8 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
 /// The partitions of a group's queues, as far as the caller may know them.
 fn all_partitions(access: &Access<'_>, address: &GroupAddress) -> Vec<(TopicName, Vec<i32>)> {
     let state = access.state();
-    let queues = address
-        .home(state)
-        .database()
-        .into_iter()
-        .flat_map(|database| state.share_queues(database, &address.group));
-    queues
+    state
+        .share_queues(address.home, &address.group)
         .filter_map(|queue| state.topic_by_id(queue.topic))
         .filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
         .filter_map(|topic| Some((access.listed_name(topic)?, (0..topic.partitions.len() as i32).collect())))
@@ -130,7 +124,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
     let state = call.view();
     let access = Access::new(call, &state);
     let names = || request.topics.iter().map(|topic| topic.topic_name.as_str());
-    let address = address(call, &access, Action::Move, &request.group_id, names())?;
+    let address = address(call, &access, Action::Move, &request.group_id)?;
     let topics: Vec<_> = names()
         .filter_map(|name| access.topic(Action::Read, name).ok())
         .unique_by(|topic| topic.id)
@@ -151,15 +145,14 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
     };
     let answers = request.topics.iter().map(&mut check).collect();
     let reset = async {
-        let database = call
-            .shared
+        call.shared
             .groups
             .prepare_share_reset(&address, &topics)
             .await
             .map_err(refused)?;
         let state = call.view();
         let changes = starts.into_iter().map(|((topic, index), to)| {
-            let queue = state.share_queue(database?, &address.group, topic)?;
+            let queue = state.share_queue(address.home, &address.group, topic)?;
             Some((
                 QueuePartition::new(queue, index),
                 WindowChange::Reset(Reset { to, cursor: None }),
@@ -182,7 +175,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
 fn audit_line(address: &GroupAddress, topics: &[&Arc<Topic>]) -> String {
     format!(
         "{} in {}",
-        address.group,
+        address.name,
         topics.iter().map(|topic| topic.full_name()).join(", ")
     )
 }
@@ -202,7 +195,7 @@ pub(crate) async fn delete_share_group_offsets(
 async fn delete(call: &KafkaCall, request: DeleteShareGroupOffsetsRequest) -> Result<Vec<DeletedTopic>, AdminError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let address = address(call, &access, Action::Delete, &request.group_id, [])?;
+    let address = address(call, &access, Action::Delete, &request.group_id)?;
     let mut topics = Vec::new();
     let mut answers = Vec::with_capacity(request.topics.len());
     for name in request.topics.into_iter().map(|topic| topic.topic_name).unique() {

@@ -2,13 +2,14 @@
 
 use crate::error::ErrorKind;
 use crate::exec::OBJECT_BYTES;
+use crate::exec::groups::listed_name;
 use crate::exec::info::duration;
 use crate::exec::rights::Rights;
 use crate::value::Value;
 use auth::{AccessTarget, Action};
 use broker::Broker;
 use broker::queues::QueueStatus;
-use cluster::catalog::{Queue, Scope, Topic};
+use cluster::catalog::{Queue, Topic};
 
 /// Most partitions that one answer covers, unless a single queue has more. Further queues are left out, so that no user can
 /// make a topic impossible to show.
@@ -47,8 +48,8 @@ pub(in crate::exec) async fn info_queues(
 }
 
 pub(in crate::exec) fn may_know(rights: &Rights<'_>, topic: &Topic, queue: &Queue) -> bool {
-    let knows_group = match queue.share_database() {
-        Some(database) => rights.may_group(Action::Describe, Scope::Database(database), &queue.group),
+    let knows_group = match queue.share_home() {
+        Some(home) => rights.may_group(Action::Describe, home, &queue.group),
         None => rights.access.may_message_group(Action::Describe, topic, &queue.group),
     };
     knows_group && rights.sees(AccessTarget::Topic(topic))
@@ -56,6 +57,10 @@ pub(in crate::exec) fn may_know(rights: &Rights<'_>, topic: &Topic, queue: &Queu
 
 fn describe(rights: &Rights<'_>, topic: &Topic, queue: &Queue, status: Option<QueueStatus>) -> Value {
     let rules = rights.state.queue_rules(queue);
+    let name = match queue.share_home() {
+        Some(home) => listed_name(home, &queue.group, rights),
+        None => queue.group.to_string(),
+    };
     Value::object([
         ("ack_deadline", duration(rules.lock_ms)),
         (
@@ -73,7 +78,7 @@ fn describe(rights: &Rights<'_>, topic: &Topic, queue: &Queue, status: Option<Qu
         ("deliveries", rules.max_deliveries.into()),
         ("held", status.map(|status| status.held).into()),
         ("in_flight", rules.max_unfinished.into()),
-        ("name", (*queue.group).into()),
+        ("name", name.into()),
         ("partition", queue.only_partition().into()),
         ("topic", topic.full_name().into()),
         ("type", queue.type_name().into()),

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ErrorKind;
+use cluster::catalog::Scope;
 use consumer_groups::{AssignmentProtocol, GroupAddress, JoinRequest, MemberClaim, PartitionCommit, SyncRequest};
 use partition_log::Offset;
 
@@ -54,11 +55,7 @@ async fn info_shows_a_groups_members_and_positions() {
     store.produce("orders", 1, values("v", 1, Compression::None)).await;
     let topic = store.topic("orders");
     let groups = &store.engine.groups.coordinator;
-    let address = GroupAddress {
-        group: Arc::from("billing"),
-        topic_database: Some(topic.database),
-        ..GroupAddress::default()
-    };
+    let address = GroupAddress::new("billing", Scope::Database(topic.database));
     let claim = settle(&store, &address).await;
     let commit = |index, offset| PartitionCommit {
         partition: PartitionId { topic: topic.id, index },
@@ -96,11 +93,7 @@ async fn info_shows_a_groups_members_and_positions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_that_a_group_names_without_their_database_are_shown() {
     let store = Store::with_topic().await;
-    let address = GroupAddress {
-        group: Arc::from("billing"),
-        topic_database: Some(store.topic("plain").database),
-        ..GroupAddress::default()
-    };
+    let address = GroupAddress::new("billing", Scope::Database(store.topic("plain").database));
     let request = JoinRequest {
         protocols: vec![AssignmentProtocol::new(
             "range",
@@ -118,11 +111,7 @@ async fn topics_that_a_group_names_without_their_database_are_shown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_waits_for_a_missing_topic_is_shown() {
     let store = Store::with_topic().await;
-    let address = GroupAddress {
-        group: Arc::from("early"),
-        topic_database: None,
-        ..GroupAddress::default()
-    };
+    let address = GroupAddress::new("early", Scope::Database(store.topic("orders").database));
     let request = JoinRequest {
         protocols: vec![AssignmentProtocol::new(
             "range",
@@ -142,11 +131,7 @@ async fn a_group_that_waits_for_a_missing_topic_is_shown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_that_read_hidden_topics_are_hidden() {
     let store = Store::with_topic().await;
-    let address = GroupAddress {
-        group: Arc::from("billing"),
-        topic_database: Some(store.topic("orders").database),
-        ..GroupAddress::default()
-    };
+    let address = GroupAddress::new("billing", Scope::Database(store.topic("orders").database));
     settle(&store, &address).await;
     let users = "USE NAMESPACE shop; DEFINE DATABASE hr; BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
                  DEFINE USER ada ON shop.orders ROLE viewer PASSWORD 'another'; \
@@ -166,11 +151,7 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
     let store = Store::with_topic().await;
     store.produce("orders", 2, values("v", 3, Compression::None)).await;
     let topic = store.topic("orders");
-    let address = GroupAddress {
-        group: Arc::from("live"),
-        topic_database: Some(topic.database),
-        ..GroupAddress::default()
-    };
+    let address = GroupAddress::new("live", Scope::Database(topic.database));
     let claim = settle(&store, &address).await;
     let commits = vec![PartitionCommit {
         partition: PartitionId {

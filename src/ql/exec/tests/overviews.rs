@@ -3,6 +3,7 @@
 use super::groups::settle;
 use super::*;
 use broker::{Position, ReaderChange};
+use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
 
 /// The answer to the last statement.
@@ -46,11 +47,7 @@ async fn groups_are_listed_with_what_they_have_not_read() {
     let store = Store::with_topic().await;
     store.produce("orders", 2, values("v", 3, Compression::None)).await;
     let topic = store.topic("orders");
-    let address = GroupAddress {
-        group: Arc::from("billing"),
-        topic_database: Some(topic.database),
-        ..GroupAddress::default()
-    };
+    let address = GroupAddress::new("billing", Scope::Database(topic.database));
     settle(&store, &address).await;
     for (reader, offset) in [("kafka:billing", 1), ("kafka:reports", 3), ("no-group", 0)] {
         let id = PartitionId {

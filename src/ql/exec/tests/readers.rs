@@ -92,107 +92,31 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
+async fn groups_of_other_homes_appear_in_the_topics_they_read_with_their_full_names() {
     let store = Store::with_topic().await;
-    store.text("INSERT INTO plain (n) VALUES (1), (2), (3)").await;
-    for name in ["other", "third"] {
-        store
-            .done(&format!(
-                "DEFINE NAMESPACE {name}; USE NAMESPACE {name}; DEFINE DATABASE orders"
-            ))
-            .await;
-    }
-    let topic = store.topic("plain");
-    let at = |offset| {
-        let id = PartitionId {
-            topic: topic.id,
-            index: 0,
-        };
-        let position = Position {
-            offset,
-            leader_epoch: 1,
-            metadata: String::new(),
-            commit_ms: 5,
-            has_short_name: None,
-        };
-        vec![ReaderChange::Set(id, position)]
-    };
-    let id = |name: &str| store.broker.catalog().view().database(name, "orders").unwrap().id;
-    let commit = async |namespace: &str, reader: &str, offset| {
-        let changed = store.broker.positions.change(id(namespace), reader, at(offset)).await;
-        changed.unwrap();
-    };
-    commit("other", "kafka:billing", 2).await;
-    // If several groups have this name, the one in the topic's namespace is used.
-    commit("other", "kafka:reports", 3).await;
-    commit("shop", "kafka:reports", 1).await;
-    commit("third", "kafka:audit", 0).await;
-    let consumers = "consumers: { 'kafka:audit': { lag: 3, position: 0 }, 'kafka:billing': { lag: 1, position: 2 }, 'kafka:reports': { lag: 2, position: 1 } }";
-    let reported = info(&store, "plain").await;
-    assert!(reported.contains(consumers), "{reported}");
-
-    let read = store.text("READ FROM plain FOR CONSUMER 'kafka:billing'").await;
-    assert_eq!(read, "3: { appended: T, position: 3, value: { n: 3 } }\n");
-    let moved = store
-        .broker
-        .positions
-        .of_reader(id("other"), "kafka:billing")
-        .await
-        .unwrap();
-    assert_eq!(moved[0].1.offset, 3);
-    assert_eq!(
-        store
-            .broker
-            .positions
-            .of_reader(id("shop"), "kafka:billing")
-            .await
-            .unwrap(),
-        []
-    );
-    store.text("READ FROM plain FOR CONSUMER 'kafka:reports' LIMIT 1").await;
-    let moved = store
-        .broker
-        .positions
-        .of_reader(id("shop"), "kafka:reports")
-        .await
-        .unwrap();
-    assert_eq!(moved[0].1.offset, 2);
-
-    // A user of the topic's namespace does not see groups of other namespaces.
+    store.text("INSERT INTO plain (n) VALUES (1), (2), (3), (4)").await;
     store
-        .done("BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; DEFINE USER ada ON NAMESPACE shop ROLE editor PASSWORD 'another'; COMMIT")
+        .done("DEFINE NAMESPACE other; USE NAMESPACE other; DEFINE DATABASE orders")
         .await;
-    let ada = Subject::User(store.auth.sign_in("ada", b"another", &ORIGIN).await.unwrap());
-    let script = "USE DATABASE orders; INFO FOR TOPIC plain; READ FROM plain FOR CONSUMER 'kafka:audit' LIMIT 2";
-    let outcomes = store.run_as(ada, script).await.unwrap();
-    let reported = outcomes[1].to_string();
-    assert!(
-        reported.contains("reports") && !reported.contains("audit"),
-        "{reported}"
-    );
-    let untouched = store
-        .broker
-        .positions
-        .of_reader(id("third"), "kafka:audit")
-        .await
-        .unwrap();
-    assert_eq!(untouched[0].1.offset, 0);
+    let groups = [("g", 1), ("@:g", 2), ("@shop:g", 3), ("@other.orders:g", 4)];
+    for (name, count) in groups {
+        let read = format!("READ FROM plain FOR CONSUMER 'kafka:{name}' LIMIT {count}");
+        assert_eq!(store.text(&read).await.lines().count(), count);
+    }
+    let reported = info(&store, "plain").await;
+    for (name, count) in groups {
+        let expected = format!("'kafka:{name}': {{ lag: {}, position: {count} }}", 4 - count);
+        assert!(reported.contains(&expected), "{reported}");
+    }
 
-    // The right to write there is not enough either.
-    commit("third", "kafka:hidden", 0).await;
-    let grants = "USE NAMESPACE third; DEFINE DATABASE d; USE DATABASE d; DEFINE TOPIC t PARTITIONS 1 BY id; \
-                  DEFINE USER bob ROLE viewer PASSWORD 'a third one'; GRANT write ON t TO bob; \
-                  USE NAMESPACE shop DATABASE orders; GRANT read ON plain TO bob";
-    let root = store.auth.sign_in("root", b"a long one", &ORIGIN).await.unwrap();
-    store.run_as(Subject::User(root), grants).await.unwrap();
-    let bob = store.auth.sign_in("bob", b"a third one", &ORIGIN).await.unwrap();
-    let script = "USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC plain";
-    let outcomes = store.run_as(Subject::User(bob), script).await.unwrap();
-    let reported = outcomes[1].to_string();
-    assert!(
-        reported.contains("reports") && !reported.contains("hidden"),
-        "{reported}"
-    );
+    let users = "BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
+                 DEFINE USER ada ON NAMESPACE shop ROLE editor PASSWORD 'another'; COMMIT";
+    store.done(users).await;
+    let ada = Subject::User(store.auth.sign_in("ada", b"another", &ORIGIN).await.unwrap());
+    let outcomes = store.run_as(ada, "INFO FOR TOPIC shop.orders.plain").await.unwrap();
+    let reported = outcomes[0].to_string();
+    let seen = groups.map(|(name, _)| reported.contains(&format!("'kafka:{name}'")));
+    assert_eq!(seen, [true, false, true, false], "{reported}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -80,9 +80,11 @@ async fn one_member_describes_topics_and_groups_of_all() {
         ReaderChange::Set(id, Position::default())
     });
     let broker = &trio.get(1).broker;
-    let changed = broker
-        .positions
-        .change(topic.database, "kafka:billing", change.collect());
+    let changed = broker.positions.change(
+        cluster::catalog::Scope::Store.storage_id(),
+        "kafka:billing",
+        change.collect(),
+    );
     changed.await.unwrap();
     for (engine, read) in engines.iter().zip(1..) {
         let topics = text(engine, "INFO FOR TOPICS").await;

@@ -4,6 +4,7 @@ use super::groups::settle;
 use super::*;
 use crate::ErrorKind;
 use broker::{Position, ReaderChange};
+use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
 use partition_log::Offset;
 
@@ -104,11 +105,7 @@ async fn a_reset_that_makes_no_sense_is_refused() {
     ] {
         assert_eq!(store.refusal(script).await, message, "{script}");
     }
-    let address = GroupAddress {
-        group: Arc::from("billing"),
-        topic_database: Some(store.topic("orders").database),
-        ..GroupAddress::default()
-    };
+    let address = GroupAddress::new("billing", Scope::Database(store.topic("orders").database));
     settle(&store, &address).await;
     let refused = store.refusal("RESET GROUP 'billing' ON orders TO LATEST").await;
     assert!(refused.starts_with("billing has members"), "{refused}");

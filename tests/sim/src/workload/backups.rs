@@ -9,7 +9,7 @@ use crate::history::Violation;
 use crate::invariants::restores::{Acknowledged, FENCE, NAME, Restored};
 use crate::plan::{BucketFault, Fault};
 use backup::{BackupError, IfDiverged, RestorePlan, RestoreRequest, TopicRestore};
-use cluster::catalog::{BackupCommand, BackupSchedule, RestoreState};
+use cluster::catalog::{BackupCommand, BackupSchedule, RestoreState, Scope};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -211,7 +211,7 @@ impl Operator {
             table: copies.1?,
             positions: Vec::new(),
         };
-        let database = topic.database;
+        let database = Scope::Store.storage_id();
         for group in 0..plan.groups {
             let rows = self.ask(move |life| {
                 Box::pin(async move {

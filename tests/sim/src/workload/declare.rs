@@ -4,7 +4,7 @@ use super::Arc;
 use crate::endpoints::{Endpoints, Gone, Life};
 use crate::node::{address_of, id_of};
 use crate::plan::{FIRST_MEMBERS, Plan};
-use cluster::catalog::Scope;
+use cluster::catalog::ScopeName;
 use cluster::catalog::{
     Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, Cleanup, CleanupPolicy, GroupSetting, MemberCommand,
     MemberPhase, MemberSpec, RangeRow, Roles, Topic, TopicSpec,
@@ -79,7 +79,7 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
     };
     propose(endpoints, 0, database).await;
     let settings = CatalogCommand::AlterGroup {
-        scope: Scope::Store,
+        scope: ScopeName::Store,
         group: GroupType::Consumer.name().into(),
         changes: vec![(
             GroupSetting::SessionTimeout,

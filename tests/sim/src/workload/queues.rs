@@ -11,7 +11,7 @@ use broker::queues::{
     WindowChange, Worker,
 };
 use cluster::catalog::{
-    CatalogCommand, DeadLetterTopic, GroupSetting, Queue, QueueKind, QueueRules, Scope, SettingValue, Topic,
+    CatalogCommand, DeadLetterTopic, GroupSetting, Queue, QueueKind, QueueRules, Scope, ScopeName, SettingValue, Topic,
 };
 use futures::FutureExt;
 use partition_log::Offset;
@@ -42,12 +42,11 @@ pub async fn run(clients: Clients) {
         (GroupSetting::DeadLetters, SettingValue::Topic(letters)),
     ];
     let changes = changes.map(|(setting, value)| (setting, Some(value))).into();
-    let database = clients.topic.database;
     propose(
         endpoints,
         endpoints.some(),
         CatalogCommand::AlterGroup {
-            scope: Scope::Database(database),
+            scope: ScopeName::Store,
             group: GROUP.into(),
             changes,
         },
@@ -57,7 +56,7 @@ pub async fn run(clients: Clients) {
         lock_ms: Some(LOCK_MS.into()),
         ..QueueRules::default()
     };
-    let shared = SimulatedQueue::define(&clients, &clients.topic, QueueKind::Share(database)).await;
+    let shared = SimulatedQueue::define(&clients, &clients.topic, QueueKind::Share(Scope::Store)).await;
     let table = SimulatedQueue::define(&clients, &clients.table, QueueKind::Message { partition: None, rules }).await;
     let workers = [shared.work("a"), shared.work("b"), table.work("c")];
     tokio::select! {
@@ -190,7 +189,7 @@ impl<'c> SimulatedQueue<'c> {
         Self {
             clients,
             targets,
-            has_sessions: queue.share_database().is_some(),
+            has_sessions: queue.share_home().is_some(),
         }
     }
 

@@ -342,6 +342,31 @@ fn a_range_has_what_its_most_demanding_namespace_wants() {
     assert_eq!(s.replicas_wanted()[&m], 1);
 }
 
+#[test]
+fn the_groups_of_the_store_keep_their_range_and_three_copies_whatever_a_namespace_does() {
+    for factor in [None, Some(1), Some(2)] {
+        let mut s = three();
+        s.apply(namespace("first", factor)).unwrap();
+        let range = s.store_coordinator().unwrap();
+        assert_eq!(s.range(range).unwrap().voters.len(), 3);
+        let fewer = CatalogCommand::AlterNamespace {
+            name: "first".into(),
+            replication: Some(Some(1)),
+            acknowledge: None,
+        };
+        let drop = CatalogCommand::DropNamespace { name: "first".into() };
+        for command in [fewer, namespace("second", Some(1)), drop] {
+            s.apply(command).unwrap();
+            assert_eq!(s.store_coordinator(), Some(range));
+            assert_eq!(s.replicas_wanted()[&range], 3);
+            assert!(!s.spare_ranges().contains(&range));
+        }
+        s.apply(CatalogCommand::Member(MemberCommand::MarkLost { range }))
+            .unwrap();
+        assert_ne!(s.store_coordinator().unwrap(), range);
+    }
+}
+
 /// Founders that lost a range since could elect each other over an empty log.
 #[test]
 fn a_moved_range_is_never_created_anew() {
@@ -384,7 +409,7 @@ fn a_range_is_removed_only_while_it_is_empty() {
     s.apply(remove).unwrap();
     assert!(s.was_removed(range) && !s.was_removed(RangeId(0)) && !s.was_removed(RangeId(99)));
     s.apply(namespace("shop", Some(1))).unwrap();
-    assert_eq!(s.ranges().count(), 6);
+    assert_eq!(s.ranges().filter(|row| row.replication == Some(1)).count(), 6);
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(in crate::handlers) struct KafkaCluster {
 }
 
 impl KafkaCluster {
-    /// Three nodes. Node 2 coordinates the groups of the topic's namespace, node 1 those without a topic.
+    /// Three nodes. Node 2 coordinates the groups of the topic's namespace and of the store.
     pub(in crate::handlers) async fn new() -> Self {
         let many = ReplicatedCluster::new().await;
         let topic = many.topic(1, "orders", partitions(3)).await;
@@ -181,7 +181,23 @@ async fn members_at_two_nodes_are_one_group_and_one_that_goes_is_missed() {
     assert_eq!((joined.error_code, joined.generation_id), (0, 2));
 
     // ListGroups, and requests with groups of several coordinators.
-    let mut plain = join("c", "");
+    let catalog = cluster.many.member(1).broker.catalog();
+    let define = CatalogCommand::Batch(catalog.view().commands_to_define("other", "db"));
+    catalog.propose(define).await.unwrap();
+    let knows = |id| {
+        cluster
+            .many
+            .member(id)
+            .broker
+            .catalog()
+            .view()
+            .namespace("other")
+            .is_some()
+    };
+    until("all know the namespace", || (1..=3).all(knows)).await;
+    let range = catalog.view().namespace("other").unwrap().coordinator;
+    cluster.lead(range, 1).await;
+    let mut plain = join("@other:c", "");
     plain.protocol_type = "connect".into();
     let id = three.call(3, &plain).await;
     assert_eq!((id.error_code, id.generation_id), (0, 1));
@@ -192,19 +208,19 @@ async fn members_at_two_nodes_are_one_group_and_one_that_goes_is_missed() {
         names.sort();
         assert_eq!(
             (listed.error_code, names),
-            (0, vec!["c".to_owned(), "g".to_owned()]),
+            (0, vec!["@other:c".to_owned(), "g".to_owned()]),
             "node {at}"
         );
-        let request = DescribeGroupsRequest::default().with_groups(["c", "g", "x"].map(group_id).to_vec());
+        let request = DescribeGroupsRequest::default().with_groups(["@other:c", "g", "x"].map(group_id).to_vec());
         let described = client.call(5, &request).await.groups;
         let described: Vec<_> = described
             .iter()
             .map(|g| (g.group_id.to_string(), g.members.len()))
             .collect();
-        let expected = [("c", 1), ("g", 2), ("x", 0)].map(|(name, count)| (name.to_owned(), count));
+        let expected = [("@other:c", 1), ("g", 2), ("x", 0)].map(|(name, count)| (name.to_owned(), count));
         assert_eq!(described, expected, "node {at}");
     }
-    let request = DeleteGroupsRequest::default().with_groups_names(["x", "g", "c", "x"].map(group_id).to_vec());
+    let request = DeleteGroupsRequest::default().with_groups_names(["x", "g", "@other:c", "x"].map(group_id).to_vec());
     let deleted = three.call(2, &request).await.results;
     let deleted: Vec<_> = deleted.iter().map(|r| (r.group_id.to_string(), r.error_code)).collect();
     assert_eq!(
@@ -407,22 +423,5 @@ async fn clients_of_a_leaving_member_are_sent_to_the_leader() {
     let refused = client.call(12, &fetch).await.responses.remove(0).partitions.remove(0);
     assert_eq!((refused.error_code, refused.current_leader.leader_id.0), (6, 2));
     assert_eq!(client.call(4, &heartbeat).await.error_code, 16);
-    cluster.stop().await;
-}
-
-/// Regression: FindCoordinator named the leaving member, which sent the client back to FindCoordinator.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leaving_member_forwards_offset_fetches_of_groups_without_a_namespace() {
-    let cluster = KafkaCluster::new().await;
-    declare_members(&cluster).await;
-    let leaving = MemberCommand::Drop { name: "one".into() };
-    let catalog = cluster.many.member(1).broker.catalog();
-    catalog.propose(CatalogCommand::Member(leaving)).await.unwrap();
-    let mut client = cluster.client(1).await;
-    let find = FindCoordinatorRequest::default().with_key("new".into());
-    let found = client.call(3, &find).await;
-    assert_eq!((found.error_code, found.node_id.0), (0, 1));
-    let answer = client.call(9, &fetch(9, "new", Some(&[(TOPIC, 0)]))).await;
-    assert_eq!(fetched(9, &answer)[0].2, -1, "nothing is committed");
     cluster.stop().await;
 }
