@@ -73,6 +73,8 @@ fn no_write_is_acknowledged_with_fewer_copies_than_min_insync_replicas() {
 fn a_new_topic_avoids_ranges_that_lack_voters() {
     const OLD: &str = "old.orders.events";
     let (mut cluster, mut wire) = with_slow_moves();
+    // The groups of the store keep three copies, so they get a range of another pool.
+    define_database(&cluster, "first", "REPLICATION FACTOR 3");
     define_database(&cluster, "old", "");
     // One partition in each range of the pool.
     cluster.anywhere(&[0], &format!("DEFINE TOPIC IF NOT EXISTS {OLD} PARTITIONS 6 BY id"));

@@ -262,24 +262,3 @@ fn a_group_and_tessariql_move_the_same_position() {
     produce(&ledger, 1, 1);
     assert!(read("FOR CONSUMER 'kafka:billing'").contains("position: 7"));
 }
-
-#[test]
-fn a_position_that_tessariql_sets_during_a_deletion_is_not_hidden_from_kafka_clients() {
-    // Without its record, a group would be looked for in the default database.
-    let node = Process::start(&["--kafka-database", "shop.other"]);
-    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE other; DEFINE DATABASE orders");
-    node.script("DEFINE TOPIC shop.orders.events; CREATE shop.orders.events = { n: 1 }");
-    let mut wire = Wire::connect(node.kafka);
-    for round in 0..30 {
-        let group = GroupId(format!("g{round}").into());
-        let read = format!("READ FROM shop.orders.events FOR CONSUMER 'kafka:g{round}'");
-        node.script(&read);
-        let delete = DeleteGroupsRequest::default().with_groups_names(vec![group.clone()]);
-        let sent = wire.send(ApiKey::DeleteGroups, 2, &delete);
-        let has_read_again = !node.script(&read).is_empty();
-        let _: DeleteGroupsResponse = wire.receive(ApiKey::DeleteGroups, 2, sent);
-        let fetch = OffsetFetchRequest::default().with_group_id(group).with_topics(None);
-        let offsets: OffsetFetchResponse = wire.call(ApiKey::OffsetFetch, 7, &fetch);
-        assert_eq!(offsets.topics.len(), usize::from(has_read_again), "round {round}");
-    }
-}

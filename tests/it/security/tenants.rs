@@ -2,10 +2,12 @@
 
 mod audit;
 mod exhaustion;
+mod groups;
 mod largest_requests;
 mod offsets;
 mod passwords;
 mod rights;
+mod share_worker;
 mod tools;
 
 use super::authorization::calls::*;

@@ -11,7 +11,7 @@ fn another_namespace_can_neither_delete_nor_drop_the_offsets_of_a_group() {
         [0, 0]
     );
     assert_eq!(
-        delete_group(&mut store.user("old", "ON NAMESPACE legacy ROLE editor"), "g"),
+        delete_group(&mut store.user("old", "ON NAMESPACE legacy ROLE editor"), "@:g"),
         30
     );
     store.own("DROP USER old; DROP TOPIC legacy.db.t; USE NAMESPACE legacy; DROP DATABASE db; DROP NAMESPACE legacy");
@@ -25,11 +25,11 @@ fn another_namespace_can_neither_delete_nor_drop_the_offsets_of_a_group() {
     assert!(store.own("INFO FOR TOPIC shop.other.t").contains("kafka:g"));
     assert_eq!(delete_group(&mut store.wire("root"), "g"), 0);
     assert_eq!(offset_commit(&mut app, "g", "shop.db.t"), 0);
-    assert!(store.own("INFO FOR GROUPS").contains("namespace: 'shop'"));
+    assert!(store.own("USE NAMESPACE shop; INFO FOR GROUPS").contains("name: 'g'"));
 }
 
 #[test]
-fn no_flag_hides_offsets() {
+fn no_flag_hides_offsets_from_a_team_or_from_a_full_name() {
     let mut store = SharedStore::start(&["--kafka-database", "legacy.db"]);
     assert_eq!(offset_commit(&mut store.wire("root"), "g", "shop.db.t"), 0);
     assert_eq!(
@@ -45,7 +45,11 @@ fn no_flag_hides_offsets() {
         change(&mut store.node);
         store.node.restart();
         assert_eq!(
-            ["root", "tenant"].map(|user| committed_topics(&mut store.wire(user), "g").concat()),
+            [("root", "@legacy.db:g"), ("tenant", "g")].map(|(user, name)| committed_topics(
+                &mut store.wire(user),
+                name
+            )
+            .concat()),
             expected
         );
     };
@@ -64,34 +68,6 @@ fn no_flag_hides_offsets() {
 }
 
 #[test]
-fn the_tools_of_an_owner_reach_the_group_of_a_tenant() {
-    let store = SharedStore::start(&[]);
-    assert_eq!(
-        offset_commit(&mut store.user("tenant", "ON shop.db ROLE viewer"), "g", "shop.db.t"),
-        0
-    );
-    store.own("DROP USER tenant");
-    let mut root = store.wire("root");
-    assert_eq!(committed_topics(&mut root, "g"), ["shop.db.t"]);
-    assert_eq!(delete_group(&mut root, "g"), 0);
-}
-
-#[test]
-fn the_reset_of_an_owner_changes_the_group_of_the_topics_tenant() {
-    for arguments in [&[][..], &["--kafka-database", "shop.other"]] {
-        let store = SharedStore::start(arguments);
-        for namespace in ["legacy", "shop"] {
-            let topics = ["t", "u"].map(|name| format!("{namespace}.db.{name}"));
-            store.own(&format!("DEFINE TOPIC {}", topics[1]));
-            let mut tenant = store.user(namespace, &format!("ON {namespace}.db ROLE viewer"));
-            assert_eq!(offset_commit(&mut tenant, "g", &topics[0]), 0);
-            assert_eq!(offset_commit(&mut store.wire("root"), "g", &topics[1]), 0);
-            assert_eq!(committed_topics(&mut tenant, "g"), topics);
-        }
-    }
-}
-
-#[test]
 fn a_grant_deletes_no_group_of_another_tenant() {
     let store = SharedStore::start(&[]);
     let mut tenant = store.user("tenant", "ON shop.db ROLE viewer");
@@ -99,6 +75,7 @@ fn a_grant_deletes_no_group_of_another_tenant() {
     let mut app = store.user("app", "ROLE none");
     store.own("GRANT all ON GROUP PREFIX 'app-' TO app");
     assert_eq!(delete_group(&mut app, "app-1"), 69);
+    assert_eq!(delete_group(&mut app, "@shop.db:app-1"), 30);
 }
 
 #[test]
