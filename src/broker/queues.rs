@@ -15,43 +15,43 @@ mod leader;
 mod led;
 mod messages;
 mod planner;
+mod proto;
+mod routing;
 mod selection;
 mod spans;
 mod status;
 mod table;
 #[cfg(test)]
 mod tests;
+mod waiting;
 mod window;
 
 pub use cluster::peer::proto::GroupCursor;
-pub(crate) use command::WindowCommand;
-pub use command::{
-    Acknowledgement, Acknowledgements, Acquisition, Claim, OffsetRun, QueuePartition, Reset, WindowChange, Worker,
+pub use messages::QueueRecord;
+pub(crate) use proto::change::Kind as WindowChange;
+pub use proto::{
+    Acknowledgement, Acknowledgements, AcquireLimits, Acquired, Claim, FoundRecords, InspectedWindow, Inspection,
+    KnownWorker, OffsetRun, QueuePartition, RecordState, Records, Reset, Span, WindowSummary, Worker,
 };
-pub use messages::{AcquireLimits, Inspection, QueueAnswer, QueueRecord, WindowSummary};
-pub use spans::{KnownWorker, RecordState, Span};
+pub(crate) use proto::{PartitionResponse, WindowCommand};
 pub use status::QueueStatus;
 pub(crate) use table::WindowTable;
+pub use waiting::Turn;
 pub(crate) use window::Window;
 
 use crate::machine::MachineParts;
 use crate::{BrokerParts, LocalReader};
-use cluster::forward::{Forward, ForwardEndpoint, ForwardError, HandlerError};
-use cluster::peer::proto::{peer_answer::Part, peer_request::Request};
+use cluster::forward::{Forward, ForwardEndpoint, HandlerError};
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
-use futures::StreamExt;
-use futures::future::join_all;
-use futures::stream::FuturesUnordered;
-use leader::{COMMIT_TIMEOUT, QueueLeader};
-use messages::{QueueAnswers, QueueOperation, QueueRequest, QueueTask, RecordQuery};
+use leader::QueueLeader;
 use planner::Planner;
-use prost::Message;
+use proto::{AcquireRequest, Change, ChangeRequest, Changed, ReadRequest};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::ids::NodeId;
 use tokio::sync::watch;
+use waiting::WaitingLines;
 
 /// Most records that one request acquires, reads or lists.
 pub const MAX_RECORDS: usize = 10_000;
@@ -63,7 +63,7 @@ pub const MAX_WORKER_NAME: usize = 255;
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The answer for one partition.
-pub type QueueResult = Result<QueueAnswer, QueueError>;
+pub type QueueResult<T> = Result<T, QueueError>;
 
 /// Why a request failed in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, prost::Enumeration)]
@@ -103,27 +103,12 @@ impl From<ProposeError> for QueueError {
 }
 
 /// Uses queues, whichever members lead their partitions. No method waits for an election. Answers are in the order of the
-/// partitions.
+/// partitions, and each succeeds or fails by itself. A change is durable before its method returns.
 pub struct Queues {
     leader: QueueLeader,
     forward: Forward,
     routes: Routes,
-}
-
-/// The tasks for one leader.
-struct LeaderTasks {
-    /// `None`: this node, which also refuses the partitions without a leader.
-    node: Option<NodeId>,
-    /// Where their answers go.
-    places: Vec<usize>,
-    tasks: Vec<QueueTask>,
-}
-
-fn tasks(targets: &[QueuePartition]) -> Vec<QueueTask> {
-    targets
-        .iter()
-        .map(|&target| QueueTask { target, change: None })
-        .collect()
+    waiting: WaitingLines,
 }
 
 impl Queues {
@@ -133,12 +118,14 @@ impl Queues {
             local,
             clock: parts.clock.clone(),
             planner: Planner::new(machines.wakeups.clone()),
+            metrics: machines.metrics.clone(),
             changes: machines.window_changes.clone(),
         };
         let queues = Arc::new(Self {
             leader,
             forward: parts.forward.clone(),
             routes: parts.routes.clone(),
+            waiting: WaitingLines::default(),
         });
         let weak = Arc::downgrade(&queues);
         let stop = machines.stop.clone();
@@ -168,13 +155,17 @@ impl Queues {
         worker: &Worker,
         targets: &[QueuePartition],
         mut limits: AcquireLimits,
-    ) -> Vec<QueueResult> {
-        let mut answers = vec![Ok(QueueAnswer::default()); targets.len()];
-        for part in self.by_leader(tasks(targets)) {
+    ) -> Vec<QueueResult<Acquired>> {
+        let mut answers = vec![Ok(Acquired::default()); targets.len()];
+        for part in self.by_leader(targets) {
             if limits.is_reached() {
                 break;
             }
-            for (place, answer) in self.send(worker, part, QueueOperation::Acquire(limits)).await {
+            let request = AcquireRequest {
+                worker: worker.clone(),
+                limits,
+            };
+            for (place, answer) in self.send(part, request).await {
                 answer.iter().for_each(|answer| limits.subtract(answer));
                 answers[place] = answer;
             }
@@ -182,64 +173,82 @@ impl Queues {
         answers
     }
 
-    /// Resolves when [`Self::acquire`] may get records or an error, and at the latest after `wait`. Changes nothing.
-    pub async fn wait(&self, worker: &Worker, targets: &[QueuePartition], wait: Duration) {
-        let wait = wait.min(MAX_WAIT);
-        let mut routes = self.routes.changed();
-        let operation = QueueOperation::Wait(wait.as_millis() as u64 + 1);
-        let parts = self.by_leader(tasks(targets)).into_iter();
-        let mut waits: FuturesUnordered<_> = parts.map(|part| self.send(worker, part, operation.clone())).collect();
-        tokio::select! {
-            Some(_) = waits.next() => {}
-            Ok(()) = routes.changed() => {}
-            () = tokio::time::sleep(wait) => {}
-        }
+    /// Decides what becomes of records, whoever holds them. Returns how many it has changed.
+    pub async fn acknowledge(&self, target: QueuePartition, all: Acknowledgements) -> QueueResult<i64> {
+        Ok(self.change(None, target, WindowChange::Acknowledge(all)).await?.count)
     }
 
-    /// Applies changes durably. Each partition succeeds or fails by itself.
-    pub async fn change_all(&self, worker: &Worker, changes: Vec<(QueuePartition, WindowChange)>) -> Vec<QueueResult> {
-        let tasks = changes.into_iter().map(|(target, change)| QueueTask {
-            target,
-            change: Some(change),
-        });
-        self.send_all(worker, tasks.collect(), QueueOperation::Change(())).await
-    }
-
-    /// [`Self::change_all`] for one partition.
-    pub async fn change(&self, worker: &Worker, target: QueuePartition, change: WindowChange) -> QueueResult {
-        self.change_all(worker, vec![(target, change)]).await.remove(0)
+    /// The same in the name of a worker. A session must hold all records that it names in a partition.
+    pub async fn acknowledge_as(
+        &self,
+        worker: &Worker,
+        all: Vec<(QueuePartition, Acknowledgements)>,
+    ) -> Vec<QueueResult<i64>> {
+        let results = self.change_all(Some(worker), all, WindowChange::Acknowledge).await;
+        results.into_iter().map(|result| Ok(result?.count)).collect()
     }
 
     /// Returns records that were acquired, but did not fit into the worker's answer. If this fails, they stay held.
     pub async fn give_back(&self, worker: &Worker, target: QueuePartition, offsets: Vec<Range<i64>>) {
-        if !offsets.is_empty()
-            && let Err(error) = self
-                .change(
-                    worker,
-                    target,
-                    WindowChange::acknowledge(Acknowledgement::Undo, offsets),
-                )
-                .await
-        {
+        if offsets.is_empty() {
+            return;
+        }
+        let undo = WindowChange::Acknowledge(Acknowledgements::of(Acknowledgement::Undo, offsets));
+        if let Err(error) = self.change(Some(worker), target, undo).await {
             tracing::info!(partition = %target.partition(), %error, "records that were not delivered stay held");
         }
     }
 
+    /// Moves held records to a worker. Returns a span for each one, in the order of the claim.
+    pub async fn claim(&self, worker: &Worker, target: QueuePartition, claim: Claim) -> QueueResult<Vec<Span>> {
+        Ok(self
+            .change(Some(worker), target, WindowChange::Claim(claim))
+            .await?
+            .spans)
+    }
+
+    /// Sets the next new offsets, at most to the ends of the logs.
+    pub async fn reset(&self, resets: Vec<(QueuePartition, Reset)>) -> Vec<QueueResult<()>> {
+        let results = self.change_all(None, resets, WindowChange::Reset).await;
+        results.into_iter().map(|result| result.map(drop)).collect()
+    }
+
+    /// Releases all records of a worker's session. Where that fails, their locks expire.
+    pub async fn end_session(&self, worker: &Worker, targets: Vec<QueuePartition>) {
+        let targets = targets.into_iter().map(|target| (target, ())).collect();
+        self.change_all(Some(worker), targets, WindowChange::EndSession).await;
+    }
+
+    /// Lists a worker. Returns whether it is new.
+    pub async fn add_worker(&self, worker: &Worker, target: QueuePartition) -> QueueResult<bool> {
+        let changed = self.change(Some(worker), target, WindowChange::AddWorker(())).await?;
+        Ok(changed.count > 0)
+    }
+
+    /// Accepts all records of a worker, and forgets it. Returns their number.
+    pub async fn remove_worker(&self, worker: &Worker, target: QueuePartition) -> QueueResult<i64> {
+        Ok(self
+            .change(Some(worker), target, WindowChange::RemoveWorker(()))
+            .await?
+            .count)
+    }
+
     /// Reads the records of ascending spans, whatever their state, until about `max_bytes` are read.
-    pub async fn read(&self, target: QueuePartition, spans: Vec<Span>, max_bytes: usize) -> QueueResult {
-        let query = RecordQuery {
+    pub async fn read(&self, target: QueuePartition, spans: Vec<Span>, max_bytes: usize) -> QueueResult<FoundRecords> {
+        let request = ReadRequest {
             spans,
             limits: AcquireLimits::new(MAX_RECORDS, max_bytes),
         };
-        self.send_all(&Worker::default(), tasks(&[target]), QueueOperation::Read(query))
-            .await
-            .remove(0)
+        self.send_all(&[target], |_| request.clone()).await.remove(0)
     }
 
     /// Shows windows, with all changes that were confirmed before.
-    pub async fn inspect(&self, targets: &[QueuePartition], inspection: Inspection) -> Vec<QueueResult> {
-        self.send_all(&Worker::default(), tasks(targets), QueueOperation::Inspect(inspection))
-            .await
+    pub async fn inspect(
+        &self,
+        targets: &[QueuePartition],
+        inspection: Inspection,
+    ) -> Vec<QueueResult<InspectedWindow>> {
+        self.send_all(targets, |_| inspection).await
     }
 
     /// Signals that [`Self::with_dead_records`] may have changed.
@@ -257,82 +266,34 @@ impl Queues {
         self.leader.dead_spans(target, MAX_RECORDS)
     }
 
-    /// The leaders are in the order of their first tasks.
-    fn by_leader(&self, tasks: Vec<QueueTask>) -> Vec<LeaderTasks> {
-        let ranges = &self.leader.local.ranges;
-        let catalog = ranges.catalog.view();
-        let mut parts: Vec<LeaderTasks> = Vec::new();
-        for (place, task) in tasks.into_iter().enumerate() {
-            let id = task.target.partition();
-            let node = catalog
-                .topic_by_id(id.topic)
-                .and_then(|topic| ranges.remote_leader(topic, id.index));
-            match parts.iter_mut().find(|part| part.node == node) {
-                Some(part) => {
-                    part.places.push(place);
-                    part.tasks.push(task);
-                }
-                None => parts.push(LeaderTasks {
-                    node,
-                    places: vec![place],
-                    tasks: vec![task],
-                }),
-            }
-        }
-        parts
+    async fn change(
+        &self,
+        worker: Option<&Worker>,
+        target: QueuePartition,
+        change: WindowChange,
+    ) -> QueueResult<Changed> {
+        self.change_all(worker, vec![(target, change)], |change| change)
+            .await
+            .remove(0)
     }
 
-    async fn send_all(&self, worker: &Worker, tasks: Vec<QueueTask>, operation: QueueOperation) -> Vec<QueueResult> {
-        let mut answers = vec![Err(QueueError::Unknown); tasks.len()];
-        let calls = self
-            .by_leader(tasks)
+    async fn change_all<T>(
+        &self,
+        worker: Option<&Worker>,
+        arguments: Vec<(QueuePartition, T)>,
+        kind: fn(T) -> WindowChange,
+    ) -> Vec<QueueResult<Changed>> {
+        let (targets, mut changes): (Vec<_>, Vec<_>) = arguments
             .into_iter()
-            .map(|part| self.send(worker, part, operation.clone()));
-        for (place, answer) in join_all(calls).await.into_iter().flatten() {
-            answers[place] = answer;
-        }
-        answers
-    }
-
-    /// Returns the answers with their places.
-    async fn send(&self, worker: &Worker, part: LeaderTasks, operation: QueueOperation) -> Vec<(usize, QueueResult)> {
-        let request = QueueRequest {
-            worker: worker.clone(),
-            tasks: part.tasks,
-            operation: Some(operation),
+            .map(|(target, argument)| (target, Change::from(kind(argument))))
+            .unzip();
+        let request = |places: &[usize]| ChangeRequest {
+            worker: worker.cloned(),
+            changes: places
+                .iter()
+                .map(|place| std::mem::take(&mut changes[*place]))
+                .collect(),
         };
-        let answers = match part.node {
-            None => Box::pin(self.leader.serve(request)).await,
-            Some(node) => Box::pin(self.ask_member(node, request))
-                .await
-                .unwrap_or_else(|error| vec![Err(error); part.places.len()]),
-        };
-        part.places.into_iter().zip(answers).collect()
-    }
-
-    async fn ask_member(&self, node: NodeId, request: QueueRequest) -> Result<Vec<QueueResult>, QueueError> {
-        let bytes = request.encode_to_vec().into();
-        let (request, within, unanswered) = match request.operation {
-            Some(QueueOperation::Acquire(_) | QueueOperation::Change(())) => {
-                (Request::QueueChange(bytes), COMMIT_TIMEOUT, QueueError::Unknown)
-            }
-            Some(QueueOperation::Wait(_)) => (Request::QueueQuery(bytes), MAX_WAIT, QueueError::NotLeader),
-            _ => (Request::QueueQuery(bytes), COMMIT_TIMEOUT, QueueError::NotLeader),
-        };
-        let answers = match self.forward.request(node, request, within).await {
-            Ok(Part::Queues(bytes)) => QueueAnswers::decode(bytes).map_err(|_| unanswered)?.answers,
-            Err(ForwardError::NotSent(_)) => return Err(QueueError::NotLeader),
-            Ok(_) | Err(ForwardError::Unknown(_)) => return Err(unanswered),
-        };
-        Ok(answers.into_iter().map(QueueAnswer::into_result).collect())
-    }
-
-    async fn answer_member(&self, request: Request) -> Option<Part> {
-        let (Request::QueueQuery(bytes) | Request::QueueChange(bytes)) = request else {
-            return None;
-        };
-        let results = self.leader.serve(QueueRequest::decode(bytes).ok()?).await;
-        let answers = results.into_iter().map(QueueAnswer::from_result).collect();
-        Some(Part::Queues(QueueAnswers { answers }.encode_to_vec().into()))
+        self.send_all(&targets, request).await
     }
 }

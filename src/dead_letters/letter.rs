@@ -2,7 +2,7 @@
 
 use crate::DeadLetterWriter;
 use broker::AppendBatch;
-use broker::queues::{QueueAnswer, QueueError, QueueRecord, RecordState};
+use broker::queues::{QueueError, QueueRecord, RecordState, Records};
 use cluster::catalog::{CatalogState, GroupSetting, Queue, Topic};
 use ql::exec::{record_memory, record_value};
 use ql::json::{Document, TYPES_HEADER};
@@ -80,7 +80,7 @@ impl LetterFormat {
     }
 
     /// A batch with the first letters, if there are records, and the offset of the first record that it lacks. Can take long.
-    pub fn encode(&self, found: &QueueAnswer) -> Result<(Option<AppendBatch>, i64), QueueError> {
+    pub fn encode(&self, found: &Records) -> Result<(Option<AppendBatch>, i64), QueueError> {
         let mut builder = BatchBuilder::new().append_time(self.now_ms);
         if matches!(self.layout, Layout::Message { .. }) {
             builder = builder.attributes(BatchHeader::DOCUMENTS);

@@ -13,7 +13,7 @@ mod letter;
 
 use auth::Auth;
 use auth::topic_names::TopicNames;
-use broker::queues::{Acknowledgement, QueueError, QueuePartition, WindowChange, Worker};
+use broker::queues::{Acknowledgement, Acknowledgements, QueueError, QueuePartition};
 use broker::{AppendError, Broker};
 use cluster::catalog::DeadLetterFault;
 use connections::rate_limited_log::RateLimitedLog;
@@ -114,12 +114,12 @@ impl DeadLetterWriter {
                 queues.dead_records(target)?.iter().map(|span| span.offsets()).collect()
             }
         };
-        let change = WindowChange::acknowledge(Acknowledgement::Archive, offsets);
+        let archived = Acknowledgements::of(Acknowledgement::Archive, offsets);
         loop {
-            match queues.change(&Worker::default(), target, change.clone()).await {
+            match queues.acknowledge(target, archived.clone()).await {
                 // Until the attempt's time is over, because the next one writes the letters again.
                 Err(QueueError::NoSpace) => sleep(PAUSE).await,
-                result => return Ok(result?.count),
+                result => return Ok(result?),
             }
         }
     }
@@ -137,8 +137,8 @@ impl DeadLetterWriter {
             return Err(LetterError::AboveQuota);
         }
         let found = queues.read(target, queues.dead_records(target)?, READ_BYTES).await?;
-        let runs = found.runs.clone();
-        let encoded = storage::threads::blocking(move || format.encode(&found)).await;
+        let runs = found.runs;
+        let encoded = storage::threads::blocking(move || format.encode(&found.records)).await;
         let (batch, end) = encoded.map_err(|_| QueueError::Unreadable)??;
         if let Some(batch) = batch {
             let bytes = batch.bytes.len();

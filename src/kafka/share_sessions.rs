@@ -2,7 +2,7 @@
 //!
 //! A session belongs to its connection, whichever members lead the partitions. When it ends, its records are released.
 
-use broker::queues::{QueuePartition, Queues, WindowChange, Worker};
+use broker::queues::{QueuePartition, Queues, Worker};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -64,12 +64,10 @@ impl ShareSession {
 
     /// Releases its records. Where that fails, their locks expire.
     pub fn release(&mut self) -> impl Future<Output = ()> + use<> {
-        let changes = std::mem::take(&mut self.used)
-            .into_iter()
-            .map(|target| (target, WindowChange::EndSession(())));
+        let targets = std::mem::take(&mut self.used).into_iter().collect();
         let queues = self.queues.clone();
         let worker = self.worker.clone();
-        async move { drop(queues.change_all(&worker, changes.collect()).await) }
+        async move { queues.end_session(&worker, targets).await }
     }
 }
 

@@ -159,6 +159,8 @@ metrics! {
         appended_batches: Counter,
         /// Duplicate batches of idempotent producers, acknowledged but not stored again.
         duplicate_batches: Counter,
+        /// Attempts of workers to take records from the queues in led partitions, also those that found none.
+        queue_acquisitions: Counter,
         /// Bytes read for clients. A fetch that waits for more records reads the same bytes again.
         read_bytes: Counter,
         /// Bytes of appends that are not answered yet.

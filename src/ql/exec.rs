@@ -334,16 +334,16 @@ impl ScriptRun<'_> {
                 let line = rights.audit_line(Statement::Queue(statement.clone()));
                 match queues::plan(&engine.broker, &statement, &rights).boxed().await? {
                     QueuePlan::Declare(command) => self.apply(by, *command, None, line).await?,
-                    QueuePlan::Reset(changes) => {
+                    QueuePlan::Reset(targets, reset) => {
                         audited(
                             [self.begin_audit(line)],
-                            queues::change(&engine.broker, changes).boxed(),
+                            queues::reset(&engine.broker, targets, reset).boxed(),
                         )
                         .await?;
                     }
-                    QueuePlan::Acknowledge(changes) => {
+                    QueuePlan::Acknowledge(target, all) => {
                         return Ok(Outcome::Value(
-                            queues::change(&engine.broker, changes).boxed().await?.into(),
+                            queues::acknowledge(&engine.broker, target, all).boxed().await?.into(),
                         ));
                     }
                 }

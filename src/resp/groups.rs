@@ -22,8 +22,8 @@ use crate::stream::StreamPartition;
 use auth::Action;
 use broker::entry_ids::EntryId;
 use broker::queues::{
-    Inspection, MAX_RECORDS, MAX_WORKER_NAME, QueueAnswer, QueueError, QueuePartition, QueueResult, WindowChange,
-    Worker,
+    Acknowledgements, Claim, InspectedWindow, Inspection, MAX_RECORDS, MAX_WORKER_NAME, QueueError, QueuePartition,
+    QueueResult, Queues, Records, Worker,
 };
 use cluster::catalog::Queue;
 use connections::ResponsePermit;
@@ -119,12 +119,16 @@ impl<'c> StreamGroup<'c> {
         })
     }
 
+    fn queues(&self) -> &Queues {
+        &self.call.shared.broker.queues
+    }
+
     fn target(&self) -> QueuePartition {
         QueuePartition::new(&self.queue, self.stream.index)
     }
 
     /// Repeats a request during an election. Workers of Redis expect no error that passes.
-    async fn retry<F: Future<Output = QueueResult>>(&self, request: impl Fn() -> F) -> Result<QueueAnswer, RespError> {
+    async fn retry<T, F: Future<Output = QueueResult<T>>>(&self, request: impl Fn() -> F) -> Result<T, RespError> {
         let attempt = || async {
             match request().await {
                 Err(error) if error != QueueError::Dropped => Err(error.into()),
@@ -134,36 +138,28 @@ impl<'c> StreamGroup<'c> {
         Ok(retry_without_leader(&self.call.shared.broker, attempt).await??)
     }
 
-    async fn change(&self, worker: &Worker, change: WindowChange) -> Result<QueueAnswer, RespError> {
-        self.retry(|| {
-            self.call
-                .shared
-                .broker
-                .queues
-                .change(worker, self.target(), change.clone())
-        })
-        .await
+    /// Returns the ids of the entries that the worker has got.
+    async fn take_over(&self, worker: &Worker, claim: Claim) -> Result<Vec<EntryId>, RespError> {
+        let spans = self
+            .retry(|| self.queues().claim(worker, self.target(), claim.clone()))
+            .await?;
+        Ok(spans.iter().flat_map(|span| span.ids()).collect())
     }
 
-    async fn inspect(&self, inspection: Inspection) -> Result<QueueAnswer, RespError> {
-        self.retry(|| async {
-            self.call
-                .shared
-                .broker
-                .queues
-                .inspect(&[self.target()], inspection)
-                .await
-                .remove(0)
-        })
-        .await
+    async fn inspect(&self, inspection: Inspection) -> Result<InspectedWindow, RespError> {
+        self.retry(|| async { self.queues().inspect(&[self.target()], inspection).await.remove(0) })
+            .await
     }
 
     /// Returns how many of the entries were pending.
     async fn accept(&self, ids: &[EntryId]) -> Result<i64, RespError> {
         let mut count = 0;
         for ids in ids.chunks(MAX_RECORDS) {
-            let change = WindowChange::accept_ids(ids);
-            count += self.change(&Worker::default(), change).await?.count;
+            let accept = || {
+                self.queues()
+                    .acknowledge(self.target(), Acknowledgements::accept_ids(ids))
+            };
+            count += self.retry(accept).await?;
         }
         Ok(count)
     }
@@ -184,12 +180,12 @@ struct Encoded {
 }
 
 /// Encodes entries until they have `max_bytes`.
-async fn encode(answer: QueueAnswer, max_bytes: usize) -> Result<Encoded, RespError> {
+async fn encode(records: Records, max_bytes: usize) -> Result<Encoded, RespError> {
     let work = move || {
         let mut entries = Vec::new();
         let mut bytes = 0;
         let mut lost_id = None;
-        let rest = answer.visit(|found| {
+        let rest = records.visit(|found| {
             if bytes >= max_bytes {
                 return ControlFlow::Break(());
             }

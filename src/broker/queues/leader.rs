@@ -1,20 +1,24 @@
 //! Answers requests about the windows that this node leads, and ends their locks.
 
-use super::command::{QueuePartition, WindowChange, WindowCommand, Worker};
 use super::led::{LedWindow, submit};
-use super::messages::{AcquireLimits, Inspection, QueueOperation, QueueRequest};
 use super::planner::Planner;
-use super::spans::{ALL, Span};
+use super::proto::queue_request::Operation;
+use super::proto::{PartitionResponse, QueueRequest, Ready, WaitRequest};
+use super::spans::ALL;
 use super::window::Window;
-use super::{QueueError, QueueResult};
+use super::{
+    AcquireLimits, Acquired, InspectedWindow, Inspection, QueueError, QueuePartition, QueueResult, Span, WindowChange,
+    WindowCommand, Worker,
+};
 use crate::LocalReader;
 use futures::future::join_all;
+use metrics::BrokerMetrics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// How long a request waits for its range. Without a majority, a command neither succeeds nor fails.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,6 +34,7 @@ pub(super) struct QueueLeader {
     pub local: Arc<LocalReader>,
     pub clock: Arc<Clock>,
     pub planner: Planner,
+    pub metrics: Arc<BrokerMetrics>,
     /// Signals that a window or a lead has changed.
     pub changes: watch::Sender<()>,
 }
@@ -38,37 +43,39 @@ async fn until<T>(deadline: Instant, work: impl Future<Output = Result<T, QueueE
     timeout_at(deadline, work).await.unwrap_or(Err(QueueError::Unknown))
 }
 
+fn responses(results: Vec<impl Into<PartitionResponse>>) -> Vec<PartitionResponse> {
+    results.into_iter().map(Into::into).collect()
+}
+
 impl QueueLeader {
-    fn find(&self, target: QueuePartition, worker: &Worker) -> Result<LedWindow, QueueError> {
+    fn find(&self, target: QueuePartition, worker: Option<&Worker>) -> Result<LedWindow, QueueError> {
         LedWindow::find(&self.local.ranges, target, worker, self.clock.now_ms())
     }
 
-    /// Returns an answer for each task, except for a wait.
-    pub async fn serve(&self, request: QueueRequest) -> Vec<QueueResult> {
+    /// Returns a response for each target.
+    pub async fn serve(&self, request: QueueRequest) -> Vec<PartitionResponse> {
         let deadline = Instant::now() + COMMIT_TIMEOUT;
-        let worker = &request.worker;
-        let targets: Vec<_> = request.tasks.iter().map(|task| task.target).collect();
-        match &request.operation {
-            Some(QueueOperation::Acquire(limits)) => self.acquire(worker, &targets, *limits, deadline).await,
-            Some(QueueOperation::Change(())) => {
-                let changes = request
-                    .tasks
-                    .into_iter()
-                    .map(|task| async move { self.find(task.target, worker)?.change(task.change).await });
-                join_all(changes.map(|change| until(deadline, change))).await
+        let targets = request.targets;
+        match request.operation {
+            Some(Operation::Acquire(request)) => {
+                responses(self.acquire(&request.worker, &targets, request.limits, deadline).await)
             }
-            Some(QueueOperation::Read(query)) => {
+            Some(Operation::Change(request)) => {
+                let worker = request.worker.as_ref();
+                let changes = targets
+                    .into_iter()
+                    .zip(request.changes)
+                    .map(|(target, change)| async move { self.find(target, worker)?.change(change.kind).await });
+                responses(join_all(changes.map(|change| until(deadline, change))).await)
+            }
+            Some(Operation::Read(ref request)) => {
                 let reads = targets
                     .into_iter()
-                    .map(|target| async move { self.find(target, worker)?.read(query.clone(), |_| ()).await });
-                join_all(reads).await
+                    .map(|target| async move { self.find(target, None)?.read(request.clone(), |_| ()).await });
+                responses(join_all(reads).await)
             }
-            Some(QueueOperation::Inspect(inspection)) => self.inspect(&targets, *inspection, deadline).await,
-            Some(QueueOperation::Wait(ms)) => {
-                // Either way, the caller tries to acquire again.
-                let _ = timeout(Duration::from_millis(*ms), self.wait(worker, &targets)).await;
-                Vec::new()
-            }
+            Some(Operation::Inspect(inspection)) => responses(self.inspect(&targets, inspection, deadline).await),
+            Some(Operation::Wait(request)) => responses(self.wait(&targets, request).await),
             None => Vec::new(),
         }
     }
@@ -79,13 +86,18 @@ impl QueueLeader {
         targets: &[QueuePartition],
         mut limits: AcquireLimits,
         deadline: Instant,
-    ) -> Vec<QueueResult> {
+    ) -> Vec<QueueResult<Acquired>> {
+        self.metrics.queue_acquisitions.inc();
         let mut submitted = Vec::new();
         for target in targets {
             if limits.is_reached() {
                 break;
             }
-            let planned = async { self.planner.acquire(&self.find(*target, worker)?, &mut limits).await };
+            let planned = async {
+                self.planner
+                    .acquire(&self.find(*target, Some(worker))?, &mut limits)
+                    .await
+            };
             submitted.push(until(deadline, planned).await);
         }
         let mut answers = join_all(
@@ -95,20 +107,27 @@ impl QueueLeader {
         )
         .await;
         for (target, answer) in targets.iter().zip(&answers) {
-            self.local
-                .count_sent(target.partition(), answer.as_ref().map_or(0, |answer| answer.bytes()));
+            self.local.count_sent(
+                target.partition(),
+                answer.as_ref().map_or(0, |answer| answer.records.bytes()),
+            );
         }
         answers.resize_with(targets.len(), || Ok(Default::default()));
         answers
     }
 
     /// The answers contain all changes that were confirmed before.
-    async fn inspect(&self, targets: &[QueuePartition], inspection: Inspection, deadline: Instant) -> Vec<QueueResult> {
+    async fn inspect(
+        &self,
+        targets: &[QueuePartition],
+        inspection: Inspection,
+        deadline: Instant,
+    ) -> Vec<QueueResult<InspectedWindow>> {
         let mut barriers = BTreeMap::new();
         let mut answers = Vec::with_capacity(targets.len());
         for target in targets {
             let answer = async {
-                let led = self.find(*target, &Worker::default())?;
+                let led = self.find(*target, None)?;
                 if led.has_expired() {
                     // No timer notices a clock that is set back.
                     self.changes.send_replace(());
@@ -132,17 +151,42 @@ impl QueueLeader {
     }
 
     /// Resolves when an acquisition may get records, or an error. The end of a lock is a command, so it wakes this, too.
-    async fn wait(&self, worker: &Worker, targets: &[QueuePartition]) {
+    async fn wait(&self, targets: &[QueuePartition], request: WaitRequest) -> Vec<QueueResult<Ready>> {
+        let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
+        if !request.workers.is_empty() {
+            self.note_seen(targets, &request.workers).await;
+        }
         let partitions: Vec<_> = targets.iter().map(|target| target.partition()).collect();
         let mut subscription = self.local.subscribe(&partitions);
         let mut catalog = self.local.ranges.catalog.changed();
-        let must_wait =
-            |target: &QueuePartition| self.find(*target, worker).is_ok_and(|led| !self.planner.is_ready(&led));
-        while targets.iter().all(must_wait) {
+        loop {
+            let results: Vec<_> = targets.iter().map(|target| self.ready(*target)).collect();
+            if results.iter().any(|result| *result != Ok(Ready { records: 0 })) {
+                return results;
+            }
             tokio::select! {
                 () = subscription.changed() => {}
                 Ok(()) = catalog.changed() => {}
+                () = sleep_until(deadline) => return results,
             }
+        }
+    }
+
+    fn ready(&self, target: QueuePartition) -> QueueResult<Ready> {
+        let records = self.planner.ready_records(&self.find(target, None)?);
+        Ok(Ready { records })
+    }
+
+    async fn note_seen(&self, targets: &[QueuePartition], workers: &[u64]) {
+        for target in targets {
+            if let Ok(led) = self.find(*target, None) {
+                led.held
+                    .view
+                    .windows
+                    .lock()
+                    .note_seen(*target, workers, led.command.now_ms);
+            }
+            tokio::task::consume_budget().await;
         }
     }
 
@@ -164,7 +208,7 @@ impl QueueLeader {
 
     /// The first records of a led window that wait for their dead letters.
     pub fn dead_spans(&self, target: QueuePartition, most: usize) -> Result<Vec<Span>, QueueError> {
-        let led = self.find(target, &Worker::default())?;
+        let led = self.find(target, None)?;
         Ok(led.look(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
     }
 
@@ -197,7 +241,7 @@ impl QueueLeader {
             for (target, window) in held.view.windows.lock().iter() {
                 next_due_ms = next_due_ms.into_iter().chain(window.spans.next_due_ms()).min();
                 if catalog.was_queue_dropped(target.partition().topic, target.queue()) {
-                    let change = Some(WindowChange::Delete(()));
+                    let change = WindowChange::Delete(()).into();
                     commands.push((
                         held.clone(),
                         WindowCommand {
@@ -208,7 +252,7 @@ impl QueueLeader {
                         },
                     ));
                 } else if window.has_expired(term, now_ms)
-                    && let Ok(led) = self.find(target, &Worker::default())
+                    && let Ok(led) = self.find(target, None)
                 {
                     commands.push((led.held, led.command));
                 }

@@ -1,12 +1,15 @@
 //! One window, as the leader of its partition sees it.
 
-use super::command::{QueuePartition, WindowChange, WindowCommand, Worker};
-use super::messages::{Inspection, QueueAnswer, RecordQuery, WindowSummary};
+use super::messages::LeaderRequest;
+use super::proto::{Change, ChangeRequest, Changed, PartitionResponse, ReadRequest};
 use super::selection::Selection;
-use super::spans::{ALL, RecordState};
+use super::spans::ALL;
 use super::table::WindowTable;
 use super::window::Window;
-use super::{GroupCursor, MAX_RECORDS, QueueError, QueueResult};
+use super::{
+    FoundRecords, GroupCursor, InspectedWindow, Inspection, MAX_RECORDS, QueueError, QueuePartition, QueueResult,
+    RecordState, WindowChange, WindowCommand, WindowSummary, Worker,
+};
 use crate::command::{RangeCommand, encode_account};
 use crate::entry_ids::EntryId;
 use crate::ranges::{LocalRange, Ranges};
@@ -29,7 +32,12 @@ pub(super) struct LedWindow {
 }
 
 impl LedWindow {
-    pub fn find(ranges: &Ranges, target: QueuePartition, worker: &Worker, now_ms: i64) -> Result<Self, QueueError> {
+    pub fn find(
+        ranges: &Ranges,
+        target: QueuePartition,
+        worker: Option<&Worker>,
+        now_ms: i64,
+    ) -> Result<Self, QueueError> {
         let catalog = ranges.catalog.view();
         let id = target.partition();
         if catalog.was_queue_dropped(id.topic, target.queue()) {
@@ -57,8 +65,8 @@ impl LedWindow {
             lock_ms: rules.lock_ms,
             max_deliveries: rules.max_deliveries,
             has_dead_letters: rules.dead_letters.is_some(),
-            worker: worker.clone(),
-            change: None,
+            worker: worker.cloned().unwrap_or_else(Worker::unnamed),
+            change: Change::default(),
         };
         let led = Self {
             held,
@@ -98,7 +106,11 @@ impl LedWindow {
             target, worker, now_ms, ..
         } = &self.command;
         if worker.is_listed {
-            self.held.view.windows.lock().note_seen(*target, worker, *now_ms);
+            self.held
+                .view
+                .windows
+                .lock()
+                .note_seen(*target, &[worker.key()], *now_ms);
         }
     }
 
@@ -121,11 +133,11 @@ impl LedWindow {
     pub async fn submit(
         &self,
         change: Option<WindowChange>,
-    ) -> Result<impl Future<Output = QueueResult> + use<>, QueueError> {
+    ) -> Result<impl Future<Output = QueueResult<Changed>> + use<>, QueueError> {
         submit(
             &self.held,
             WindowCommand {
-                change,
+                change: Change { kind: change },
                 ..self.command.clone()
             },
         )
@@ -133,7 +145,7 @@ impl LedWindow {
     }
 
     /// Applies a change. Those that idle clients repeat write nothing.
-    pub async fn change(&self, mut change: Option<WindowChange>) -> QueueResult {
+    pub async fn change(&self, mut change: Option<WindowChange>) -> QueueResult<Changed> {
         if matches!(change, Some(WindowChange::Claim(_))) {
             self.note_seen();
         }
@@ -142,7 +154,7 @@ impl LedWindow {
             // A newer leader may know other workers.
             self.held.range.read_barrier().await?;
             if self.has_no_effect(change.as_ref()) {
-                return self.check_lead().map(|()| QueueAnswer::default());
+                return self.check_lead().map(|()| Changed::default());
             }
         }
         if let Some(WindowChange::Reset(reset)) = &mut change {
@@ -165,8 +177,12 @@ impl LedWindow {
     }
 
     /// Reads records, on another thread. `more` may take further ones behind those of the query.
-    pub async fn read(&self, query: RecordQuery, more: impl FnOnce(&mut Selection) + Send + 'static) -> QueueResult {
-        let mut answer = QueueAnswer::default();
+    pub async fn read(
+        &self,
+        query: ReadRequest,
+        more: impl FnOnce(&mut Selection) + Send + 'static,
+    ) -> QueueResult<FoundRecords> {
+        let mut answer = FoundRecords::default();
         if let Some(log) = self.log() {
             let has_ids = self.command.worker.session.is_none();
             let read = threads::blocking(move || {
@@ -180,10 +196,10 @@ impl LedWindow {
         self.check_lead().map(|()| answer)
     }
 
-    pub fn inspect(&self, inspection: Inspection) -> QueueResult {
+    pub fn inspect(&self, inspection: Inspection) -> QueueResult<InspectedWindow> {
         let stored = self.stored();
         let now_ms = self.command.now_ms;
-        let mut answer = self.look(|window, _| QueueAnswer {
+        let mut answer = self.look(|window, _| InspectedWindow {
             summary: summary(window, stored, now_ms),
             ..list(window, inspection, now_ms)
         });
@@ -200,15 +216,14 @@ impl LedWindow {
 pub(super) async fn submit(
     held: &LocalRange,
     command: WindowCommand,
-) -> Result<impl Future<Output = QueueResult> + use<>, QueueError> {
+) -> Result<impl Future<Output = QueueResult<Changed>> + use<>, QueueError> {
     let applied = held
         .range
         .submit(Payload::head(RangeCommand::Window(command).encode()))
         .await?;
     Ok(async {
-        QueueAnswer::decode(applied.await?.answer)
-            .map_err(|_| QueueError::Unknown)?
-            .into_result()
+        let response = PartitionResponse::decode(applied.await?.answer).map_err(|_| QueueError::Unknown)?;
+        ChangeRequest::result(response)
     })
 }
 
@@ -242,17 +257,17 @@ fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> Window
 }
 
 /// The held records and the workers that an inspection asks for.
-fn list(window: &Window, inspection: Inspection, now_ms: i64) -> QueueAnswer {
-    let mut answer = QueueAnswer::default();
-    let most = inspection.records.min(MAX_RECORDS as u64) as i64;
+fn list(window: &Window, inspection: Inspection, now_ms: i64) -> InspectedWindow {
+    let mut answer = InspectedWindow::default();
+    let mut left = inspection.records.min(MAX_RECORDS as u64) as i64;
     for mut span in window.spans.held_from(inspection.from) {
-        if answer.count == most {
+        if left == 0 {
             break;
         }
         let is_idle = (now_ms - span.delivered_ms).max(0) >= inspection.min_idle_ms;
         if is_idle && inspection.holder.is_none_or(|key| span.holder == Some(key)) {
-            span.end = span.end.min(span.start + most - answer.count);
-            answer.count += span.records();
+            span.end = span.end.min(span.start + left);
+            left -= span.records();
             answer.spans.push(span);
         }
     }

@@ -1,64 +1,60 @@
-//! Requests to the leader of a queue's partitions, and their answers.
+//! Pairs each request to a partition's leader with its response. `proto/tessaridb/queues/v1/requests.proto` defines them.
 
-use super::command::{OffsetRun, QueuePartition, WindowChange, Worker};
-use super::spans::{KnownWorker, Span};
-use super::{GroupCursor, QueueError, QueueResult};
-use crate::StoredBatch;
-use crate::entry_ids::EntryId;
-use prost::{Message, Oneof};
+use super::proto::partition_response::Outcome;
+use super::proto::queue_request::Operation;
+use super::proto::{AcquireRequest, ChangeRequest, Changed, PartitionResponse, ReadRequest, Ready, WaitRequest};
+use super::{
+    AcquireLimits, Acquired, FoundRecords, InspectedWindow, Inspection, QueueError, QueueResult, Records, Span,
+    WindowSummary,
+};
 use record::{BatchDecodeError, BatchHeader, BatchLimits, RecordReader, RecordView};
 use std::ops::{ControlFlow, Range};
 
-#[derive(Clone, Message)]
-pub(super) struct QueueRequest {
-    #[prost(message, required, tag = "1")]
-    pub worker: Worker,
-    #[prost(message, repeated, tag = "2")]
-    pub tasks: Vec<QueueTask>,
-    #[prost(oneof = "QueueOperation", tags = "3, 4, 5, 6, 7")]
-    pub operation: Option<QueueOperation>,
+/// A request about some partitions of one leader.
+pub(super) trait LeaderRequest {
+    /// What it gets for each partition.
+    type Response;
+
+    fn into_operation(self) -> Operation;
+
+    /// A response of another type counts as [`QueueError::Unknown`].
+    fn result(response: PartitionResponse) -> QueueResult<Self::Response>;
 }
 
-#[derive(Clone, Message)]
-pub(super) struct QueueTask {
-    #[prost(message, required, tag = "1")]
-    pub target: QueuePartition,
-    #[prost(oneof = "WindowChange", tags = "20, 21, 22, 23, 24, 25, 26, 27")]
-    pub change: Option<WindowChange>,
+macro_rules! leader_request {
+    ($variant:ident, $request:ty, $response:ty) => {
+        impl LeaderRequest for $request {
+            type Response = $response;
+
+            fn into_operation(self) -> Operation {
+                Operation::$variant(self)
+            }
+
+            fn result(response: PartitionResponse) -> QueueResult<$response> {
+                match response.outcome {
+                    Some(Outcome::$variant(response)) => Ok(response),
+                    Some(Outcome::Error(code)) => Err(QueueError::try_from(code).unwrap_or(QueueError::Unknown)),
+                    _ => Err(QueueError::Unknown),
+                }
+            }
+        }
+
+        impl From<QueueResult<$response>> for PartitionResponse {
+            fn from(result: QueueResult<$response>) -> Self {
+                let outcome = result.map_or_else(|error| Outcome::Error(error.into()), Outcome::$variant);
+                Self {
+                    outcome: Some(outcome),
+                }
+            }
+        }
+    };
 }
 
-/// See the methods of [`Queues`](super::Queues) with these names.
-#[derive(Clone, Oneof)]
-pub(super) enum QueueOperation {
-    #[prost(message, tag = "3")]
-    Acquire(AcquireLimits),
-    #[prost(message, tag = "4")]
-    Change(()),
-    #[prost(message, tag = "5")]
-    Read(RecordQuery),
-    #[prost(message, tag = "6")]
-    Inspect(Inspection),
-    /// In milliseconds.
-    #[prost(uint64, tag = "7")]
-    Wait(u64),
-}
-
-/// How much a worker takes, from all partitions together.
-#[derive(Clone, Copy, Message)]
-pub struct AcquireLimits {
-    /// Most records. At most [`MAX_RECORDS`](super::MAX_RECORDS) count.
-    #[prost(int64, tag = "1")]
-    pub records: i64,
-    /// No further batch is read once so many bytes are.
-    #[prost(int64, tag = "2")]
-    pub bytes: i64,
-    /// Whether the rest of the last batch is taken, too. Then no other worker must read that batch.
-    #[prost(bool, tag = "3")]
-    pub completes_batch: bool,
-    /// Whether the worker has got records from another partition.
-    #[prost(bool, tag = "4")]
-    pub(super) has_records: bool,
-}
+leader_request!(Acquire, AcquireRequest, Acquired);
+leader_request!(Change, ChangeRequest, Changed);
+leader_request!(Read, ReadRequest, FoundRecords);
+leader_request!(Inspect, Inspection, InspectedWindow);
+leader_request!(Wait, WaitRequest, Ready);
 
 impl AcquireLimits {
     /// At most so many records, and about so many bytes.
@@ -75,78 +71,12 @@ impl AcquireLimits {
         self.records <= 0 || self.bytes <= 0
     }
 
-    pub(super) fn subtract(&mut self, answer: &QueueAnswer) {
-        self.records = if answer.is_isolated {
-            0
-        } else {
-            self.records - answer.count
-        };
-        self.bytes -= answer.bytes() as i64;
-        self.has_records |= answer.count > 0;
+    pub(super) fn subtract(&mut self, acquired: &Acquired) {
+        let count = acquired.records.count();
+        self.records = if acquired.is_isolated { 0 } else { self.records - count };
+        self.bytes -= acquired.records.bytes() as i64;
+        self.has_records |= count > 0;
     }
-}
-
-#[derive(Clone, Message)]
-pub(super) struct RecordQuery {
-    #[prost(message, repeated, tag = "1")]
-    pub spans: Vec<Span>,
-    #[prost(message, required, tag = "2")]
-    pub limits: AcquireLimits,
-}
-
-/// What to show of a window besides its summary. The default: nothing.
-#[derive(Clone, Copy, Message)]
-pub struct Inspection {
-    /// Whether to list all workers. Those of the listed records are always there.
-    #[prost(bool, tag = "1")]
-    pub has_workers: bool,
-    /// Lists up to so many held records, at most [`MAX_RECORDS`](super::MAX_RECORDS).
-    #[prost(uint64, tag = "2")]
-    pub records: u64,
-    /// Only from this id on.
-    #[prost(message, required, tag = "3")]
-    pub from: EntryId,
-    /// Only those of the worker with this [key](Worker::key).
-    #[prost(fixed64, optional, tag = "4")]
-    pub holder: Option<u64>,
-    /// Only those that were delivered at least so many milliseconds ago.
-    #[prost(int64, tag = "5")]
-    pub min_idle_ms: i64,
-}
-
-/// The state of a queue in one partition. Counts include the gaps of compaction that no worker has reached yet.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct WindowSummary {
-    /// The first offset that is stored, and not finished.
-    #[prost(int64, tag = "1")]
-    pub start: i64,
-    /// The first new offset.
-    #[prost(int64, tag = "2")]
-    pub next: i64,
-    /// The number of records that are new, available or delayed.
-    #[prost(int64, tag = "3")]
-    pub waiting: i64,
-    /// The number of held records.
-    #[prost(int64, tag = "4")]
-    pub held: i64,
-    /// The number of rejected and exhausted records whose dead letters are not written yet.
-    #[prost(int64, tag = "5")]
-    pub unwritten: i64,
-    /// The number of the other rejected and exhausted records.
-    #[prost(int64, tag = "6")]
-    pub archived: i64,
-    /// The number of known workers.
-    #[prost(int64, tag = "7")]
-    pub workers: i64,
-    /// The id of the last held record.
-    #[prost(message, optional, tag = "8")]
-    pub last_held: Option<EntryId>,
-    /// The leader's time, in milliseconds since the epoch.
-    #[prost(int64, tag = "9")]
-    pub now_ms: i64,
-    /// The progress as Redis clients see it.
-    #[prost(message, required, tag = "10")]
-    pub cursor: GroupCursor,
 }
 
 impl WindowSummary {
@@ -156,34 +86,6 @@ impl WindowSummary {
     }
 }
 
-/// The answer for one partition.
-#[derive(Clone, Message)]
-pub struct QueueAnswer {
-    #[prost(enumeration = "QueueError", optional, tag = "1")]
-    pub(super) error: Option<i32>,
-    /// The number of records that were changed or read.
-    #[prost(int64, tag = "2")]
-    pub count: i64,
-    /// The records that were acquired, claimed, read or listed. Ascending, except for a claim.
-    #[prost(message, repeated, tag = "3")]
-    pub spans: Vec<Span>,
-    /// The batches with the records that were acquired or read. They may have others, too.
-    #[prost(message, repeated, tag = "4")]
-    pub batches: Vec<StoredBatch>,
-    /// Of a read: the offsets that it has looked at.
-    #[prost(message, repeated, tag = "5")]
-    pub runs: Vec<OffsetRun>,
-    /// Of an inspection.
-    #[prost(message, required, tag = "6")]
-    pub summary: WindowSummary,
-    /// Of an inspection.
-    #[prost(message, repeated, tag = "7")]
-    pub workers: Vec<KnownWorker>,
-    /// The records have failed often, so the worker must get no others with them.
-    #[prost(bool, tag = "8")]
-    pub(super) is_isolated: bool,
-}
-
 /// A record of an answer.
 #[allow(missing_docs)]
 pub struct QueueRecord<'a> {
@@ -191,25 +93,20 @@ pub struct QueueRecord<'a> {
     pub header: BatchHeader,
     /// Milliseconds since the epoch.
     pub append_ms: i64,
-    /// See [`StoredBatch::id_ms`].
+    /// See [`crate::StoredBatch::id_ms`].
     pub id_ms: Option<i64>,
     pub span: Span,
 }
 
-impl QueueAnswer {
-    pub(crate) fn from_result(result: QueueResult) -> Self {
-        result.unwrap_or_else(|error| Self {
-            error: Some(error.into()),
-            ..Self::default()
-        })
+impl Records {
+    /// The number of records.
+    pub fn count(&self) -> i64 {
+        self.spans.iter().map(Span::records).sum()
     }
 
-    pub(super) fn into_result(self) -> QueueResult {
-        if self.error.is_some() {
-            Err(self.error())
-        } else {
-            Ok(self)
-        }
+    /// Whether it has no record.
+    pub fn is_empty(&self) -> bool {
+        self.spans.is_empty()
     }
 
     /// The size of its batches.
@@ -257,11 +154,4 @@ impl From<BatchDecodeError> for QueueError {
         tracing::error!(%error, "can't decode a stored batch");
         Self::Unreadable
     }
-}
-
-/// One answer for each task.
-#[derive(Message)]
-pub(super) struct QueueAnswers {
-    #[prost(message, repeated, tag = "1")]
-    pub answers: Vec<QueueAnswer>,
 }

@@ -7,11 +7,13 @@
 //! The next worker plans behind the reserved offsets, so acquisitions share syncs. Reservations only avoid useless plans:
 //! the window checks each offset again.
 
-use super::command::{Acquisition, QueuePartition, WindowChange};
 use super::led::LedWindow;
-use super::messages::{AcquireLimits, QueueAnswer, RecordQuery};
-use super::spans::{RECORD_BYTES, RecordState, Span};
-use super::{QueueError, QueueResult};
+use super::proto::{Acquisition, ReadRequest};
+use super::spans::RECORD_BYTES;
+use super::{
+    AcquireLimits, Acquired, FoundRecords, OffsetRun, QueueError, QueuePartition, QueueResult, RecordState, Span,
+    WindowChange,
+};
 use crate::reads::wakeups::Wakeups;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ok};
@@ -23,6 +25,9 @@ use tokio::sync::Semaphore;
 /// Most records that a session gets at once, after they have used half of their deliveries. In its last delivery, a record
 /// is alone. So one that crashes its worker does not take others with it (KAFKA-17541).
 const SUSPECT_RECORDS: i64 = 16;
+
+/// A wait counts at most so many available spans. The next one finds the rest.
+const COUNTED_SPANS: i64 = 100;
 
 /// Plans the acquisitions of all windows that this node leads.
 pub(super) struct Planner {
@@ -96,9 +101,11 @@ impl Planner {
         }
     }
 
-    /// Whether an acquisition may get records now.
-    pub fn is_ready(&self, led: &LedWindow) -> bool {
-        has_ended_locks(led) || !self.candidates(led, 1).is_empty()
+    /// About how many records workers could get now.
+    pub fn ready_records(&self, led: &LedWindow) -> i64 {
+        let candidates = self.candidates(led, COUNTED_SPANS);
+        let available: i64 = candidates.available.iter().map(Span::records).sum();
+        (available + candidates.room.max(0)).max(led.has_expired().into())
     }
 
     /// Submits an acquisition, and subtracts it from `limits`. The future gives its answer.
@@ -106,7 +113,7 @@ impl Planner {
         &self,
         led: &LedWindow,
         limits: &mut AcquireLimits,
-    ) -> Result<BoxFuture<'_, QueueResult>, QueueError> {
+    ) -> Result<BoxFuture<'_, QueueResult<Acquired>>, QueueError> {
         let target = led.command.target;
         let mut place = Place {
             planner: self,
@@ -133,28 +140,30 @@ impl Planner {
             return Err(QueueError::NoRoom);
         }
         let next = candidates.next;
-        let mut found = select(led, candidates, *limits).await?;
-        if found.runs.is_empty() {
-            return Ok(ok(found).boxed());
+        let (mut acquired, runs) = select(led, candidates, *limits).await?;
+        if runs.is_empty() {
+            return Ok(ok(acquired).boxed());
         }
         // Redis clients can't get records without their ids.
-        if worker.is_listed && found.batches.iter().any(|batch| batch.id_ms.is_none()) {
+        if worker.is_listed && acquired.records.batches.iter().any(|batch| batch.id_ms.is_none()) {
             return Err(QueueError::Unreadable);
         }
-        place.reserve(&found, next);
+        place.reserve(&runs, next);
         let stored = led.stored();
         let acquisition = Acquisition {
-            runs: std::mem::take(&mut found.runs),
+            runs,
             log_start: stored.start,
             log_end: stored.end,
         };
         let applied = led.submit(Some(WindowChange::Acquire(acquisition))).await?;
-        limits.subtract(&found);
+        limits.subtract(&acquired);
         Ok(Box::pin(async move {
-            let QueueAnswer { count, spans, .. } = applied.await?;
+            acquired.records.spans = applied.await?.spans;
             drop(place);
-            found.batches.retain(|_| count > 0);
-            Ok(QueueAnswer { count, spans, ..found })
+            if acquired.records.is_empty() {
+                acquired.records.batches.clear();
+            }
+            Ok(acquired)
         }))
     }
 
@@ -197,8 +206,12 @@ fn has_ended_locks(led: &LedWindow) -> bool {
     led.has_expired() || led.look(|window, _| window.has_other_session(&led.command.worker))
 }
 
-/// Finds the first candidates in the log.
-async fn select(led: &LedWindow, mut candidates: Candidates, mut limits: AcquireLimits) -> QueueResult {
+/// Finds the first candidates in the log. Also returns the offsets that it has looked at.
+async fn select(
+    led: &LedWindow,
+    mut candidates: Candidates,
+    mut limits: AcquireLimits,
+) -> QueueResult<(Acquired, Vec<OffsetRun>)> {
     let max_deliveries = led.command.worker.session.and(led.command.max_deliveries);
     let suspects = max_deliveries.and_then(|max| candidates.isolate_suspects(max, limits.has_records));
     if let Some(most) = suspects {
@@ -206,9 +219,9 @@ async fn select(led: &LedWindow, mut candidates: Candidates, mut limits: Acquire
         limits.completes_batch = false;
     }
     if candidates.is_empty() {
-        return Ok(QueueAnswer::default());
+        return Ok(Default::default());
     }
-    let query = RecordQuery {
+    let query = ReadRequest {
         spans: candidates.available,
         limits,
     };
@@ -220,10 +233,9 @@ async fn select(led: &LedWindow, mut candidates: Candidates, mut limits: Acquire
             _ => selection.take(Span::new(candidates.next..i64::MAX)),
         }
     });
-    Ok(QueueAnswer {
-        is_isolated: suspects.is_some(),
-        ..found.await?
-    })
+    let FoundRecords { records, runs } = found.await?;
+    let is_isolated = suspects.is_some();
+    Ok((Acquired { records, is_isolated }, runs))
 }
 
 impl Default for Line {
@@ -237,9 +249,9 @@ impl Default for Line {
 
 impl Place<'_> {
     /// `next`: the first offset that is new.
-    fn reserve(&mut self, found: &QueueAnswer, next: i64) {
+    fn reserve(&mut self, runs: &[OffsetRun], next: i64) {
         let mut reserved = Reserved::default();
-        for run in &found.runs {
+        for run in runs {
             if run.start < next {
                 reserved.available_end = run.end.min(next);
             }

@@ -1,9 +1,6 @@
 //! Finds the records with given offsets in the leader's log, and the offsets that have no record any more.
 
-use super::command::OffsetRun;
-use super::messages::{AcquireLimits, QueueAnswer};
-use super::spans::Span;
-use super::{MAX_RECORDS, QueueError, QueueResult};
+use super::{AcquireLimits, FoundRecords, MAX_RECORDS, OffsetRun, QueueError, QueueResult, Records, Span};
 use crate::StoredBatch;
 use crate::entry_ids::{EntryId, first_from, successor, with_times};
 use partition_log::{Offset, PartitionLog, ReadError};
@@ -26,7 +23,8 @@ pub(super) struct Selection {
     present: Vec<Range<i64>>,
     /// The error that has ended the selection.
     error: Option<QueueError>,
-    answer: QueueAnswer,
+    records: Records,
+    runs: Vec<OffsetRun>,
 }
 
 impl Selection {
@@ -39,7 +37,8 @@ impl Selection {
             read_to: 0,
             present: Vec::new(),
             error: None,
-            answer: QueueAnswer::default(),
+            records: Records::default(),
+            runs: Vec::new(),
         }
     }
 
@@ -65,21 +64,20 @@ impl Selection {
                 };
                 run.end = run.end.min(at + most);
                 if self.has_ids {
-                    run.id_ms = self.answer.batches.last().and_then(|batch| batch.id_ms).unwrap_or(0);
+                    run.id_ms = self.records.batches.last().and_then(|batch| batch.id_ms).unwrap_or(0);
                 }
                 self.limits.records -= run.end - at;
-                self.answer.count += run.end - at;
-                self.answer.spans.push(Span {
+                self.records.spans.push(Span {
                     start: at,
                     end: run.end,
                     ..span
                 });
             }
-            match self.answer.runs.last_mut() {
+            match self.runs.last_mut() {
                 Some(last) if last.end == at && (last.is_gone, last.id_ms) == (run.is_gone, run.id_ms) => {
                     last.end = run.end
                 }
-                _ => self.answer.runs.push(run),
+                _ => self.runs.push(run),
             }
             at = run.end;
         }
@@ -94,7 +92,7 @@ impl Selection {
             return;
         };
         if end > start {
-            self.answer.runs.push(OffsetRun {
+            self.runs.push(OffsetRun {
                 start,
                 end,
                 is_gone: true,
@@ -105,10 +103,13 @@ impl Selection {
     }
 
     /// What was taken. An error counts only if nothing came before it.
-    pub fn finish(self) -> QueueResult {
+    pub fn finish(self) -> QueueResult<FoundRecords> {
         match self.error {
-            Some(error) if self.answer.runs.is_empty() => Err(error),
-            _ => Ok(self.answer),
+            Some(error) if self.runs.is_empty() => Err(error),
+            _ => Ok(FoundRecords {
+                records: self.records,
+                runs: self.runs,
+            }),
         }
     }
 
@@ -130,7 +131,7 @@ impl Selection {
             {
                 Some(present) if present.start <= start => return run(present.end, false),
                 Some(present) => return run(present.start, true),
-                None if self.limits.bytes <= 0 && self.answer.count > 0 => return Ok(None),
+                None if self.limits.bytes <= 0 && !self.records.is_empty() => return Ok(None),
                 None => {}
             }
             if let Some((next, _)) = self.ahead.front().filter(|(next, _)| next.base_offset.0 > start) {
@@ -188,12 +189,12 @@ impl Selection {
             }
         }
         // A batch without a wanted record must not use up the limit, or no request might ever pass it.
-        if self.answer.count == 0 {
-            self.limits.bytes += self.answer.bytes() as i64;
-            self.answer.batches.clear();
+        if self.records.is_empty() {
+            self.limits.bytes += self.records.bytes() as i64;
+            self.records.batches.clear();
         }
         self.limits.bytes -= batch.bytes.len() as i64;
-        self.answer.batches.push(batch);
+        self.records.batches.push(batch);
         Ok(())
     }
 }

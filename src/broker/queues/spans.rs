@@ -1,9 +1,8 @@
 //! The unfinished records of a window, and the workers that hold them. It keeps totals, so that requests need no scan.
 
-use super::command::Worker;
+use super::{KnownWorker, RecordState, Span, Worker};
 use crate::entry_ids::{EntryId, entry_id, offset_of};
 use partition_log::Offset;
-use prost::{Enumeration, Message};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -18,52 +17,6 @@ const WORKER_BYTES: u64 = 150;
 
 /// The invariants of a window with more spans and workers are not checked: each command would scan them all.
 const MAX_CHECKED: usize = 128;
-
-/// The state of an unfinished record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
-pub enum RecordState {
-    /// It waits for its next delivery.
-    Available = 0,
-    /// A worker has it.
-    Held = 1,
-    /// It was released with a delay.
-    Delayed = 2,
-    /// A worker has rejected it. It waits for its dead letter.
-    Rejected = 3,
-    /// It has reached the limit of deliveries, and waits for its dead letter.
-    Exhausted = 4,
-}
-
-/// Consecutive records in the same state, `start..end`. Times are milliseconds since the epoch.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-#[allow(missing_docs)]
-pub struct Span {
-    #[prost(int64, tag = "1")]
-    pub start: i64,
-    #[prost(int64, tag = "2")]
-    pub end: i64,
-    #[prost(enumeration = "RecordState", tag = "3")]
-    pub(super) state: i32,
-    /// How often they were delivered.
-    #[prost(uint32, tag = "4")]
-    pub deliveries: u32,
-    /// While they are held: the [key](Worker::key) of the worker.
-    #[prost(fixed64, optional, tag = "5")]
-    pub holder: Option<u64>,
-    /// The time of the last delivery.
-    #[prost(int64, tag = "6")]
-    pub delivered_ms: i64,
-    /// The end of the lock or the delay, if there is one.
-    #[prost(int64, optional, tag = "7")]
-    pub(super) due_ms: Option<i64>,
-    /// When that lock or delay began.
-    #[prost(int64, tag = "8")]
-    pub(super) timed_ms: i64,
-    /// The time in their ids, which must outlive their deletion from the log. It is 0 in share groups, which have no ids,
-    /// and if TessariQL has delivered them while their index was damaged.
-    #[prost(int64, tag = "9")]
-    pub id_ms: i64,
-}
 
 impl Span {
     /// Available records that were never delivered.
@@ -103,23 +56,6 @@ impl Span {
     pub(super) fn is_dead(&self) -> bool {
         matches!(self.state(), RecordState::Rejected | RecordState::Exhausted)
     }
-}
-
-/// A worker that a window knows.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct KnownWorker {
-    /// The worker.
-    #[prost(message, required, tag = "1")]
-    pub worker: Worker,
-    /// The number of records that it holds.
-    #[prost(int64, tag = "2")]
-    pub held: i64,
-    /// When it last got a record, in milliseconds since the epoch.
-    #[prost(int64, optional, tag = "3")]
-    pub active_ms: Option<i64>,
-    /// When it last asked for records. Only the leader knows that, because an idle worker must cause no writes.
-    #[prost(int64, tag = "4")]
-    pub seen_ms: i64,
 }
 
 pub(super) fn worker_bytes(worker: &Worker) -> u64 {
@@ -265,8 +201,8 @@ impl Spans {
     }
 
     /// Sets [`KnownWorker::seen_ms`], if the worker is known.
-    pub fn note_seen(&mut self, worker: &Worker, seen_ms: i64) {
-        if let Some(known) = self.workers.get_mut(&worker.key()) {
+    pub fn note_seen(&mut self, key: u64, seen_ms: i64) {
+        if let Some(known) = self.workers.get_mut(&key) {
             known.seen_ms = seen_ms;
         }
     }
@@ -294,7 +230,7 @@ impl Spans {
         let mut recounted = Self::default();
         for known in self.workers.values() {
             recounted.add_worker(&known.worker, known.active_ms);
-            recounted.note_seen(&known.worker, known.seen_ms);
+            recounted.note_seen(known.worker.key(), known.seen_ms);
         }
         let mut end = i64::MIN;
         for span in self.by_start.values() {

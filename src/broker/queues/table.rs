@@ -1,10 +1,9 @@
 //! The windows of a range. They are part of its applied state, so only its state machine changes them. The one exception
 //! is the time at which the leader has last seen a worker.
 
-use super::QueueError;
-use super::command::{QueuePartition, WindowChange, WindowCommand, Worker};
-use super::messages::QueueAnswer;
+use super::proto::Changed;
 use super::window::Window;
+use super::{QueueError, QueuePartition, WindowChange, WindowCommand};
 use cluster::catalog::Charges;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
@@ -23,16 +22,16 @@ pub(crate) struct WindowTable {
 
 impl WindowTable {
     /// Applies a command, unless the window's account has no room for its effect.
-    pub fn apply(&mut self, command: &WindowCommand) -> Result<QueueAnswer, QueueError> {
+    pub fn apply(&mut self, command: &WindowCommand) -> Result<Changed, QueueError> {
         let stored = self.take(command.target);
-        if command.change == Some(WindowChange::Delete(())) {
-            return Ok(QueueAnswer::default());
+        if command.change.kind == Some(WindowChange::Delete(())) {
+            return Ok(Changed::default());
         }
         let is_new = stored.is_none();
         let mut window = stored.unwrap_or_else(|| Window::new(command));
         let (account, bytes) = window.charge();
         let growth = window.growth(command);
-        let fits = growth == 0 && !is_new || bytes + growth <= self.charges.room(account, command.max_bytes);
+        let fits = (growth == 0 && !is_new) || bytes + growth <= self.charges.room(account, command.max_bytes);
         let answer = if fits {
             window.apply(command)
         } else {
@@ -48,10 +47,10 @@ impl WindowTable {
         self.windows.get(&target)
     }
 
-    /// Notes that a worker has asked the leader for records.
-    pub(super) fn note_seen(&mut self, target: QueuePartition, worker: &Worker, now_ms: i64) {
+    /// Notes that the workers with these keys have asked the leader for records.
+    pub(super) fn note_seen(&mut self, target: QueuePartition, keys: &[u64], now_ms: i64) {
         if let Some(window) = self.windows.get_mut(&target) {
-            window.spans.note_seen(worker, now_ms);
+            keys.iter().for_each(|key| window.spans.note_seen(*key, now_ms));
         }
     }
 

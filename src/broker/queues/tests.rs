@@ -1,6 +1,7 @@
 //! The rules of the window.
 
 use super::Acknowledgement::*;
+use super::proto::Acquisition;
 use super::spans::ALL;
 use super::*;
 use proptest::prelude::*;
@@ -36,14 +37,14 @@ impl Fixture {
         }
     }
 
-    fn apply(&mut self, change: WindowChange) -> QueueResult {
+    fn apply(&mut self, change: WindowChange) -> QueueResult<Changed> {
         self.table.apply(&WindowCommand {
-            change: Some(change),
+            change: change.into(),
             ..self.command.clone()
         })
     }
 
-    fn plan(&mut self, Range { start, end }: Range<i64>, is_gone: bool) -> QueueResult {
+    fn plan(&mut self, Range { start, end }: Range<i64>, is_gone: bool) -> QueueResult<Changed> {
         self.apply(WindowChange::Acquire(Acquisition {
             runs: vec![OffsetRun {
                 start,
@@ -65,7 +66,7 @@ impl Fixture {
     }
 
     fn acknowledge(&mut self, outcome: Acknowledgement, offsets: Range<i64>) -> Result<i64, QueueError> {
-        self.apply(WindowChange::acknowledge(outcome, Some(offsets)))
+        self.apply(WindowChange::Acknowledge(Acknowledgements::of(outcome, Some(offsets))))
             .map(|answer| answer.count)
     }
 
@@ -155,7 +156,7 @@ fn a_lock_keeps_its_end_if_the_clock_only_wavers() {
 
 #[test]
 fn a_new_leader_ends_the_locks_of_sessions_and_counts_no_delivery() {
-    for (worker, expected) in [(member("a", 1), vec![(0, 1)]), (Worker::default(), vec![])] {
+    for (worker, expected) in [(member("a", 1), vec![(0, 1)]), (Worker::unnamed(), vec![])] {
         let mut queue = Fixture::new();
         queue.command.worker = worker;
         queue.acquire(0..1);

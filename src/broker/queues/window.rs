@@ -10,16 +10,15 @@
 //!
 //! Offsets from `next` on are new. An earlier record is finished unless a span has it.
 
-use super::command::{
-    Acknowledgement, Acknowledgements, Acquisition, Claim, Reset, WindowChange, WindowCommand, Worker,
+use super::proto::{Acquisition, Changed, WindowRow};
+use super::spans::{ALL, RECORD_BYTES, Spans, worker_bytes};
+use super::{
+    Acknowledgement, Acknowledgements, Claim, GroupCursor, KnownWorker, QueueError, RecordState, Reset, Span,
+    WindowChange, WindowCommand, Worker,
 };
-use super::messages::QueueAnswer;
-use super::spans::{ALL, KnownWorker, RECORD_BYTES, RecordState, Span, Spans, worker_bytes};
-use super::{GroupCursor, QueueError};
 use crate::command::{decode_account, encode_account};
 use crate::entry_ids::offset_of;
 use cluster::catalog::{Account, Charge};
-use cluster::peer::proto;
 use prost::{DecodeError, Message};
 use std::ops::Range;
 use storage::planted::{self, Bug};
@@ -46,27 +45,6 @@ pub(crate) struct Window {
     account: Account,
 }
 
-/// A window in checkpoints and snapshots.
-#[derive(Message)]
-struct WindowRow {
-    #[prost(int64, tag = "1")]
-    next: i64,
-    #[prost(message, repeated, tag = "2")]
-    spans: Vec<Span>,
-    #[prost(message, repeated, tag = "3")]
-    workers: Vec<KnownWorker>,
-    #[prost(int64, tag = "4")]
-    archived: i64,
-    #[prost(uint64, optional, tag = "5")]
-    session_term: Option<u64>,
-    #[prost(message, required, tag = "6")]
-    account: proto::Account,
-    #[prost(int64, tag = "7")]
-    latest_ms: i64,
-    #[prost(message, required, tag = "8")]
-    cursor: GroupCursor,
-}
-
 impl Window {
     /// The window before its first command.
     pub(super) fn new(command: &WindowCommand) -> Self {
@@ -84,7 +62,7 @@ impl Window {
 
     /// The most bytes by which a command makes it grow.
     pub(super) fn growth(&self, command: &WindowCommand) -> u64 {
-        let records = match &command.change {
+        let records = match &command.change.kind {
             Some(WindowChange::Acquire(acquisition)) => {
                 let present = acquisition.runs.iter().filter(|run| !run.is_gone);
                 present
@@ -122,12 +100,12 @@ impl Window {
     }
 
     /// Applies a command. Locks and delays end first, even if the change is refused.
-    pub(super) fn apply(&mut self, command: &WindowCommand) -> Result<QueueAnswer, QueueError> {
+    pub(super) fn apply(&mut self, command: &WindowCommand) -> Result<Changed, QueueError> {
         self.follow_clock(command.now_ms);
         self.expire(command);
         let worker = &command.worker;
-        let mut answer = QueueAnswer::default();
-        match &command.change {
+        let mut answer = Changed::default();
+        match &command.change.kind {
             Some(WindowChange::Acquire(acquisition)) => answer.spans = self.acquire(acquisition, command),
             Some(WindowChange::Acknowledge(all)) => answer.count = self.acknowledge(all, command)?,
             Some(WindowChange::Claim(claim)) => answer.spans = self.claim(claim, command),
@@ -290,7 +268,9 @@ impl Window {
                     Acknowledgement::Accept => self.spans.remove(span.offsets()),
                     Acknowledgement::Release => self.release(span, all.delay_ms, command),
                     Acknowledgement::Reject => self.give_up(span.with_state(RecordState::Rejected), command),
-                    Acknowledgement::Renew => drop(self.hold(span, span.delivered_ms, command)),
+                    Acknowledgement::Renew => {
+                        self.hold(span, span.delivered_ms, command);
+                    }
                     Acknowledgement::Undo => self.undo(span),
                     Acknowledgement::Archive => self.archive(span),
                 }

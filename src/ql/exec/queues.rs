@@ -15,17 +15,15 @@ use crate::ast::{QueueAction, QueueDefinition, QueueStatement, TopicName};
 use crate::error::ErrorKind;
 use auth::Action;
 use broker::Broker;
-use broker::queues::{Acknowledgement, Acknowledgements, QueuePartition, Reset, WindowChange, Worker};
+use broker::queues::{Acknowledgement, Acknowledgements, QueuePartition, Reset};
 use cluster::catalog::{CatalogCommand, CatalogState, DeadLetterTopic, Queue, QueueKind, QueueRules, Topic};
 use consumer_groups::group_of_reader;
-
-type Changes = Vec<(QueuePartition, WindowChange)>;
 
 /// What a statement does, once the caller's rights are checked.
 pub(super) enum QueuePlan {
     Declare(Box<CatalogCommand>),
-    Reset(Changes),
-    Acknowledge(Changes),
+    Reset(Vec<QueuePartition>, Reset),
+    Acknowledge(QueuePartition, Acknowledgements),
 }
 
 /// Refuses the names under which TessariQL knows Kafka's groups.
@@ -68,7 +66,7 @@ pub(super) async fn plan(
         let ends = positions.iter().map(|position| position.next_offset().0);
         let mut all = Acknowledgements::of(outcome, ends.map(|end| end - 1..end));
         all.delay_ms = delay_ms;
-        Ok(QueuePlan::Acknowledge(vec![(target, WindowChange::Acknowledge(all))]))
+        Ok(QueuePlan::Acknowledge(target, all))
     };
     match &statement.action {
         QueueAction::Define(definition) => define(broker, group, topic, definition, rights)
@@ -88,13 +86,8 @@ pub(super) async fn plan(
             CatalogCommand::drop_queues(rights.state.message_queues(topic.id, group)).into(),
         )),
         QueueAction::StartAt(position) => {
-            let reset = WindowChange::Reset(Reset {
-                to: position.next_offset().0 - 1,
-                cursor: None,
-            });
-            Ok(QueuePlan::Reset(
-                targets.iter().map(|target| (*target, reset.clone())).collect(),
-            ))
+            let to = position.next_offset().0 - 1;
+            Ok(QueuePlan::Reset(targets, Reset { to, cursor: None }))
         }
     }
 }
@@ -182,18 +175,27 @@ fn dead_letter_topic(name: &TopicName, source: &Topic, rights: &Rights<'_>) -> R
 }
 
 /// Returns the number of messages that were changed.
-pub(super) async fn change(broker: &Broker, changes: Changes) -> Result<i64, ErrorKind> {
-    let mut count = 0;
-    for (done, (target, change)) in changes.into_iter().enumerate() {
-        let apply = || async { Ok(broker.queues.change(&Worker::default(), target, change.clone()).await?) };
-        count += match retry_without_leader(broker, apply).await {
+pub(super) async fn acknowledge(
+    broker: &Broker,
+    target: QueuePartition,
+    all: Acknowledgements,
+) -> Result<i64, ErrorKind> {
+    let apply = || async { Ok(broker.queues.acknowledge(target, all.clone()).await?) };
+    retry_without_leader(broker, apply).await
+}
+
+/// Moves a group in one partition after another.
+pub(super) async fn reset(broker: &Broker, targets: Vec<QueuePartition>, reset: Reset) -> Result<(), ErrorKind> {
+    for (done, target) in targets.into_iter().enumerate() {
+        let apply = || async { Ok(broker.queues.reset(vec![(target, reset)]).await.remove(0)?) };
+        match retry_without_leader(broker, apply).await {
             Err(error) if done > 0 => {
                 return Err(ErrorKind::OutcomeUnknown(format!(
                     "{done} partitions were changed, the next failed: {error}"
                 )));
             }
-            answer => answer?.count,
-        };
+            result => result?,
+        }
     }
-    Ok(count)
+    Ok(())
 }

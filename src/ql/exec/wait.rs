@@ -53,6 +53,7 @@ impl ScriptRun<'_> {
             Ok(())
         };
         let mut is_of_group = false;
+        let mut turn = None;
         loop {
             // The topic and the caller's rights may change during the wait.
             let view = broker.catalog().view();
@@ -67,11 +68,13 @@ impl ScriptRun<'_> {
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &rights)?;
                 let records = group.take(&mut self.answer).await?;
+                drop(turn.take());
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
                 if !is_final {
                     begin_wait()?;
                 }
-                if is_final || !self.wait_for(group.wait(until - Instant::now())).await {
+                let woken = async { turn = Some(group.wait(until - Instant::now()).await) };
+                if is_final || !self.wait_for(woken).await {
                     return Ok(Outcome::messages(records));
                 }
                 continue;

@@ -13,7 +13,7 @@ use crate::stream::StreamPartition;
 use auth::topic_names::NameError;
 use auth::{Action, access_rights};
 use broker::entry_ids::{EntryId, successor};
-use broker::queues::{GroupCursor, Reset, WindowChange, Worker};
+use broker::queues::{GroupCursor, Reset};
 use cluster::catalog::{CatalogCommand, Queue, QueueKind, QueueRules, StreamStart};
 use itertools::Itertools;
 use partition_log::Offset;
@@ -40,9 +40,10 @@ pub(crate) async fn xgroup(call: &RespCall<'_>, command: &Command) -> Result<Rep
 /// XGROUP CREATECONSUMER key group consumer
 async fn create_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, RespError> {
     let worker = consumer(command.argument(4))?;
-    Ok(Reply::Int(
-        group.change(&worker, WindowChange::AddWorker(())).await?.count,
-    ))
+    let is_new = group
+        .retry(|| group.queues().add_worker(&worker, group.target()))
+        .await?;
+    Ok(Reply::Int(is_new.into()))
 }
 
 /// XGROUP DELCONSUMER key group consumer. It discards the consumer's pending entries.
@@ -50,9 +51,11 @@ async fn delete_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<R
     group.check_may_move(command.argument(2))?;
     let worker = consumer(command.argument(4))?;
     let entry = group.call.peer.begin_audit(audit_line(command, &group.stream));
-    let removed = group.change(&worker, WindowChange::RemoveWorker(())).await;
+    let removed = group
+        .retry(|| group.queues().remove_worker(&worker, group.target()))
+        .await;
     entry.finish(&removed, |_| true);
-    Ok(Reply::Int(removed?.count))
+    removed.map(Reply::Int)
 }
 
 /// The id and the options of CREATE and SETID.
@@ -195,14 +198,12 @@ async fn set_id(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, Res
     group.check_may_move(command.argument(2))?;
     let (to, cursor) = GroupStart::parse(command)?.resolve(call, &group.stream).await?;
     let entry = call.peer.begin_audit(audit_line(command, &group.stream));
+    let reset = Reset {
+        to,
+        cursor: Some(cursor),
+    };
     let changed = group
-        .change(
-            &Worker::default(),
-            WindowChange::Reset(Reset {
-                to,
-                cursor: Some(cursor),
-            }),
-        )
+        .retry(|| async { group.queues().reset(vec![(group.target(), reset)]).await.remove(0) })
         .await;
     entry.finish(&changed, |_| true);
     changed.map(|_| Reply::Simple("OK"))

@@ -11,7 +11,7 @@ use crate::keys::shown;
 use crate::reply::Reply;
 use auth::Action;
 use broker::entry_ids::{EntryId, offset_of};
-use broker::queues::{Claim, Inspection, MAX_RECORDS, Span, WindowChange, Worker};
+use broker::queues::{Claim, FoundRecords, Inspection, MAX_RECORDS, Span, Worker};
 use connections::ResponsePermit;
 use itertools::Itertools;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,14 +51,13 @@ impl StreamGroup<'_> {
                 }
             });
             let spans = joined.map(Span::new).collect_vec();
-            let mut found = self
+            let FoundRecords { records, runs } = self
                 .retry(|| queues.read(self.target(), spans.clone(), READ_BYTES))
                 .await?;
-            let runs = std::mem::take(&mut found.runs);
             // The other offsets lie beyond the end.
             let Some(last) = runs.last() else { break };
-            reserve(self.call, permit, bytes + found.bytes()).await;
-            let encoded = encode(found, self.call.answer_bytes() - bytes).await?;
+            reserve(self.call, permit, bytes + records.bytes()).await;
+            let encoded = encode(records, self.call.answer_bytes() - bytes).await?;
             bytes += encoded.bytes;
             from = encoded.rest.first().map_or(last.end, |rest| rest.start);
             entries.extend(encoded.entries);
@@ -88,8 +87,7 @@ impl StreamGroup<'_> {
         self.accept(&deleted).await?;
         claim.ids.retain(|id| loaded.get(id).is_some_and(Option::is_some));
         let has_fields = claim.is_delivery;
-        let spans = self.change(worker, WindowChange::Claim(claim)).await?.spans;
-        let ids = spans.iter().flat_map(|span| span.ids());
+        let ids = self.take_over(worker, claim).await?.into_iter();
         let entries = ids.map(|id| match loaded.remove(&id).flatten() {
             Some(entry) if has_fields => Reply::Written(entry),
             _ => id.into(),

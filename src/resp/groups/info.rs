@@ -12,7 +12,7 @@ use auth::topic_names::NameError;
 use auth::{Action, access_rights};
 use broker::PartitionOffsets;
 use broker::entry_ids::EntryId;
-use broker::queues::{Inspection, MAX_RECORDS, QueueAnswer, QueuePartition, WindowSummary};
+use broker::queues::{InspectedWindow, Inspection, MAX_RECORDS, QueuePartition, WindowSummary};
 use cluster::catalog::Queue;
 use connections::ResponsePermit;
 use itertools::Itertools;
@@ -100,7 +100,7 @@ fn estimate_lag(
 }
 
 /// The group with its consumers by name, and with its first pending entry.
-async fn with_consumers(group: &StreamGroup<'_>, permit: &mut ResponsePermit) -> Result<QueueAnswer, RespError> {
+async fn with_consumers(group: &StreamGroup<'_>, permit: &mut ResponsePermit) -> Result<InspectedWindow, RespError> {
     let consumers = group.inspect(Inspection::default()).await?.summary.workers;
     reserve(group.call, permit, consumers as usize * ROW_BYTES).await;
     let mut answer = group
@@ -197,7 +197,7 @@ pub(crate) async fn xpending(
     Ok(Reply::Array(rows))
 }
 
-fn totals(answer: QueueAnswer) -> Reply {
+fn totals(answer: InspectedWindow) -> Reply {
     let first = answer.spans.first().and_then(|span| span.ids().next());
     let Some((first, last)) = first.zip(answer.summary.last_held) else {
         return Reply::Array(vec![Reply::Int(0), Reply::Null, Reply::Null, Reply::NullArray]);

@@ -9,7 +9,7 @@ use crate::stream::EncodedEntries;
 use crate::xread::{Start, XreadArguments, written};
 use auth::Action;
 use broker::entry_ids::{EntryId, successor};
-use broker::queues::{AcquireLimits, Claim, Inspection, WindowChange, Worker};
+use broker::queues::{AcquireLimits, Claim, Inspection, Turn, Worker};
 use connections::ResponsePermit;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -38,6 +38,7 @@ pub(crate) async fn xreadgroup(
     let worker = &consumer(worker)?;
     let deadline = requested.deadline(call);
     let mut changes = shared.changes.any.subscribe();
+    let mut turn = Turn::default();
     loop {
         let groups = requested
             .streams
@@ -53,6 +54,7 @@ pub(crate) async fn xreadgroup(
         }
         .run(&groups)
         .await?;
+        drop(turn);
         if !found.is_empty() {
             return Ok(written(&found, protocol));
         }
@@ -61,12 +63,12 @@ pub(crate) async fn xreadgroup(
         }
         *permit = ResponsePermit::default();
         let targets: Vec<_> = groups.iter().map(StreamGroup::target).collect();
-        tokio::select! {
-            () = shared.broker.queues.wait(worker, &targets, deadline - Instant::now()) => {}
+        turn = tokio::select! {
+            turn = shared.broker.queues.wait(worker, &targets, requested.count, deadline - Instant::now()) => turn,
             // Topics or rights may have changed.
-            _ = changes.changed() => {}
+            _ = changes.changed() => Turn::default(),
             () = shared.stopping.cancelled() => return Ok(Reply::NullArray),
-        }
+        };
     }
 }
 
@@ -99,15 +101,15 @@ impl<'r> GroupRead<'r> {
         let queues = &group.call.shared.broker.queues;
         let limits = AcquireLimits::new(self.requested.count, READ_BYTES);
         let worker = self.worker;
-        let answer = group
+        let acquired = group
             .retry(|| async { queues.acquire(worker, &[group.target()], limits).await.remove(0) })
             .await?;
         let mut entries = EncodedEntries::default();
-        if answer.count == 0 {
+        if acquired.records.is_empty() {
             return Ok(entries);
         }
-        reserve(group.call, self.permit, self.bytes + answer.bytes()).await;
-        let encoded = encode(answer, group.call.answer_bytes() - self.bytes).await?;
+        reserve(group.call, self.permit, self.bytes + acquired.records.bytes()).await;
+        let encoded = encode(acquired.records, group.call.answer_bytes() - self.bytes).await?;
         queues.give_back(worker, group.target(), encoded.rest).await;
         reserve(group.call, self.permit, self.bytes + encoded.bytes).await;
         if self.requested.is_noack {
@@ -138,8 +140,7 @@ impl<'r> GroupRead<'r> {
             is_delivery: true,
             ..Claim::default()
         };
-        let claimed = group.change(self.worker, WindowChange::Claim(claim)).await?;
-        let claimed: BTreeSet<_> = claimed.spans.iter().flat_map(|span| span.ids()).collect();
+        let claimed = BTreeSet::from_iter(group.take_over(self.worker, claim).await?);
         let mut entries = EncodedEntries::default();
         for (id, entry) in loaded {
             match entry {

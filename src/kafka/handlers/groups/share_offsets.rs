@@ -7,7 +7,7 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::partitions;
 use auth::{AccessTarget, Action};
-use broker::queues::{Inspection, QueueAnswer, QueuePartition, Reset, WindowChange, Worker};
+use broker::queues::{InspectedWindow, Inspection, QueuePartition, Reset};
 use cluster::catalog::{Queue, Topic};
 use consumer_groups::GroupAddress;
 use futures::TryFutureExt;
@@ -60,7 +60,7 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
         None => all_partitions(&access, &address),
     };
     let count: usize = wanted.iter().map(|(_, indexes)| 1 + indexes.len()).sum();
-    reserve_for_group(call, count * size_of::<QueueAnswer>()).await?;
+    reserve_for_group(call, count * size_of::<InspectedWindow>()).await?;
     let mut topics = Vec::with_capacity(wanted.len());
     let mut places = Vec::new();
     let mut targets = Vec::new();
@@ -153,18 +153,15 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
         let state = call.view();
         let changes = starts.into_iter().map(|((topic, index), to)| {
             let queue = state.share_queue(address.home, &address.group, topic)?;
-            Some((
-                QueuePartition::new(queue, index),
-                WindowChange::Reset(Reset { to, cursor: None }),
-            ))
+            Some((QueuePartition::new(queue, index), Reset { to, cursor: None }))
         });
         // A reset may be repeated, and tools do so after this error.
         let again = ResponseError::CoordinatorNotAvailable;
         let changes = changes.collect::<Option<_>>().ok_or(again)?;
-        let results = call.broker().queues.change_all(&Worker::default(), changes).await;
+        let results = call.broker().queues.reset(changes).await;
         results
             .into_iter()
-            .try_for_each(|result| result.map(drop))
+            .collect::<Result<(), _>>()
             .map_err(|error| AdminError::new(again, error.to_string()))
     };
     call.audited(audit_line(&address, &topics), reset)

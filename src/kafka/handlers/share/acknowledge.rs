@@ -4,7 +4,7 @@ use super::{ShareAccess, group_id, no_leader};
 use crate::call::KafkaCall;
 use crate::errors;
 use crate::share_sessions::{OPEN_EPOCH, SharePartition};
-use broker::queues::{Acknowledgement, Acknowledgements, MAX_RECORDS, WindowChange, Worker};
+use broker::queues::{Acknowledgement, Acknowledgements, MAX_RECORDS, Worker};
 use cluster::catalog::GroupSetting;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
@@ -50,7 +50,7 @@ impl RequestedAcknowledgements<'_> {
         }
         for (partition, result) in changed
             .into_iter()
-            .zip(call.broker().queues.change_all(worker, changes).await)
+            .zip(call.broker().queues.acknowledge_as(worker, changes).await)
         {
             codes.insert(
                 partition,
@@ -65,7 +65,7 @@ impl RequestedAcknowledgements<'_> {
 fn parse(
     batches: &[AcknowledgedBatch<'_>],
     renewal: Result<Acknowledgement, ResponseError>,
-) -> Result<WindowChange, ResponseError> {
+) -> Result<Acknowledgements, ResponseError> {
     let invalid = ResponseError::InvalidRequest;
     let outcome = |code: i8| match code {
         // 0 is an offset without a record.
@@ -96,7 +96,7 @@ fn parse(
             }
         }
     }
-    Ok(WindowChange::Acknowledge(all))
+    Ok(all)
 }
 
 pub(crate) async fn share_acknowledge(call: &KafkaCall, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {

@@ -5,7 +5,7 @@ use super::{ShareAccess, group_id, no_leader};
 use crate::call::KafkaCall;
 use crate::share_sessions::{CLOSE_EPOCH, OPEN_EPOCH, SharePartition, ShareSession};
 use crate::{errors, throttle};
-use broker::queues::{AcquireLimits, QueueAnswer, QueueError, QueuePartition};
+use broker::queues::{AcquireLimits, QueueError, QueuePartition, Records, Turn};
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
@@ -24,7 +24,7 @@ const ERROR_WAIT: Duration = Duration::from_millis(100);
 const RECORD_LIMIT_MODE: i8 = 1;
 
 /// The partitions with records or an error.
-type Acquired = BTreeMap<SharePartition, Result<QueueAnswer, ResponseError>>;
+type Acquired = BTreeMap<SharePartition, Result<Records, ResponseError>>;
 
 pub(crate) async fn share_fetch(call: &KafkaCall, request: ShareFetchRequest) -> ShareFetchResponse {
     fetch(call, &request)
@@ -67,7 +67,7 @@ async fn fetch(call: &KafkaCall, request: &ShareFetchRequest) -> Result<ShareFet
     let mut bytes = 0;
     if epoch != CLOSE_EPOCH && request.max_records > 0 {
         for (partition, result) in acquire(call, request, &mut session).await {
-            bytes += result.as_ref().map_or(0, QueueAnswer::bytes);
+            bytes += result.as_ref().map_or(0, Records::bytes);
             fill(answers.entry(partition).or_default(), result);
         }
     }
@@ -111,11 +111,13 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
         .clamp(1, MAX_BYTES);
     let mut limits = AcquireLimits::new(request.max_records as usize, max_bytes);
     limits.completes_batch = request.share_acquire_mode != RECORD_LIMIT_MODE;
+    let mut turn = Turn::default();
     while !call.peer.disconnected.is_cancelled() && !call.shared.stopping.is_cancelled() {
         if call.answer.reserve(2 * max_bytes).await.is_err() {
             break;
         }
         let (acquired, empty) = acquire_once(call, session, limits).await;
+        drop(turn);
         // The encoding reserves the real size. It can wait for that only if it holds nothing.
         call.answer.shrink_to(0);
         if acquired.values().any(Result::is_ok) || Instant::now() >= deadline {
@@ -124,11 +126,12 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
         if !acquired.is_empty() || empty.is_empty() {
             deadline = deadline.min(Instant::now() + ERROR_WAIT);
         }
-        tokio::select! {
-            () = call.broker().queues.wait(&session.worker, &empty, deadline - Instant::now()) => {}
-            () = call.peer.disconnected.cancelled() => {}
-            () = call.shared.stopping.cancelled() => {}
-        }
+        let queues = &call.broker().queues;
+        turn = tokio::select! {
+            turn = queues.wait(&session.worker, &empty, limits.records as usize, deadline - Instant::now()) => turn,
+            () = call.peer.disconnected.cancelled() => break,
+            () = call.shared.stopping.cancelled() => break,
+        };
     }
     Acquired::new()
 }
@@ -165,8 +168,8 @@ async fn acquire_once(
     let results = call.broker().queues.acquire(&session.worker, &targets, limits).await;
     let mut empty = Vec::new();
     for ((partition, target), result) in found.into_iter().zip(results) {
-        match result {
-            Ok(answer) if answer.count == 0 => empty.push(target),
+        match result.map(|acquired| acquired.records) {
+            Ok(records) if records.is_empty() => empty.push(target),
             // Java's consumer fails on a timeout here.
             Err(QueueError::Unknown) => drop(acquired.insert(partition, Err(ResponseError::NotLeaderOrFollower))),
             result => drop(acquired.insert(partition, result.map_err(errors::queue))),
@@ -175,7 +178,7 @@ async fn acquire_once(
     (acquired, empty)
 }
 
-fn fill(partition: &mut PartitionData, result: Result<QueueAnswer, ResponseError>) {
+fn fill(partition: &mut PartitionData, result: Result<Records, ResponseError>) {
     partition.error_code = result.as_ref().map_or_else(|error| error.code(), |_| 0);
     let Ok(answer) = result else { return };
     partition.records = Some(match &answer.batches[..] {

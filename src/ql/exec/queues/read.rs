@@ -9,7 +9,7 @@ use crate::exec::rights::Rights;
 use crate::exec::{ResultBudget, ResultRecord, check_writable, message};
 use auth::Action;
 use broker::Broker;
-use broker::queues::{AcquireLimits, QueueAnswer, QueuePartition, Worker};
+use broker::queues::{AcquireLimits, QueuePartition, Records, Turn, Worker};
 use cluster::catalog::{CatalogState, Topic};
 use connections::AnswerMemory;
 use std::ops::ControlFlow;
@@ -64,19 +64,37 @@ impl<'r> QueueRead<'r> {
         })
     }
 
-    /// Resolves when there may be messages.
-    pub async fn wait(&self, wait: Duration) {
-        self.broker.queues.wait(&Worker::default(), &self.targets, wait).await;
+    fn limit(&self) -> usize {
+        self.read
+            .limit
+            .unwrap_or(DEFAULT_LIMIT)
+            .try_into()
+            .unwrap_or(usize::MAX)
+    }
+
+    /// Resolves when there may be messages, also in a partition that was added.
+    pub async fn wait(&self, wait: Duration) -> Turn {
+        let worker = Worker::unnamed();
+        tokio::select! {
+            turn = self.broker.queues.wait(&worker, &self.targets, self.limit(), wait) => turn,
+            () = self.until_topic_changes() => Turn::default(),
+        }
+    }
+
+    async fn until_topic_changes(&self) {
+        let catalog = self.broker.catalog();
+        let mut changes = catalog.changed();
+        while catalog.view().topic_by_id(self.topic.id) == Some(self.topic) {
+            if changes.changed().await.is_err() {
+                // The node stops, which ends the wait.
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// Acquires messages. An error counts only if there are none, because the caller must get all that it holds.
     pub async fn take(&self, budget: &mut ResultBudget) -> Result<Vec<ResultRecord>, ErrorKind> {
-        let limit = self
-            .read
-            .limit
-            .unwrap_or(DEFAULT_LIMIT)
-            .try_into()
-            .unwrap_or(usize::MAX);
+        let limit = self.limit();
         let max_bytes = budget.left.min(MAX_BYTES);
         let mut retry = LeaderRetry::new(self.broker);
         let mut records = Vec::new();
@@ -85,11 +103,11 @@ impl<'r> QueueRead<'r> {
             let results = self
                 .broker
                 .queues
-                .acquire(&Worker::default(), &self.targets, AcquireLimits::new(limit, max_bytes))
+                .acquire(&Worker::unnamed(), &self.targets, AcquireLimits::new(limit, max_bytes))
                 .await;
             let mut failure = None;
             for (target, result) in self.targets.iter().zip(results) {
-                match async { self.decode(*target, result?, budget).await }.await {
+                match async { self.decode(*target, result?.records, budget).await }.await {
                     Ok(more) => records.extend(more),
                     Err(error) => failure = Some(error),
                 }
@@ -107,10 +125,10 @@ impl<'r> QueueRead<'r> {
     async fn decode(
         &self,
         target: QueuePartition,
-        answer: QueueAnswer,
+        acquired: Records,
         budget: &mut ResultBudget,
     ) -> Result<Vec<ResultRecord>, ErrorKind> {
-        if answer.count == 0 {
+        if acquired.is_empty() {
             return Ok(Vec::new());
         }
         let partition = (self.read.partition.is_none() && self.topic.partitions.len() > 1).then_some(target.index);
@@ -121,7 +139,7 @@ impl<'r> QueueRead<'r> {
         let decoded = storage::threads::blocking(move || {
             let mut records = Vec::new();
             let mut fits = Ok(());
-            let rest = answer.visit(|found| {
+            let rest = acquired.visit(|found| {
                 let reserve = |()| Ok(memory.try_reserve(message::memory(&found.record, &found.header))?);
                 fits = left.take(message::size(&found.record)).and_then(reserve);
                 if fits.is_err() {
@@ -149,7 +167,7 @@ impl<'r> QueueRead<'r> {
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
             first.start += 1;
         }
-        self.broker.queues.give_back(&Worker::default(), target, rest).await;
+        self.broker.queues.give_back(&Worker::unnamed(), target, rest).await;
         records
     }
 }

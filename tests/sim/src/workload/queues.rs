@@ -7,8 +7,7 @@ use crate::invariants::compaction;
 use crate::invariants::queues::RecordId;
 use broker::Broker;
 use broker::queues::{
-    Acknowledgement, Acknowledgements, AcquireLimits, Inspection, QueueAnswer, QueueError, QueuePartition,
-    WindowChange, Worker,
+    Acknowledgement, Acknowledgements, AcquireLimits, Inspection, QueueError, QueuePartition, Records, Worker,
 };
 use cluster::catalog::{
     CatalogCommand, DeadLetterTopic, GroupSetting, Queue, QueueKind, QueueRules, Scope, ScopeName, SettingValue, Topic,
@@ -252,13 +251,15 @@ impl<'c> SimulatedQueue<'c> {
             let acquiring = worker.clone();
             let answers = endpoints.ask(endpoints.some(), move |life| async move {
                 let queues = &life.node().broker.queues;
-                queues.wait(&acquiring, &targets, Duration::from_secs(2)).await;
+                let _turn = queues
+                    .wait(&acquiring, &targets, limits.records as usize, Duration::from_secs(2))
+                    .await;
                 let answers = queues.acquire(&acquiring, &targets, limits).await;
                 targets.into_iter().zip(answers)
             });
             for (target, answer) in answers.await.into_iter().flatten() {
-                if let Some(answer) = answer.ok().filter(|answer| answer.count > 0) {
-                    self.acknowledge(&worker, target, self.receive(target, &answer, requested))
+                if let Some(answer) = answer.ok().filter(|answer| !answer.records.is_empty()) {
+                    self.acknowledge(&worker, target, self.receive(target, &answer.records, requested))
                         .await;
                 }
             }
@@ -266,13 +267,13 @@ impl<'c> SimulatedQueue<'c> {
     }
 
     /// The records of an answer, which must have all that it has acquired.
-    fn receive(&self, target: QueuePartition, answer: &QueueAnswer, requested: u64) -> Vec<RecordId> {
+    fn receive(&self, target: QueuePartition, answer: &Records, requested: u64) -> Vec<RecordId> {
         let mut records = Vec::new();
         let visited = answer.visit(|found| {
             records.push((target.partition(), found.record.offset.0));
             ControlFlow::Continue(())
         });
-        if visited.is_err() || records.len() as i64 != answer.count {
+        if visited.is_err() || records.len() as i64 != answer.count() {
             self.clients
                 .wrong("worker", format!("{records:?} for {:?}", answer.spans));
         }
@@ -287,8 +288,10 @@ impl<'c> SimulatedQueue<'c> {
     async fn acknowledge(&self, worker: &Worker, target: QueuePartition, records: Vec<RecordId>) {
         let endpoints = &self.clients.endpoints;
         let history = &endpoints.history;
-        let mut all = Acknowledgements::default();
-        all.delay_ms = 300 * endpoints.any(2);
+        let mut all = Acknowledgements {
+            delay_ms: 300 * endpoints.any(2),
+            ..Acknowledgements::default()
+        };
         let mut accepted = Vec::new();
         let mut count = 0;
         for record @ (_, offset) in records {
@@ -310,11 +313,12 @@ impl<'c> SimulatedQueue<'c> {
             life.node()
                 .broker
                 .queues
-                .change(&worker, target, WindowChange::Acknowledge(all))
+                .acknowledge_as(&worker, vec![(target, all)])
                 .await
+                .remove(0)
         });
         match answer.await {
-            Ok(Ok(answer)) if answer.count == count => {
+            Ok(Ok(changed)) if changed == count => {
                 history.report(|i| {
                     accepted
                         .iter()

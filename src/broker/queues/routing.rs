@@ -1,0 +1,116 @@
+//! Sends requests to the leaders of their partitions, and answers those of other members.
+
+use super::leader::COMMIT_TIMEOUT;
+use super::messages::LeaderRequest;
+use super::proto::queue_request::Operation;
+use super::proto::{PartitionResponse, QueueRequest, QueueResponses};
+use super::{MAX_WAIT, QueueError, QueuePartition, QueueResult, Queues};
+use cluster::forward::ForwardError;
+use cluster::peer::proto::{peer_answer::Part, peer_request::Request};
+use futures::future::join_all;
+use prost::Message;
+use storage::ids::NodeId;
+
+/// The partitions of a request that have the same leader.
+pub(super) struct LeaderTargets {
+    /// `None`: this node, which also refuses the partitions without a leader.
+    node: Option<NodeId>,
+    /// Their places in the request.
+    places: Vec<usize>,
+    targets: Vec<QueuePartition>,
+}
+
+impl Queues {
+    /// The leaders are in the order of their first targets.
+    pub(super) fn by_leader(&self, targets: &[QueuePartition]) -> Vec<LeaderTargets> {
+        let ranges = &self.leader.local.ranges;
+        let catalog = ranges.catalog.view();
+        let mut parts: Vec<LeaderTargets> = Vec::new();
+        for (place, &target) in targets.iter().enumerate() {
+            let id = target.partition();
+            let node = catalog
+                .topic_by_id(id.topic)
+                .and_then(|topic| ranges.remote_leader(topic, id.index));
+            match parts.iter_mut().find(|part| part.node == node) {
+                Some(part) => {
+                    part.places.push(place);
+                    part.targets.push(target);
+                }
+                None => parts.push(LeaderTargets {
+                    node,
+                    places: vec![place],
+                    targets: vec![target],
+                }),
+            }
+        }
+        parts
+    }
+
+    /// Asks all leaders at once. `request` builds the request for the targets at some places.
+    pub(super) async fn send_all<R: LeaderRequest>(
+        &self,
+        targets: &[QueuePartition],
+        mut request: impl FnMut(&[usize]) -> R,
+    ) -> Vec<QueueResult<R::Response>> {
+        let mut calls = Vec::new();
+        for part in self.by_leader(targets) {
+            let request = request(&part.places);
+            calls.push(self.send(part, request));
+        }
+        let mut results: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        results.sort_by_key(|(place, _)| *place);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    /// Returns a result for each target, with its place.
+    pub(super) async fn send<R: LeaderRequest>(
+        &self,
+        part: LeaderTargets,
+        request: R,
+    ) -> Vec<(usize, QueueResult<R::Response>)> {
+        let request = QueueRequest {
+            targets: part.targets,
+            operation: Some(request.into_operation()),
+        };
+        let responses = match part.node {
+            None => Ok(Box::pin(self.leader.serve(request)).await),
+            Some(node) => Box::pin(self.ask_member(node, request)).await,
+        };
+        let places = part.places.into_iter();
+        match responses {
+            Ok(responses) => places.zip(responses.into_iter().map(R::result)).collect(),
+            Err(error) => places.map(|place| (place, Err(error))).collect(),
+        }
+    }
+
+    async fn ask_member(&self, node: NodeId, request: QueueRequest) -> QueueResult<Vec<PartitionResponse>> {
+        let bytes = request.encode_to_vec().into();
+        let (encoded, within, unanswered) = match request.operation {
+            Some(Operation::Acquire(_) | Operation::Change(_)) => {
+                (Request::QueueChange(bytes), COMMIT_TIMEOUT, QueueError::Unknown)
+            }
+            Some(Operation::Wait(_)) => (
+                Request::QueueQuery(bytes),
+                MAX_WAIT + COMMIT_TIMEOUT,
+                QueueError::NotLeader,
+            ),
+            _ => (Request::QueueQuery(bytes), COMMIT_TIMEOUT, QueueError::NotLeader),
+        };
+        match self.forward.request(node, encoded, within).await {
+            Ok(Part::Queues(bytes)) => match QueueResponses::decode(bytes) {
+                Ok(QueueResponses { responses }) if responses.len() == request.targets.len() => Ok(responses),
+                _ => Err(unanswered),
+            },
+            Err(ForwardError::NotSent(_)) => Err(QueueError::NotLeader),
+            Ok(_) | Err(ForwardError::Unknown(_)) => Err(unanswered),
+        }
+    }
+
+    pub(super) async fn answer_member(&self, request: Request) -> Option<Part> {
+        let (Request::QueueQuery(bytes) | Request::QueueChange(bytes)) = request else {
+            return None;
+        };
+        let responses = self.leader.serve(QueueRequest::decode(bytes).ok()?).await;
+        Some(Part::Queues(QueueResponses { responses }.encode_to_vec().into()))
+    }
+}

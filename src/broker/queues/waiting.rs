@@ -1,0 +1,201 @@
+//! The workers that wait on this node. A record wakes only one of them.
+//!
+//! ```text
+//!   the task of a line waits at the leaders ---> n records are ready --> wake workers until they ask for n
+//!                  ^                                                                   |
+//!                  +----------------- they have tried to acquire, or have gone --------+
+//! ```
+//!
+//! Workers that wait for the same partitions form a line. No wake-up is lost with its worker: if the records are still there,
+//! the next wait reports them again. A line has an entry for each waiting request, and ends with the last one.
+
+use super::proto::WaitRequest;
+use super::{MAX_RECORDS, MAX_WAIT, QueuePartition, Queues, Worker};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// How long a line waits for the workers that it has woken. One of them may be waiting for memory.
+const MAX_TURN: Duration = Duration::from_millis(100);
+
+/// The least time between two reports of a line's workers to the leaders.
+const REPORT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Wakes a whole line.
+const ALL_RECORDS: i64 = i64::MAX;
+
+/// Keeps other workers from being woken for the same records. Drop it after the next [`Queues::acquire`].
+#[derive(Default)]
+pub struct Turn {
+    _line: Option<watch::Receiver<()>>,
+}
+
+/// The lines by their partitions, which are sorted.
+#[derive(Default)]
+pub(super) struct WaitingLines(Mutex<BTreeMap<Vec<QueuePartition>, Arc<Line>>>);
+
+struct Line {
+    targets: Vec<QueuePartition>,
+    /// The last worker has left.
+    ended: CancellationToken,
+    /// Each [`Turn`] is a receiver.
+    turns: watch::Sender<()>,
+    state: Mutex<LineState>,
+}
+
+#[derive(Default)]
+struct LineState {
+    /// Those that are not woken yet, in the order of their arrival.
+    waiters: BTreeMap<u64, Waiter>,
+    arrivals: u64,
+    departures: u64,
+    reported: Option<Instant>,
+}
+
+struct Waiter {
+    /// The key of a listed worker.
+    key: Option<u64>,
+    /// How many records it asks for.
+    records: i64,
+    wake: oneshot::Sender<Turn>,
+}
+
+/// A worker's place in a line. Dropping it leaves the line.
+struct Place<'l> {
+    lines: &'l WaitingLines,
+    line: Arc<Line>,
+    number: u64,
+}
+
+impl Queues {
+    /// Resolves when [`Self::acquire`] may get records or an error, and at the latest after `wait`. Changes nothing.
+    /// `records`: how many the worker will ask for.
+    pub async fn wait(
+        self: &Arc<Self>,
+        worker: &Worker,
+        targets: &[QueuePartition],
+        records: usize,
+        wait: Duration,
+    ) -> Turn {
+        let (wake, woken) = oneshot::channel();
+        let waiter = Waiter {
+            key: worker.is_listed.then(|| worker.key()),
+            records: records.clamp(1, MAX_RECORDS) as i64,
+            wake,
+        };
+        let place = self.waiting.join(targets, waiter);
+        if place.number == 0 && !targets.is_empty() {
+            // No worker can do this for the others: its request is not polled while its client is slow to read.
+            storage::tasks::spawn("queue-line", self.clone().serve_line(place.line.clone()));
+        }
+        match timeout(wait.min(MAX_WAIT), woken).await {
+            Ok(Ok(turn)) => turn,
+            _ => Turn::default(),
+        }
+    }
+
+    /// Wakes the workers of a line, until it ends.
+    async fn serve_line(self: Arc<Self>, line: Arc<Line>) {
+        let mut routes = self.routes.changed();
+        loop {
+            let records = tokio::select! {
+                biased;
+                () = line.ended.cancelled() => return,
+                Ok(()) = routes.changed() => ALL_RECORDS,
+                records = self.wait_at_leaders(&line) => records,
+            };
+            line.wake(records);
+            // After the timeout, other workers may take the records.
+            let _ = line
+                .ended
+                .run_until_cancelled(timeout(MAX_TURN, line.turns.closed()))
+                .await;
+        }
+    }
+
+    /// Returns how many records are ready at the first leader that responds. All workers must learn of an error.
+    async fn wait_at_leaders(&self, line: &Line) -> i64 {
+        let request = WaitRequest {
+            wait_ms: MAX_WAIT.as_millis() as u64,
+            workers: line.workers_to_report(),
+        };
+        let parts = self.by_leader(&line.targets).into_iter();
+        let mut waits: FuturesUnordered<_> = parts.map(|part| self.send(part, request.clone())).collect();
+        let results = waits.next().await.unwrap_or_default();
+        results
+            .into_iter()
+            .map(|(_, result)| result.map_or(ALL_RECORDS, |ready| ready.records))
+            .fold(0, i64::saturating_add)
+    }
+}
+
+impl WaitingLines {
+    fn join(&self, targets: &[QueuePartition], waiter: Waiter) -> Place<'_> {
+        let mut targets = targets.to_vec();
+        targets.sort_unstable();
+        let mut lines = self.0.lock();
+        let line = lines.entry(targets).or_insert_with_key(|targets| {
+            Arc::new(Line {
+                targets: targets.clone(),
+                ended: CancellationToken::new(),
+                turns: watch::Sender::new(()),
+                state: Mutex::default(),
+            })
+        });
+        let mut state = line.state.lock();
+        let number = state.arrivals;
+        state.arrivals += 1;
+        state.waiters.insert(number, waiter);
+        Place {
+            lines: self,
+            line: line.clone(),
+            number,
+        }
+    }
+}
+
+impl Line {
+    /// Wakes the workers that have waited longest, until they ask for so many records.
+    fn wake(&self, mut records: i64) {
+        let mut state = self.state.lock();
+        while records > 0
+            && let Some((_, waiter)) = state.waiters.pop_first()
+        {
+            let turn = Turn {
+                _line: Some(self.turns.subscribe()),
+            };
+            if waiter.wake.send(turn).is_ok() {
+                records -= waiter.records;
+            }
+        }
+    }
+
+    /// Without these reports, a Redis consumer would look idle while others get the records.
+    fn workers_to_report(&self) -> Vec<u64> {
+        let mut state = self.state.lock();
+        if state.reported.is_some_and(|at| at.elapsed() < REPORT_PAUSE) {
+            return Vec::new();
+        }
+        state.reported = Some(Instant::now());
+        state.waiters.values().filter_map(|waiter| waiter.key).collect()
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut lines = self.lines.0.lock();
+        let mut state = self.line.state.lock();
+        state.waiters.remove(&self.number);
+        state.departures += 1;
+        if state.departures == state.arrivals {
+            lines.remove(&self.line.targets);
+            self.line.ended.cancel();
+        }
+    }
+}
