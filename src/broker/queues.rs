@@ -10,6 +10,7 @@
 //! The catalog declares a queue. Its *window* in a partition has the next new offset and the unfinished records. Windows are
 //! part of the range's state, so they follow their partitions through checkpoints, snapshots and splits.
 
+mod candidates;
 mod command;
 mod leader;
 mod led;

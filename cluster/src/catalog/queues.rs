@@ -66,7 +66,7 @@ pub struct QueueRules {
     pub lock_ms: Option<u64>,
     /// How often a record is delivered.
     pub max_deliveries: Option<u32>,
-    /// Most records of a partition that were delivered, and are not finished.
+    /// Most records of a partition that were delivered, and are not finished. Delayed ones count only if it is 1.
     pub max_unfinished: Option<u32>,
     /// Where rejected and exhausted records go. `None`: they are only counted.
     pub dead_letters: Option<DeadLetterTopic>,

@@ -13,6 +13,7 @@ use super::{
 use crate::command::{RangeCommand, encode_account};
 use crate::entry_ids::EntryId;
 use crate::ranges::{LocalRange, Ranges};
+use cluster::catalog::QueueKind;
 use partition_log::PartitionLog;
 use prost::Message;
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ pub(super) struct LedWindow {
     /// A command without a change.
     pub command: WindowCommand,
     pub max_unfinished: i64,
+    pub is_share_group: bool,
 }
 
 impl LedWindow {
@@ -72,6 +74,7 @@ impl LedWindow {
             held,
             command,
             max_unfinished: rules.max_unfinished.map_or(i64::MAX, i64::from),
+            is_share_group: !matches!(queue.kind, QueueKind::Message { .. }),
         };
         led.check_lead().map(|()| led)
     }

@@ -7,12 +7,11 @@
 //! The next worker plans behind the reserved offsets, so acquisitions share syncs. Reservations only avoid useless plans:
 //! the window checks each offset again.
 
+use super::candidates::{Candidates, Reserved};
 use super::led::LedWindow;
 use super::proto::{Acquisition, ReadRequest};
-use super::spans::RECORD_BYTES;
 use super::{
-    AcquireLimits, Acquired, FoundRecords, OffsetRun, QueueError, QueuePartition, QueueResult, RecordState, Span,
-    WindowChange,
+    AcquireLimits, Acquired, FoundRecords, OffsetRun, QueueError, QueuePartition, QueueResult, Span, WindowChange,
 };
 use crate::reads::wakeups::Wakeups;
 use futures::FutureExt;
@@ -21,10 +20,6 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-
-/// Most records that a session gets at once, after they have used half of their deliveries. In its last delivery, a record
-/// is alone. So one that crashes its worker does not take others with it (KAFKA-17541).
-const SUSPECT_RECORDS: i64 = 16;
 
 /// A wait counts at most so many available spans. The next one finds the rest.
 const COUNTED_SPANS: i64 = 100;
@@ -42,55 +37,12 @@ struct Line {
     reserved: Vec<Reserved>,
 }
 
-/// What a submitted acquisition will take.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Reserved {
-    /// The offsets after its last available record, and after its last new one. 0 if it has none.
-    available_end: i64,
-    new_end: i64,
-    new_records: i64,
-}
-
 /// A request's place in a line. Dropping it ends its reservation.
 struct Place<'p> {
     planner: &'p Planner,
     target: QueuePartition,
     turn: Option<Arc<Semaphore>>,
     reserved: Option<Reserved>,
-}
-
-/// What a worker could get now.
-struct Candidates {
-    available: Vec<Span>,
-    /// The first new offset, and how many new records fit into the window.
-    next: i64,
-    room: i64,
-    /// Whether there are new records, and only the account's memory keeps them out.
-    lacks_memory: bool,
-}
-
-impl Candidates {
-    fn is_empty(&self) -> bool {
-        self.available.is_empty() && self.room <= 0
-    }
-
-    /// Keeps records that have failed often apart from others. Returns how many the worker may get, if it gets such records.
-    fn isolate_suspects(&mut self, max_deliveries: u32, has_records: bool) -> Option<i64> {
-        let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(2);
-        let first = self.available.iter().position(is_suspect)?;
-        self.room = 0;
-        if first > 0 || has_records {
-            self.available.truncate(first);
-            return None;
-        }
-        let deliveries = self.available[0].deliveries;
-        self.available.retain(|span| span.deliveries == deliveries);
-        Some(if deliveries + 1 < max_deliveries {
-            SUSPECT_RECORDS
-        } else {
-            1
-        })
-    }
 }
 
 impl Planner {
@@ -176,28 +128,7 @@ impl Planner {
             .get(&led.command.target)
             .map(|line| line.reserved.clone())
             .unwrap_or_default();
-        let stored = led.stored();
-        led.look(|window, table| {
-            let from = reserved.iter().map(|one| one.available_end).max().unwrap_or(0);
-            let unapplied = reserved.iter().filter(|one| one.new_end > window.next);
-            let next = unapplied.clone().map(|one| one.new_end).max().unwrap_or(window.next);
-            // Spans that a reset has left ahead are taken as new records, so they must not use up the room for those.
-            let ahead = window.spans.within(window.next..i64::MAX);
-            let deleted = window
-                .spans
-                .in_state(RecordState::Delayed, 0..stored.start.min(window.next));
-            let uncounted: i64 = ahead.chain(deleted).map(|span| span.records()).sum();
-            let unfinished = window.spans.total() - uncounted + unapplied.map(|one| one.new_records).sum::<i64>();
-            let room = (led.max_unfinished - unfinished).min(stored.end - next);
-            let affordable = (table.room(window, led.command.max_bytes) / RECORD_BYTES) as i64;
-            let available = window.spans.in_state(RecordState::Available, from..window.next);
-            Candidates {
-                available: available.take(records as usize).collect(),
-                next,
-                room: room.min(affordable),
-                lacks_memory: room > 0 && affordable == 0,
-            }
-        })
+        Candidates::find(led, &reserved, records)
     }
 }
 
@@ -212,8 +143,7 @@ async fn select(
     mut candidates: Candidates,
     mut limits: AcquireLimits,
 ) -> QueueResult<(Acquired, Vec<OffsetRun>)> {
-    let max_deliveries = led.command.worker.session.and(led.command.max_deliveries);
-    let suspects = max_deliveries.and_then(|max| candidates.isolate_suspects(max, limits.has_records));
+    let suspects = candidates.isolate_suspects(&led.command, limits.has_records);
     if let Some(most) = suspects {
         limits.records = limits.records.min(most);
         limits.completes_batch = false;

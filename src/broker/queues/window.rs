@@ -167,7 +167,12 @@ impl Window {
             }
         }
         for span in self.select(ALL, |span| span.due_ms.is_some_and(|due| due <= command.now_ms)) {
-            self.release(span, 0, command);
+            if span.is_claimed_with_others {
+                // Even at the limit, it gets one more delivery, in which it is alone.
+                self.spans.put(span.with_state(RecordState::Available));
+            } else {
+                self.release(span, 0, command);
+            }
             if planted::has(Bug::SkipsExpired) {
                 self.spans.remove(span.offsets());
             }
@@ -205,6 +210,7 @@ impl Window {
                     // The time may have been lost at one of the deliveries.
                     span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
+                    span.is_claimed_with_others = false;
                     acquired.push(self.hold(span, command.now_ms, command));
                 }
             }
@@ -344,6 +350,9 @@ impl Window {
             };
             let counted = span.deliveries.saturating_add(claim.is_delivery.into());
             span.deliveries = claim.deliveries.unwrap_or(counted);
+            if claim.is_delivery {
+                span.is_claimed_with_others = claim.ids.len() > 1;
+            }
             claimed.push(self.hold(span, command.now_ms.saturating_sub(claim.idle_ms).max(0), command));
         }
         claimed

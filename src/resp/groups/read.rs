@@ -11,7 +11,7 @@ use auth::Action;
 use broker::entry_ids::{EntryId, successor};
 use broker::queues::{AcquireLimits, Claim, Inspection, Turn, Worker};
 use connections::ResponsePermit;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 /// One pass of an XREADGROUP over its streams.
@@ -22,6 +22,8 @@ struct GroupRead<'r> {
     permit: &'r mut ResponsePermit,
     /// The size of the reply so far.
     bytes: usize,
+    /// The reply has entries that have failed often, so it gets no further new ones.
+    is_isolated: bool,
 }
 
 pub(crate) async fn xreadgroup(
@@ -51,6 +53,7 @@ pub(crate) async fn xreadgroup(
             protocol,
             permit,
             bytes: 0,
+            is_isolated: false,
         }
         .run(&groups)
         .await?;
@@ -72,34 +75,49 @@ pub(crate) async fn xreadgroup(
     }
 }
 
+fn limits_deliveries(group: &StreamGroup<'_>) -> bool {
+    let rules = group.call.shared.view().queue_rules(&group.queue);
+    rules.max_deliveries.is_some()
+}
+
 impl<'r> GroupRead<'r> {
     /// An error counts only if there are no entries before it, because the consumer must get all that it holds.
     async fn run(mut self, groups: &[StreamGroup<'_>]) -> Result<Vec<(&'r [u8], EncodedEntries)>, RespError> {
-        let mut found = Vec::new();
-        for (group, &(key, start)) in groups.iter().zip(&self.requested.streams) {
+        let mut found = BTreeMap::new();
+        // Entries that have failed often go only into an empty reply, so each stream must sometimes be the first.
+        let first = if groups.iter().any(limits_deliveries) {
+            rand::random_range(0..groups.len())
+        } else {
+            0
+        };
+        for place in (first..groups.len()).chain(0..first) {
+            let group = &groups[place];
+            let (key, start) = self.requested.streams[place];
             if self.bytes >= group.call.answer_bytes() {
                 break;
             }
             let entries = match start {
                 Start::After(id) => self.pending_entries(group, id).await,
+                Start::New | Start::Last if self.is_isolated => continue,
                 Start::New | Start::Last => self.new_entries(group).await,
             };
             match entries {
                 Ok(entries) if entries.len() == 0 && start == Start::New => {}
                 Ok(entries) => {
                     self.bytes += entries.size();
-                    found.push((key, entries));
+                    found.insert(place, (key, entries));
                 }
                 Err(_) if self.bytes > 0 => break,
                 Err(error) => return Err(error),
             }
         }
-        Ok(found)
+        Ok(found.into_values().collect())
     }
 
     async fn new_entries(&mut self, group: &StreamGroup<'_>) -> Result<EncodedEntries, RespError> {
         let queues = &group.call.shared.broker.queues;
-        let limits = AcquireLimits::new(self.requested.count, READ_BYTES);
+        let mut limits = AcquireLimits::new(self.requested.count, READ_BYTES);
+        limits.has_records = self.bytes > 0;
         let worker = self.worker;
         let acquired = group
             .retry(|| async { queues.acquire(worker, &[group.target()], limits).await.remove(0) })
@@ -108,6 +126,7 @@ impl<'r> GroupRead<'r> {
         if acquired.records.is_empty() {
             return Ok(entries);
         }
+        self.is_isolated = acquired.is_isolated;
         reserve(group.call, self.permit, self.bytes + acquired.records.bytes()).await;
         let encoded = encode(acquired.records, group.call.answer_bytes() - self.bytes).await?;
         queues.give_back(worker, group.target(), encoded.rest).await;

@@ -37,7 +37,7 @@ fn held_and_accepted_messages_stay_so_across_restarts() {
 #[test]
 fn a_message_returns_after_its_delay() {
     let node = node();
-    node.script(&format!("{DEFINE} 1h IN FLIGHT 2"));
+    node.script(&format!("{DEFINE} 1h IN FLIGHT 5"));
     take(&node, "");
     node.script("NACK jobs FOR CONSUMER 'g' AT 1 DELAY 1h; NACK jobs FOR CONSUMER 'g' AT 2 DELAY 300ms");
     assert_eq!(take(&node, "WAIT 30s"), [(2, 2)]);

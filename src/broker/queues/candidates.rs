@@ -1,0 +1,122 @@
+//! Decides which records of a window a worker may get: within the queue's limits, and apart from those that fail.
+
+use super::led::LedWindow;
+use super::spans::RECORD_BYTES;
+use super::window::Window;
+use super::{RecordState, Span, WindowCommand};
+use std::ops::Range;
+
+/// Most records that a worker gets at once, after they have used half of their deliveries. In its last delivery, a record
+/// is alone. So one that crashes its worker does not take others with it (KAFKA-17541).
+const SUSPECT_RECORDS: i64 = 16;
+
+/// So many delayed records leave their room to others. The bound keeps the scans and checkpoints of a window short.
+const MAX_SET_ASIDE: i64 = 100_000;
+
+/// What a submitted acquisition will take.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Reserved {
+    /// The offsets after its last available record, and after its last new one. 0 if it has none.
+    pub available_end: i64,
+    pub new_end: i64,
+    pub new_records: i64,
+}
+
+/// What a worker could get now.
+pub(super) struct Candidates {
+    pub available: Vec<Span>,
+    /// The first new offset, and how many new records fit into the window.
+    pub next: i64,
+    pub room: i64,
+    /// Whether there are new records, and only the account's memory keeps them out.
+    pub lacks_memory: bool,
+}
+
+impl Candidates {
+    /// The candidates behind the reserved ones, with enough available spans for so many records.
+    pub fn find(led: &LedWindow, reserved: &[Reserved], records: i64) -> Self {
+        let stored = led.stored();
+        led.look(|window, table| {
+            let from = reserved.iter().map(|one| one.available_end).max().unwrap_or(0);
+            let unapplied = reserved.iter().filter(|one| one.new_end > window.next);
+            let next = unapplied.clone().map(|one| one.new_end).max().unwrap_or(window.next);
+            let limit = led.max_unfinished - unapplied.map(|one| one.new_records).sum::<i64>();
+            let room = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
+            let affordable = (table.room(window, led.command.max_bytes) / RECORD_BYTES) as i64;
+            // More records may be available than workers may hold: their delays have ended, or the limit was lowered.
+            // A share group may exceed its limit, because it takes whole batches.
+            let free = if led.is_share_group {
+                i64::MAX
+            } else {
+                limit - count_before_next(window, RecordState::Held) - count(window, RecordState::Available, 0..from)
+            };
+            let available = window.spans.in_state(RecordState::Available, from..window.next);
+            Self {
+                available: first_records(available.take(records as usize), free),
+                next,
+                room: room.min(affordable),
+                lacks_memory: room > 0 && affordable == 0,
+            }
+        })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.available.is_empty() && self.room <= 0
+    }
+
+    /// Keeps records that have failed often apart from others. Returns how many the worker may get, if it gets such records.
+    pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
+        let max_deliveries = command.max_deliveries?;
+        // Like Kafka, a share group suspects no record after a single delivery.
+        let least = if command.worker.session.is_some() { 2 } else { 1 };
+        let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(least);
+        let first = self.available.iter().position(is_suspect)?;
+        self.room = 0;
+        if first > 0 || has_records {
+            self.available.truncate(first);
+            return None;
+        }
+        let deliveries = self.available[0].deliveries;
+        self.available.retain(|span| span.deliveries == deliveries);
+        let is_last = deliveries.saturating_add(1) >= max_deliveries;
+        Some(if is_last { 1 } else { SUSPECT_RECORDS })
+    }
+}
+
+/// The number of unfinished records that count towards the queue's limit.
+fn in_flight(window: &Window, limit: i64, log_start: i64) -> i64 {
+    // Spans that a reset has left ahead are taken as new records, so they must not use up the room for those.
+    let ahead: i64 = window
+        .spans
+        .within(window.next..i64::MAX)
+        .map(|span| span.records())
+        .sum();
+    let deleted = count(window, RecordState::Delayed, 0..log_start.min(window.next));
+    // A limit of one promises order, so nothing may pass a delayed record.
+    let most = if limit == 1 { 0 } else { MAX_SET_ASIDE };
+    let set_aside = (count_before_next(window, RecordState::Delayed) - deleted).min(most);
+    window.spans.total() - ahead - deleted - set_aside
+}
+
+fn count(window: &Window, state: RecordState, offsets: Range<i64>) -> i64 {
+    window.spans.in_state(state, offsets).map(|span| span.records()).sum()
+}
+
+/// It scans only the spans ahead, of which there are usually none.
+fn count_before_next(window: &Window, state: RecordState) -> i64 {
+    window.spans.count(state) - count(window, state, window.next..i64::MAX)
+}
+
+/// Cuts spans off after so many records.
+fn first_records(spans: impl Iterator<Item = Span>, mut records: i64) -> Vec<Span> {
+    let mut first = Vec::new();
+    for mut span in spans {
+        if records <= 0 {
+            break;
+        }
+        span.end = span.start + span.records().min(records);
+        records -= span.records();
+        first.push(span);
+    }
+    first
+}
