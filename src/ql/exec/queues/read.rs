@@ -11,19 +11,41 @@ use auth::Action;
 use broker::Broker;
 use broker::queues::{AcquireLimits, QueuePartition, Records, Turn, Worker};
 use cluster::catalog::{CatalogState, Topic};
-use connections::AnswerMemory;
+use connections::{AnswerMemory, NoMemory};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A statement acquires no further batch once it has so many stored bytes.
-const MAX_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 1 << 20;
 
 /// Whether the consumer of a statement is a message group.
 pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogState) -> bool {
     read.consumer
         .as_ref()
         .is_some_and(|name| state.message_queues(topic.id, name).next().is_some())
+}
+
+/// The memory that a READ has reserved before it acquires. Messages use it first: while other READs wait for memory, no
+/// more is free.
+#[derive(Clone, Copy)]
+struct Reservation {
+    /// The bytes that neither batches nor messages use.
+    spare: usize,
+    /// Whether a message has found no memory.
+    is_too_small: bool,
+}
+
+impl Reservation {
+    fn take(&mut self, memory: &AnswerMemory, bytes: usize) -> Result<(), NoMemory> {
+        if bytes > self.spare {
+            let reserved = memory.try_reserve(bytes - self.spare);
+            self.is_too_small |= reserved == Err(NoMemory::Busy);
+            reserved?;
+        }
+        self.spare = self.spare.saturating_sub(bytes);
+        Ok(())
+    }
 }
 
 /// A READ that the caller may run.
@@ -98,22 +120,31 @@ impl<'r> QueueRead<'r> {
         let max_bytes = budget.left.min(MAX_BYTES);
         let mut retry = LeaderRetry::new(self.broker);
         let mut records = Vec::new();
+        let mut reserved = MAX_BYTES;
         loop {
-            self.memory.reserve(max_bytes).await?;
+            self.memory.reserve(reserved).await?;
             let results = self
                 .broker
                 .queues
                 .acquire(&Worker::unnamed(), &self.targets, AcquireLimits::new(limit, max_bytes))
                 .await;
+            let batch_bytes: usize = results.iter().flatten().map(|acquired| acquired.records.bytes()).sum();
+            let mut reservation = Reservation {
+                spare: reserved.saturating_sub(batch_bytes),
+                is_too_small: false,
+            };
             let mut failure = None;
             for (target, result) in self.targets.iter().zip(results) {
-                match async { self.decode(*target, result?.records, budget).await }.await {
+                match async { self.decode(*target, result?.records, budget, &mut reservation).await }.await {
                     Ok(more) => records.extend(more),
                     Err(error) => failure = Some(error),
                 }
             }
-            self.memory.release(max_bytes);
-            match failure.filter(|_| records.is_empty()) {
+            self.memory.release(batch_bytes.min(reserved) + reservation.spare);
+            match failure {
+                Some(_) if !records.is_empty() => return Ok(records),
+                // The messages were given back. The limit on one answer ends the doubling.
+                Some(_) if reservation.is_too_small => reserved *= 2,
                 Some(error) if retry.wait_for_retry(&error).await => {}
                 Some(error) => return Err(error),
                 None => return Ok(records),
@@ -127,6 +158,7 @@ impl<'r> QueueRead<'r> {
         target: QueuePartition,
         acquired: Records,
         budget: &mut ResultBudget,
+        reservation: &mut Reservation,
     ) -> Result<Vec<ResultRecord>, ErrorKind> {
         if acquired.is_empty() {
             return Ok(Vec::new());
@@ -136,15 +168,18 @@ impl<'r> QueueRead<'r> {
         let memory = self.memory.clone();
         let is_first = budget.left == budget.size;
         let mut left = *budget;
+        let mut unused = *reservation;
         let decoded = storage::threads::blocking(move || {
             let mut records = Vec::new();
             let mut fits = Ok(());
             let rest = acquired.visit(|found| {
-                let reserve = |()| Ok(memory.try_reserve(message::memory(&found.record, &found.header))?);
-                fits = left.take(message::size(&found.record)).and_then(reserve);
+                let mut after = left;
+                let reserve = |()| Ok(unused.take(&memory, message::memory(&found.record, &found.header))?);
+                fits = after.take(message::size(&found.record)).and_then(reserve);
                 if fits.is_err() {
                     return ControlFlow::Break(());
                 }
+                left = after;
                 let value = message::record_value(&found.record, &found.header);
                 let mut record = ResultRecord::message(&topic, partition, found.record.offset, found.append_ms, value);
                 record
@@ -158,10 +193,11 @@ impl<'r> QueueRead<'r> {
             } else {
                 Ok(records)
             };
-            (records, rest, left)
+            (records, rest, left, unused)
         });
-        let (records, rest, left) = decoded.await.map_err(|error| ErrorKind::Internal(error.to_string()))?;
+        let (records, rest, left, unused) = decoded.await.map_err(|error| ErrorKind::Internal(error.to_string()))?;
         *budget = left;
+        *reservation = unused;
         let mut rest = rest?;
         // A message that fits into no answer uses up its deliveries. Otherwise it would stop the group.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
