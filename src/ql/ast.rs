@@ -99,11 +99,11 @@ pub struct QueueStatement {
 #[allow(missing_docs)]
 pub enum QueueAction {
     /// `DEFINE GROUP`.
-    Define(QueueDefinition),
+    Define(QueueClauses),
     /// `ALTER GROUP .. START AT`: the position of the next message.
     StartAt(MessagePosition),
-    /// `ALTER GROUP .. DEAD LETTER TO`.
-    DeadLetterTo(TopicName),
+    /// `ALTER GROUP` with at least one clause of `DEFINE GROUP`.
+    Alter(QueueClauses),
     /// `DROP GROUP`.
     Drop,
     /// `ACK`.
@@ -115,11 +115,11 @@ pub enum QueueAction {
     },
 }
 
-/// The clauses of `DEFINE GROUP`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The clauses of `DEFINE GROUP`, which needs the deadline, and of `ALTER GROUP`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub struct QueueDefinition {
-    pub deadline_ms: u64,
+pub struct QueueClauses {
+    pub deadline_ms: Option<u64>,
     pub deliveries: Option<u32>,
     pub in_flight: Option<u32>,
     pub dead_letters: Option<TopicName>,

@@ -83,7 +83,7 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
             (Statement::Queue(statement), _)
                 if matches!(
                     statement.action,
-                    QueueAction::Define(_) | QueueAction::DeadLetterTo(_) | QueueAction::Drop
+                    QueueAction::Define(_) | QueueAction::Alter(_) | QueueAction::Drop
                 ) => {}
             (_, Some(_)) => return invalid("only USE and declarations may stand between BEGIN and COMMIT"),
         }

@@ -107,28 +107,26 @@ impl Display for Statement {
     }
 }
 
+impl Display for QueueClauses {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        clause(f, "ACK DEADLINE", self.deadline_ms.map(time))?;
+        clause(f, "DELIVERIES", self.deliveries)?;
+        clause(f, "IN FLIGHT", self.in_flight)?;
+        clause(f, "DEAD LETTER TO", self.dead_letters.as_ref())
+    }
+}
+
 impl Display for QueueStatement {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let topic = &self.topic;
         let group = Quoted(&self.group);
         let (verb, positions, delay_ms) = match &self.action {
-            QueueAction::Define(definition) => {
-                write!(
-                    f,
-                    "DEFINE GROUP {group} ON TOPIC {topic} ACK DEADLINE {}",
-                    time(definition.deadline_ms)
-                )?;
-                clause(f, "DELIVERIES", definition.deliveries)?;
-                clause(f, "IN FLIGHT", definition.in_flight)?;
-                return clause(f, "DEAD LETTER TO", definition.dead_letters.as_ref());
-            }
+            QueueAction::Define(clauses) => return write!(f, "DEFINE GROUP {group} ON TOPIC {topic}{clauses}"),
+            QueueAction::Alter(clauses) => return write!(f, "ALTER GROUP {group} ON TOPIC {topic}{clauses}"),
             QueueAction::StartAt(position) => {
                 write!(f, "ALTER GROUP {group} ON TOPIC {topic}")?;
                 clause(f, "PARTITION", self.partition)?;
                 return write!(f, " START AT {position}");
-            }
-            QueueAction::DeadLetterTo(to) => {
-                return write!(f, "ALTER GROUP {group} ON TOPIC {topic} DEAD LETTER TO {to}");
             }
             QueueAction::Drop => return write!(f, "DROP GROUP {group} ON TOPIC {topic}"),
             QueueAction::Ack(positions) => ("ACK", positions, None),

@@ -11,7 +11,7 @@ use super::grants::Grant;
 use super::group_settings::{GroupSetting, SettingValue};
 use super::member::MemberCommand;
 use super::model::{Acknowledge, PasswordHash, Role, Topic, User};
-use super::queues::{DeadLetterTopic, Queue};
+use super::queues::{Queue, QueueRules};
 use super::quotas::{QuotaEntity, QuotaKind};
 use super::sign_ins::Guess;
 use super::version::check_supported;
@@ -211,11 +211,11 @@ pub enum CatalogCommand {
     },
     /// Declares a queue. If a share group has one on the topic already, that one stays.
     DefineQueue(Box<Queue>),
-    /// Chooses another topic for the dead letters of a message group, also for those that wait.
-    RedirectDeadLetters {
+    /// Replaces those rules of a message group that are set in `changes`. Its progress stays.
+    AlterQueues {
         topic: TopicId,
         group: String,
-        to: Box<DeadLetterTopic>,
+        changes: Box<QueueRules>,
     },
     /// Drops those of the queues that exist.
     DropQueues(Vec<(TopicId, QueueId)>),

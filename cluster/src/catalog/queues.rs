@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::{QueueId, TopicId};
 
-/// One group on one topic. It never changes.
+/// One group on one topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Queue {
@@ -105,6 +105,18 @@ impl DeadLetterTopic {
             return Err(DeadLetterFault::Unfit);
         }
         Ok(topic)
+    }
+}
+
+impl QueueRules {
+    /// Replaces the rules that are set in `changes`.
+    pub(super) fn update(&mut self, changes: Self) {
+        *self = Self {
+            lock_ms: changes.lock_ms.or(self.lock_ms),
+            max_deliveries: changes.max_deliveries.or(self.max_deliveries),
+            max_unfinished: changes.max_unfinished.or(self.max_unfinished),
+            dead_letters: changes.dead_letters.or_else(|| self.dead_letters.take()),
+        };
     }
 }
 

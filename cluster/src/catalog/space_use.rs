@@ -39,7 +39,7 @@ impl CatalogCommand {
             | Self::Grant { .. }
             | Self::AlterQuota { .. }
             | Self::DefineQueue(_)
-            | Self::RedirectDeadLetters { .. }
+            | Self::AlterQueues { .. }
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
                 BackupCommand::Schedule(_) => SpaceUse::Upkeep,

@@ -381,9 +381,7 @@ impl CatalogState {
             CatalogCommand::DropTopic { topic } => return self.drop_topic(topic),
             CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(&scope, group, changes)?,
             CatalogCommand::DefineQueue(queue) => return self.define_queue(*queue),
-            CatalogCommand::RedirectDeadLetters { topic, group, to } => {
-                self.redirect_dead_letters(topic, &group, &to)?
-            }
+            CatalogCommand::AlterQueues { topic, group, changes } => self.alter_queues(topic, &group, &changes)?,
             CatalogCommand::DropQueues(ids) => self.drop_queues(ids),
             CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {
                 return self.apply_command(*command);

@@ -11,7 +11,7 @@ use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use super::start::partitions;
 use crate::MessagePosition;
-use crate::ast::{QueueAction, QueueDefinition, QueueStatement, TopicName};
+use crate::ast::{QueueAction, QueueClauses, QueueStatement, TopicName};
 use crate::error::ErrorKind;
 use auth::Action;
 use broker::Broker;
@@ -44,7 +44,7 @@ pub(super) async fn plan(
     let group = &statement.group;
     let topic = rights.topic(&statement.topic, Action::Read)?;
     let action = match statement.action {
-        QueueAction::Define(_) | QueueAction::DeadLetterTo(_) => Action::AlterConfigs,
+        QueueAction::Define(_) | QueueAction::Alter(_) => Action::AlterConfigs,
         QueueAction::Drop => Action::Delete,
         QueueAction::StartAt(_) => Action::Move,
         QueueAction::Ack(_) | QueueAction::Nack { .. } => Action::Read,
@@ -77,10 +77,10 @@ pub(super) async fn plan(
             acknowledge(Acknowledgement::Release, positions, delay_ms.unwrap_or(0))
         }
         _ if targets.is_empty() => Err(ErrorKind::NoSuchGroup(group.clone())),
-        QueueAction::DeadLetterTo(name) => Ok(QueuePlan::Declare(Box::new(CatalogCommand::RedirectDeadLetters {
+        QueueAction::Alter(clauses) => Ok(QueuePlan::Declare(Box::new(CatalogCommand::AlterQueues {
             topic: topic.id,
             group: group.clone(),
-            to: dead_letter_topic(name, topic, rights)?.into(),
+            changes: rules(clauses, topic, rights)?.into(),
         }))),
         QueueAction::Drop => Ok(QueuePlan::Declare(
             CatalogCommand::drop_queues(rights.state.message_queues(topic.id, group)).into(),
@@ -106,25 +106,30 @@ fn targets(
     Ok(all.filter(|target| wanted.contains(&target.index)).collect())
 }
 
+/// The rules that a statement names.
+fn rules(clauses: &QueueClauses, topic: &Topic, rights: &Rights<'_>) -> Result<QueueRules, ErrorKind> {
+    let dead_letters = clauses.dead_letters.as_ref();
+    Ok(QueueRules {
+        lock_ms: clauses.deadline_ms,
+        max_deliveries: clauses.deliveries,
+        max_unfinished: clauses.in_flight,
+        dead_letters: dead_letters
+            .map(|name| dead_letter_topic(name, topic, rights))
+            .transpose()?,
+    })
+}
+
 /// The group continues from the position of the reader with its name, if there is one.
 async fn define(
     broker: &Broker,
     group: &str,
     topic: &Topic,
-    definition: &QueueDefinition,
+    definition: &QueueClauses,
     rights: &Rights<'_>,
 ) -> Result<CatalogCommand, ErrorKind> {
     check_group_name(group)?;
-    let rules = QueueRules {
-        lock_ms: Some(definition.deadline_ms),
-        max_deliveries: definition.deliveries,
-        max_unfinished: Some(definition.in_flight.unwrap_or(1)),
-        dead_letters: definition
-            .dead_letters
-            .as_ref()
-            .map(|name| dead_letter_topic(name, topic, rights))
-            .transpose()?,
-    };
+    let mut rules = rules(definition, topic, rights)?;
+    rules.max_unfinished.get_or_insert(1);
     // Until COMMIT, another topic may take the id of a new one.
     if broker.catalog().view().topic_by_uuid(topic.uuid).is_none() {
         return Err(ErrorKind::InvalidGroup(

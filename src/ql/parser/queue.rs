@@ -3,7 +3,7 @@
 use super::Parser;
 use super::literal::MAX_INT;
 use crate::MessagePosition;
-use crate::ast::{QueueAction, QueueDefinition, QueueStatement};
+use crate::ast::{QueueAction, QueueClauses, QueueStatement};
 use crate::error::Error;
 use broker::queues::MAX_RECORDS;
 
@@ -20,36 +20,34 @@ impl Parser<'_> {
         })
     }
 
+    fn queue_clauses(&mut self) -> Result<QueueClauses, Error> {
+        let mut clauses = QueueClauses::default();
+        let deadline = |parser: &mut Self| parser.positive_ms("ACK DEADLINE");
+        let deliveries = |parser: &mut Self| parser.count(1, i32::MAX as u64);
+        let in_flight = |parser: &mut Self| parser.count(1, MAX_RECORDS as u64);
+        while self.clause(&mut clauses.deadline_ms, "ACK DEADLINE", deadline)?
+            || self.clause(&mut clauses.deliveries, "DELIVERIES", deliveries)?
+            || self.clause(&mut clauses.in_flight, "IN FLIGHT", in_flight)?
+            || self.clause(&mut clauses.dead_letters, "DEAD LETTER TO", Self::topic)?
+        {}
+        Ok(clauses)
+    }
+
     pub(super) fn define_group(&mut self) -> Result<QueueStatement, Error> {
         let named = self.drop_group()?;
-        let mut deadline_ms = None;
-        let mut deliveries = None;
-        let mut in_flight = None;
-        let mut dead_letters = None;
-        while self.clause(&mut deadline_ms, "ACK DEADLINE", |parser| {
-            parser.positive_ms("ACK DEADLINE")
-        })? || self.clause(&mut deliveries, "DELIVERIES", |parser| parser.count(1, i32::MAX as u64))?
-            || self.clause(&mut in_flight, "IN FLIGHT", |parser| {
-                parser.count(1, MAX_RECORDS as u64)
-            })?
-            || self.clause(&mut dead_letters, "DEAD LETTER TO", Self::topic)?
-        {}
-        let deadline_ms = deadline_ms.ok_or_else(|| self.unexpected("ACK DEADLINE"))?;
-        let action = QueueAction::Define(QueueDefinition {
-            deadline_ms,
-            deliveries,
-            in_flight,
-            dead_letters,
-        });
+        let clauses = self.queue_clauses()?;
+        if clauses.deadline_ms.is_none() {
+            return Err(self.unexpected("ACK DEADLINE"));
+        }
+        let action = QueueAction::Define(clauses);
         Ok(QueueStatement { action, ..named })
     }
 
     pub(super) fn alter_group(&mut self) -> Result<QueueStatement, Error> {
         let mut statement = self.drop_group()?;
-        if self.eat("DEAD")? {
-            self.expect("LETTER")?;
-            self.expect("TO")?;
-            statement.action = QueueAction::DeadLetterTo(self.topic()?);
+        let clauses = self.queue_clauses()?;
+        if clauses != QueueClauses::default() {
+            statement.action = QueueAction::Alter(clauses);
             return Ok(statement);
         }
         self.clause(&mut statement.partition, "PARTITION", Self::partition)?;

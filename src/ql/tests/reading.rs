@@ -98,8 +98,8 @@ fn statements_print_in_their_full_form() {
             "ALTER GROUP 'g' ON TOPIC t PARTITION 1 START AT 7",
         ),
         (
-            "alter group 'g' on topic t dead letter to u",
-            "ALTER GROUP 'g' ON TOPIC t DEAD LETTER TO u",
+            "alter group 'g' on topic t dead letter to u in flight 2 ack deadline 1s deliveries 3",
+            "ALTER GROUP 'g' ON TOPIC t ACK DEADLINE 1s DELIVERIES 3 IN FLIGHT 2 DEAD LETTER TO u",
         ),
         ("drop group 'g' on topic t", "DROP GROUP 'g' ON TOPIC t"),
         (

@@ -7,9 +7,10 @@ use crate::catalog::command::CatalogReply;
 use crate::catalog::error::{CatalogError, ObjectKind};
 use crate::catalog::model::Scope;
 use crate::catalog::names::MAX_GROUP_ID;
-use crate::catalog::queues::{DeadLetterTopic, Queue, QueueKind, QueueRules};
+use crate::catalog::queues::{Queue, QueueKind, QueueRules};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::{QueueId, TopicId};
 
@@ -18,6 +19,9 @@ const MAX_QUEUE_BYTES: u64 = 64 << 20;
 
 /// Lists and the backup have an entry for each partition of a queue.
 const PARTITION_BYTES: u64 = 256;
+
+/// A topic remembers so many dropped message groups, in eight bytes each.
+const MAX_DROPPED_GROUPS: usize = 64;
 
 /// The home of a share group, the group, the topic, and the only partition.
 type NameKey = (Option<Scope>, Arc<str>, TopicId, Option<u32>);
@@ -29,18 +33,23 @@ pub(super) struct DeclaredQueues {
     by_id: OrdMap<(TopicId, QueueId), Arc<Queue>>,
     by_name: OrdMap<NameKey, Arc<Queue>>,
     charges: Charges,
+    /// The hashes of the names of each topic's dropped message groups, the oldest first.
+    dropped: OrdMap<TopicId, Vec<u64>>,
     last_id: QueueId,
 }
 
 #[derive(Serialize, Deserialize)]
 struct QueueRows {
     queues: Vec<Arc<Queue>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dropped: Vec<(TopicId, Vec<u64>)>,
     last_id: QueueId,
 }
 
 impl From<QueueRows> for DeclaredQueues {
     fn from(rows: QueueRows) -> Self {
         let mut declared = Self {
+            dropped: rows.dropped.into_iter().collect(),
             last_id: rows.last_id,
             ..Self::default()
         };
@@ -53,6 +62,7 @@ impl From<DeclaredQueues> for QueueRows {
     fn from(declared: DeclaredQueues) -> Self {
         Self {
             queues: declared.by_id.values().cloned().collect(),
+            dropped: declared.dropped.into_iter().collect(),
             last_id: declared.last_id,
         }
     }
@@ -65,6 +75,10 @@ fn name_key(queue: &Queue) -> NameKey {
         queue.topic,
         queue.only_partition(),
     )
+}
+
+fn name_hash(group: &str) -> u64 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, group.as_bytes())
 }
 
 fn charge(queue: &Queue) -> Charge {
@@ -108,6 +122,16 @@ impl DeclaredQueues {
         Ok(changed)
     }
 
+    fn note_dropped(&mut self, queue: &Queue) {
+        let hash = name_hash(&queue.group);
+        let dropped = self.dropped.entry(queue.topic).or_default();
+        dropped.retain(|other| *other != hash);
+        dropped.push(hash);
+        if dropped.len() > MAX_DROPPED_GROUPS {
+            dropped.remove(0);
+        }
+    }
+
     fn insert(&mut self, queue: Arc<Queue>) {
         self.charges.add(charge(&queue));
         self.by_name.insert(name_key(&queue), queue.clone());
@@ -135,6 +159,12 @@ impl CatalogState {
     /// Whether the queue existed and was dropped. False for one that this state has not seen yet.
     pub fn was_queue_dropped(&self, topic: TopicId, id: QueueId) -> bool {
         id <= self.queues.last_id && self.queue(topic, id).is_none()
+    }
+
+    /// Whether this is the name of one of the topic's last dropped message groups. It may have been declared again.
+    pub fn was_message_group(&self, topic: TopicId, group: &str) -> bool {
+        let dropped = self.queues.dropped.get(&topic);
+        dropped.is_some_and(|hashes| hashes.contains(&name_hash(group)))
     }
 
     /// The message groups of this name: one for the whole topic, or one for each of some partitions.
@@ -207,13 +237,38 @@ impl CatalogState {
         Ok(CatalogReply::Done)
     }
 
-    /// Charges a topic's queues for a larger number of partitions.
-    pub(super) fn grow_queues(&mut self, topic: TopicId, partitions: u32) -> Result<(), CatalogError> {
-        let queues = self.queues_of(topic).filter(|queue| queue.only_partition().is_none());
-        let grown = self
+    /// The queues once a topic has gained these partitions, if their accounts have room for that.
+    fn grown_queues(&self, topic: TopicId, added: Range<u32>) -> Result<DeclaredQueues, CatalogError> {
+        let whole = self.queues_of(topic).filter(|queue| queue.only_partition().is_none());
+        let mut grown = self
             .queues
-            .with_changed(queues, |queue| queue.starts.resize(partitions as usize, 0));
-        self.queues = grown.map_err(|_| {
+            .with_changed(whole, |queue| queue.starts.resize(added.end as usize, 0))?;
+        // Redis clients declare a group in each partition. One that has them all gets the new ones, too.
+        for first in self.queues_of(topic).filter(|queue| queue.only_partition() == Some(0)) {
+            if self.message_queues(topic, &first.group).count() < added.start as usize {
+                continue;
+            }
+            for index in added.clone() {
+                let queue = Queue {
+                    kind: QueueKind::Message {
+                        partition: Some(index),
+                        rules: self.queue_rules(first),
+                    },
+                    starts: Vec::new(),
+                    stream_start: None,
+                    ..Queue::clone(first)
+                };
+                grown.check_room(&queue)?;
+                grown.add(queue);
+            }
+        }
+        Ok(grown)
+    }
+
+    /// Extends a topic's queues to a larger number of partitions.
+    pub(super) fn grow_queues(&mut self, topic: TopicId, partitions: u32) -> Result<(), CatalogError> {
+        let added = self.find_topic(topic)?.partitions.len() as u32..partitions;
+        self.queues = self.grown_queues(topic, added).map_err(|_| {
             CatalogError::InvalidValue(format!(
                 "the topic has too many queues for {partitions} partitions; drop some of their groups"
             ))
@@ -221,21 +276,27 @@ impl CatalogState {
         Ok(())
     }
 
-    pub(super) fn redirect_dead_letters(
+    pub(super) fn alter_queues(
         &mut self,
         topic: TopicId,
         group: &str,
-        to: &DeadLetterTopic,
+        changes: &QueueRules,
     ) -> Result<(), CatalogError> {
         if self.message_queues(topic, group).next().is_none() {
             return Err(unknown(ObjectKind::Group, group));
         }
         self.queues = self.queues.with_changed(self.message_queues(topic, group), |queue| {
             if let QueueKind::Message { rules, .. } = &mut queue.kind {
-                rules.dead_letters = Some(to.clone());
+                rules.update(changes.clone());
             }
         })?;
         Ok(())
+    }
+
+    /// Removes all that is known of a topic's queues.
+    pub(super) fn drop_queues_of(&mut self, topic: TopicId) {
+        self.drop_queues(self.queues_of(topic).map(|queue| (topic, queue.id)).collect());
+        self.queues.dropped.remove(&topic);
     }
 
     pub(super) fn drop_queues(&mut self, ids: Vec<(TopicId, QueueId)>) {
@@ -243,6 +304,9 @@ impl CatalogState {
             if let Some(queue) = self.queues.by_id.remove(&id) {
                 self.queues.by_name.remove(&name_key(&queue));
                 self.queues.charges.remove(charge(&queue));
+                if matches!(queue.kind, QueueKind::Message { .. }) {
+                    self.queues.note_dropped(&queue);
+                }
             }
         }
     }

@@ -1,7 +1,7 @@
 use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
 use super::*;
-use crate::catalog::{DeadLetterTopic, GroupSetting};
+use crate::catalog::GroupSetting;
 use proptest::prelude::*;
 
 fn started() -> CatalogState {
@@ -248,17 +248,13 @@ fn a_full_database_can_change_its_retention_and_leaves_room_for_others() {
 }
 
 #[test]
-fn the_dead_letters_of_a_dropped_group_cannot_be_redirected() {
-    let to = DeadLetterTopic {
-        path: ["shop", "orders", "dead"].map(String::from),
-        name: "dead".into(),
-    };
-    let redirect = CatalogCommand::RedirectDeadLetters {
+fn a_dropped_group_cannot_be_altered() {
+    let alter = CatalogCommand::AlterQueues {
         topic: TopicId(1),
         group: "g".into(),
-        to: Box::new(to),
+        changes: Box::default(),
     };
-    assert!(matches!(started().apply(redirect), Err(CatalogError::Unknown { .. })));
+    assert!(matches!(started().apply(alter), Err(CatalogError::Unknown { .. })));
 }
 
 #[test]

@@ -145,7 +145,7 @@ impl CatalogState {
 
     pub(super) fn drop_topic(&mut self, id: TopicId) -> Result<CatalogReply, CatalogError> {
         let topic = self.find_topic(id)?.clone();
-        self.drop_queues(self.queues_of(id).map(|queue| (id, queue.id)).collect());
+        self.drop_queues_of(id);
         self.topics_by_id.remove(&id);
         self.topics_by_uuid.remove(&topic.uuid);
         self.topics.remove(&(topic.database, topic.name.clone()));

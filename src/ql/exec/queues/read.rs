@@ -19,11 +19,12 @@ use std::time::Duration;
 /// A statement acquires no further batch once it has so many stored bytes.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Whether the consumer of a statement is a message group.
+/// Whether the consumer of a statement is a message group, or was one. As a plain reader, the worker of a dropped
+/// group would move the position at which the next group of this name begins.
 pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogState) -> bool {
-    read.consumer
-        .as_ref()
-        .is_some_and(|name| state.message_queues(topic.id, name).next().is_some())
+    read.consumer.as_ref().is_some_and(|name| {
+        state.message_queues(topic.id, name).next().is_some() || state.was_message_group(topic.id, name)
+    })
 }
 
 /// The memory that a READ has reserved before it acquires. Messages use it first: while other READs wait for memory, no
@@ -66,6 +67,11 @@ impl<'r> QueueRead<'r> {
     ) -> Result<Self, ErrorKind> {
         let group = read.consumer.as_deref().unwrap_or_default();
         rights.may_message_group(Action::Read, topic, group)?;
+        if rights.state.message_queues(topic.id, group).next().is_none() {
+            return Err(ErrorKind::InvalidValue(format!(
+                "the group {group} was dropped; declare it again with DEFINE GROUP, or read under another name"
+            )));
+        }
         if read.start.is_some() || read.last.is_some() || read.filter.is_some() {
             return Err(ErrorKind::AfterOnGroup(group.to_owned()));
         }
