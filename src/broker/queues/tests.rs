@@ -91,6 +91,25 @@ fn a_bad_acknowledgement_changes_nothing() {
 }
 
 #[test]
+fn records_that_reach_the_limit_in_one_claim_get_another_delivery() {
+    let mut queue = Fixture::new();
+    queue.acquire(0..2);
+    let claim = Claim {
+        ids: Span::new(0..2).ids().collect(),
+        is_delivery: true,
+        ..Claim::default()
+    };
+    for _ in 0..2 {
+        queue.apply(WindowChange::Claim(claim.clone())).unwrap();
+    }
+    queue.command.now_ms = 100;
+    assert_eq!(queue.acquire(0..1), [(0, 4)]);
+    queue.command.now_ms = 200;
+    assert_eq!(queue.acquire(0..2), [(1, 4)]);
+    assert_eq!(queue.window().spans.dead(), 1);
+}
+
+#[test]
 fn a_renewed_lock_outlasts_the_others() {
     let mut queue = Fixture::new();
     queue.acquire(0..2);

@@ -98,6 +98,37 @@ fn a_consumer_that_polls_an_empty_stream_is_not_idle() {
 }
 
 #[test]
+fn a_blocked_consumer_is_not_idle_while_others_get_the_entries() {
+    const CONSUMERS: usize = 60;
+    let node = node();
+    let mut redis = Wire::connect(node.resp);
+    let idle = || -> Vec<i64> {
+        let reply = Wire::connect(node.resp).run("XINFO CONSUMERS jobs g");
+        field(&reply, "idle")
+            .iter()
+            .map(|ms| ms[1..].parse().unwrap())
+            .collect()
+    };
+    redis.run("XGROUP CREATE jobs g $");
+    let mut blocked = [(); CONSUMERS].map(|()| Wire::connect(node.resp));
+    for (number, wire) in blocked.iter_mut().enumerate() {
+        let read = format!("XREADGROUP GROUP g blocked{number} BLOCK 0 STREAMS jobs >");
+        wire.send(&read.split(' ').collect::<Vec<_>>()).expect("sent");
+    }
+    until("all wait", || idle().len() == CONSUMERS);
+    redis.run("XREADGROUP GROUP g silent STREAMS jobs >");
+    until("time passes", || idle()[CONSUMERS] > 200);
+    let attempts = || node.metric("tessaridb_queue_acquisitions_total");
+    let before = attempts();
+    redis.run("XADD jobs * n 1");
+    until("the blocked consumers were seen after the silent one", || {
+        let idle = idle();
+        idle[..CONSUMERS].iter().all(|ms| *ms < idle[CONSUMERS])
+    });
+    assert!(attempts() - before < CONSUMERS as u64 / 2, "they were not woken");
+}
+
+#[test]
 fn entries_read_is_unknown_until_it_is_set_or_can_be_counted() {
     let mut node = node();
     let id = Wire::connect(node.resp).first_id("jobs");
