@@ -3,16 +3,19 @@
 //! A tenant may grow up to half of what all others leave (dynamic thresholds, Choudhury and Hahne, 1998). So one that
 //! takes all it can still leaves room. The same rule divides the share of a namespace among its databases, and that of
 //! a database among its users. So a tenant gains nothing by declaring more of those.
+//!
+//! Connections and waits end soon, or can be ended. So a tenant may take more of those: see [`Charges::transient_room`].
 
 use super::error::CatalogError;
 use super::model::{Scope, User};
+use super::queues::Queue;
 use super::state::CatalogState;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use storage::ids::{DatabaseId, NamespaceId, UserId};
 
 /// Who pays for stored state. The default is the store itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Account {
     /// The namespace that it belongs to, if any.
     pub namespace: Option<NamespaceId>,
@@ -29,7 +32,8 @@ pub struct Account {
 enum Holder {
     Namespace(NamespaceId),
     Database(DatabaseId),
-    User { id: Option<UserId>, is_for_readers: bool },
+    /// A user has a share in each database that pays for something of it.
+    User(Account),
 }
 
 impl Account {
@@ -38,6 +42,14 @@ impl Account {
         Self {
             is_for_readers: true,
             ..self
+        }
+    }
+
+    /// The account for connections and waits. All users of a database have the same one.
+    pub fn for_transient(self) -> Self {
+        match self.database {
+            Some(_) => Self { user: None, ..self },
+            None => self,
         }
     }
 
@@ -51,11 +63,7 @@ impl Account {
 
     /// The shares that it pays into, the outermost first.
     fn path(self) -> impl Iterator<Item = Holder> {
-        let user = Holder::User {
-            id: self.user,
-            is_for_readers: self.is_for_readers,
-        };
-        let user = (self.user.is_some() || self.namespace.is_none()).then_some(user);
+        let user = (self.user.is_some() || self.namespace.is_none()).then_some(Holder::User(self));
         [
             self.namespace.map(Holder::Namespace),
             self.database.map(Holder::Database),
@@ -103,13 +111,30 @@ impl Charges {
 
     /// How many more bytes an account may take, if all together may have `limit`.
     pub fn room(&self, account: Account, limit: u64) -> u64 {
+        let (share, held) = self.share_and_held(account, limit, |left| left / 2);
+        share.saturating_sub(held)
+    }
+
+    /// The same for connections and waits, of which a tenant may take 15/16 of what all others leave, and at least one.
+    /// The clients of a store without users may take all. `None`: the account holds more than its share, because others
+    /// have grown.
+    pub fn transient_room(&self, account: Account, limit: u64) -> Option<u64> {
+        if account == Account::default() {
+            return limit.checked_sub(self.total);
+        }
+        let (share, held) = self.share_and_held(account, limit, |left| (left - left.div_ceil(16)).max(left.min(1)));
+        share.checked_sub(held)
+    }
+
+    /// `part_of` gives the share of a holder from what the others leave.
+    fn share_and_held(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
         let (mut share, mut held) = (limit, self.total);
         for holder in account.path() {
             let own = self.held_by(holder);
-            share = share.saturating_sub(held - own) / 2;
+            share = part_of(share.saturating_sub(held - own));
             held = own;
         }
-        share.saturating_sub(held)
+        (share, held)
     }
 
     /// The bytes of all accounts.
@@ -135,6 +160,15 @@ impl CatalogState {
             database: scope.database(),
             ..Account::default()
         }
+    }
+
+    /// The account of a new queue: its creator's share in the database of its topic. So the queues of one database can't
+    /// stop those of another, whoever has created them.
+    pub(super) fn queue_account(&self, queue: &Queue) -> Account {
+        self.topic_by_id(queue.topic).map_or(queue.account, |topic| Account {
+            user: queue.account.user,
+            ..self.scope_account(Scope::Database(topic.database))
+        })
     }
 
     /// The account of a user, or of the clients of a store without users.
@@ -176,6 +210,13 @@ mod tests {
         charges.remove((groups, LIMIT / 2));
         charges.remove((groups.for_readers(), LIMIT / 4));
         assert_eq!(charges, Charges::default());
+    }
+
+    #[test]
+    fn a_user_has_a_share_in_each_database() {
+        let mut charges = Charges::default();
+        fill(&mut charges, account(1, 1, 7));
+        assert!(fill(&mut charges, account(1, 2, 7)) > LIMIT / 16);
     }
 
     #[test]

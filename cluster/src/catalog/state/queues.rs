@@ -232,6 +232,7 @@ impl CatalogState {
         if queue.only_partition().is_none() {
             queue.starts.resize(partitions, 0);
         }
+        queue.account = self.queue_account(&queue);
         self.queues.check_room(&queue)?;
         self.queues.add(queue);
         Ok(CatalogReply::Done)

@@ -33,7 +33,10 @@ impl CatalogState {
                 if let Some(restore) = self.end_restore(id, RestoreState::Done(skipped)) {
                     self.restore_users(&saved);
                     self.restore_settings(&saved);
-                    queues.into_iter().for_each(|queue| self.queues.add(queue));
+                    for mut queue in queues {
+                        queue.account = self.queue_account(&queue);
+                        self.queues.add(queue);
+                    }
                     self.serve_restored(&restore)?;
                 }
             }
