@@ -11,8 +11,8 @@ use super::sessions::Sessions;
 use super::verified::VerifiedPasswords;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    Catalog, CatalogCommand, CatalogFailure, CatalogLags, CatalogState, Guess, MAX_NAME, PasswordHash, Role, ScopeName,
-    User,
+    Account, Catalog, CatalogCommand, CatalogFailure, CatalogLags, CatalogState, Guess, MAX_NAME, PasswordHash, Role,
+    ScopeName, User,
 };
 use cluster::raft::ProposeError;
 use connections::QuotaHolder;
@@ -350,12 +350,24 @@ impl Auth {
         self.catalog.view()
     }
 
+    /// The account of a client's user.
+    pub fn account(&self, subject: &Subject) -> Account {
+        let Subject::User(user) = subject else {
+            return Account::default();
+        };
+        let view = self.view();
+        Account {
+            // A user that was just dropped must not get the room of a store without users.
+            user: Some(user.id),
+            ..view.account(view.user(&user.name).map(|user| &**user))
+        }
+    }
+
     /// Whose quota of response memory a client uses.
     pub fn quota_holder(&self, subject: &Subject, address: IpAddr) -> QuotaHolder {
-        let view = self.view();
         match subject {
-            Subject::User(user) => {
-                let account = view.account(view.user(&user.name).map(|user| &**user));
+            Subject::User(_) => {
+                let account = self.account(subject);
                 match account.database {
                     Some(database) => QuotaHolder::Database(account.tenant(), database.0),
                     None => QuotaHolder::Tenant(account.tenant()),

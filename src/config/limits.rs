@@ -19,7 +19,7 @@ pub struct Limits {
     pub max_connections_per_address: usize,
 
     /// Maximal number of connections to the HTTP port. Half of them may wait in READ .. WAIT.
-    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_HTTP_CONNECTIONS", default_value_t = 1_000,
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_HTTP_CONNECTIONS", default_value_t = 1_200,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=100_000))]
     pub max_http_connections: usize,
 

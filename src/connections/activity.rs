@@ -1,6 +1,7 @@
 //! When a connection last made progress, and how much. The port reads it once a second. An event costs one relaxed
 //! store.
 
+use super::connection_share::ConnectionShare;
 use super::limits::{GRACE_PERIOD, MIN_RATE, PortLimits, READ_PERIOD};
 use super::memory::MemoryPressure;
 use cluster::lease::Origin;
@@ -16,6 +17,8 @@ const EVICTED: usize = usize::MAX;
 
 /// Times are milliseconds since the connection was accepted, plus one; 0 means that nothing is pending.
 pub struct ConnectionActivity {
+    /// Who pays for the connection.
+    pub share: ConnectionShare,
     accepted: Instant,
     /// Only the connection's own task uses it, so it is open then.
     pub(super) socket: OnceLock<RawFd>,
@@ -69,6 +72,7 @@ impl ConnectionActivity {
     /// `admitted`: the client need not sign in.
     pub fn new(admitted: bool) -> Self {
         Self {
+            share: ConnectionShare::default(),
             accepted: Instant::now(),
             socket: OnceLock::new(),
             admitted: AtomicBool::new(admitted),

@@ -9,6 +9,7 @@
 
 mod activity;
 mod answer_memory;
+mod connection_share;
 mod disconnect;
 mod limits;
 mod listen;
@@ -20,6 +21,7 @@ mod receive_buffer;
 mod registry;
 mod repeat_filter;
 mod response_memory;
+mod shared_limit;
 mod stream;
 
 pub use limits::PortLimits;
@@ -28,10 +30,12 @@ pub use memory::MemoryBudget;
 
 pub use activity::{ConnectionActivity, EvictionGuard, HeldRequest};
 pub use answer_memory::{AnswerMemory, MAX_ANSWER_MEMORY, NoMemory};
+pub use connection_share::{ConnectionShare, TooManyConnections};
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;
 pub use port::{LocalEnd, Port, Protocol, TrafficMeter};
 pub use receive_buffer::ReceiveBuffer;
 pub use repeat_filter::RepeatFilter;
 pub use response_memory::{QuotaHolder, ResponseMemory, ResponsePermit, ResponseQuota, SMALL_RESPONSE_BYTES};
+pub use shared_limit::{SharePermit, SharedLimit};
 pub use stream::{TrackedStream, send_last};

@@ -22,7 +22,7 @@ pub struct PortLimits {
     /// Maximum number of connections per address. Default 16,384.
     pub per_address: usize,
     /// Whether a connection beyond these two limits evicts one without an [`EvictionGuard`](crate::EvictionGuard).
-    /// By default, it is refused.
+    /// By default, it evicts only a silent one that has not signed in, or is refused.
     pub evicts: bool,
     /// Maximum number of connections in their TLS handshake or before a required sign-in. Default 1,000.
     pub unauthenticated: usize,

@@ -2,6 +2,7 @@
 
 use super::activity::ConnectionActivity;
 use super::limits::{GRACE_PERIOD, PortLimits};
+use super::shared_limit::SharedLimit;
 use crate::rate_limited_log::RateLimitedLog;
 use metrics::{CloseReason, PortMetrics};
 use parking_lot::Mutex;
@@ -15,6 +16,8 @@ use tokio_util::sync::CancellationToken;
 pub struct ConnectionRegistry {
     open: Mutex<OpenConnections>,
     pub(super) limits: PortLimits,
+    /// Divides the connections that have signed in among tenants.
+    shares: SharedLimit,
     metrics: PortMetrics,
     pub(super) log: RateLimitedLog,
 }
@@ -27,10 +30,12 @@ struct OpenConnections {
     next: u64,
     by_number: HashMap<u64, OpenConnection>,
     by_address: HashMap<IpAddr, BTreeSet<u64>>,
+    /// Has an entry for each address of `by_address`.
+    address_shares: HashMap<IpAddr, SharedLimit>,
     /// Evicted connections that have not ended yet. They count against neither the port nor their address.
     evicted: usize,
     /// Connections that began unauthenticated, oldest first. Some may have signed in since.
-    newcomers: BTreeMap<u64, OpenConnection>,
+    newcomers: BTreeMap<u64, (IpAddr, OpenConnection)>,
     /// Bytes received and sent by closed connections.
     bytes: (u64, u64),
 }
@@ -46,6 +51,7 @@ impl ConnectionRegistry {
     pub fn new(limits: PortLimits) -> Self {
         Self {
             open: Mutex::default(),
+            shares: SharedLimit::new(limits.connections),
             limits,
             metrics: PortMetrics::default(),
             log: RateLimitedLog::default(),
@@ -75,7 +81,13 @@ impl ConnectionRegistry {
             } else {
                 CloseReason::Address
             };
-            if !self.limits.evicts || !open.evict(is_address_full.then_some(address)) {
+            let only = is_address_full.then_some(address);
+            let has_room = if self.limits.evicts {
+                open.evict(only)
+            } else {
+                open.evict_newcomer(only)
+            };
+            if !has_room {
                 return refused(why);
             }
             self.closed(why);
@@ -89,8 +101,11 @@ impl ConnectionRegistry {
             }
             if open.newcomers.len() >= self.limits.unauthenticated {
                 // Spare connections whose sign-in is in progress.
-                let silent = open.newcomers.iter().find(|(_, (activity, _))| activity.open() == 0);
-                let Some((&silent, (_, close))) = silent else {
+                let silent = open
+                    .newcomers
+                    .iter()
+                    .find(|(_, (_, (activity, _)))| activity.open() == 0);
+                let Some((&silent, (_, (_, close)))) = silent else {
                     return refused(CloseReason::Unauthenticated);
                 };
                 close.cancel();
@@ -99,9 +114,18 @@ impl ConnectionRegistry {
                 self.log
                     .log_limited(|more| tracing::warn!(more, "idle connection closed: too many sign in"));
             }
-            open.newcomers.insert(number, (activity.clone(), close.clone()));
+            open.newcomers
+                .insert(number, (address, (activity.clone(), close.clone())));
         }
         open.by_address.entry(address).or_default().insert(number);
+        let of_address = open
+            .address_shares
+            .entry(address)
+            .or_insert_with(|| SharedLimit::new(self.limits.per_address));
+        activity
+            .share
+            .limits
+            .get_or_init(|| [self.shares.clone(), of_address.clone()]);
         open.next += 1;
         open.by_number.insert(number, (activity, close));
         self.metrics.connections_accepted.inc();
@@ -154,6 +178,27 @@ impl ConnectionRegistry {
             self.close_largest_frames();
         }
         self.close_largest_holders();
+        self.close_above_share();
+    }
+
+    /// Closes the least recently used connections of tenants whose share has shrunk. Leaked connections never end by
+    /// themselves, so the other tenants could not grow otherwise.
+    fn close_above_share(&self) {
+        if self.shares.used() < self.limits.connections.min(self.limits.per_address) / 2 {
+            return;
+        }
+        let mut surplus: Vec<_> = self.open.lock().by_number.values().cloned().collect();
+        surplus.retain(|(activity, _)| activity.share.is_exceeded());
+        surplus.sort_by_cached_key(|(activity, _)| (activity.open() > 0, activity.evictable_since()));
+        for (activity, close) in surplus {
+            if activity.share.is_exceeded() {
+                activity.share.release();
+                close.cancel();
+                self.closed(CloseReason::Share);
+                self.log
+                    .log_limited(|more| tracing::warn!(more, "connection closed: its tenant exceeds its share"));
+            }
+        }
     }
 
     /// If requests wait for memory, closes the connections that withhold most of it, until the others withhold at most a
@@ -235,6 +280,23 @@ impl OpenConnections {
         }
     }
 
+    /// The same for the oldest silent connection that has not signed in. No tenant pays for those, so they must not fill
+    /// the room that the shares leave.
+    fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
+        self.forget_admitted();
+        let evicted = self.newcomers.iter().find(|(_, (address, (activity, _)))| {
+            only.is_none_or(|only| only == *address) && activity.open() == 0 && activity.try_evict()
+        });
+        let Some((&number, &(address, (_, ref close)))) = evicted else {
+            return false;
+        };
+        close.cancel();
+        self.evicted += 1;
+        self.newcomers.remove(&number);
+        self.leave_address(address, number);
+        true
+    }
+
     fn traffic(&self) -> (u64, u64) {
         let open = self.by_number.values().map(|(activity, _)| activity.bytes());
         open.fold(self.bytes, |sum, bytes| (sum.0 + bytes.0, sum.1 + bytes.1))
@@ -245,12 +307,13 @@ impl OpenConnections {
             numbers.remove(&number);
             if numbers.is_empty() {
                 self.by_address.remove(&address);
+                self.address_shares.remove(&address);
             }
         }
     }
 
     fn forget_admitted(&mut self) {
-        self.newcomers.retain(|_, (activity, _)| !activity.is_admitted());
+        self.newcomers.retain(|_, (_, (activity, _))| !activity.is_admitted());
     }
 }
 
@@ -258,6 +321,7 @@ impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut open = self.registry.open.lock();
         if let Some((activity, _)) = open.by_number.remove(&self.number) {
+            activity.share.release();
             let (received, sent) = activity.bytes();
             open.bytes.0 += received;
             open.bytes.1 += sent;
@@ -269,158 +333,4 @@ impl Drop for ConnectionSlot {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::time::Duration;
-
-    fn registry(connections: usize, per_address: usize, unauthenticated: usize) -> Arc<ConnectionRegistry> {
-        Arc::new(ConnectionRegistry::new(PortLimits {
-            connections,
-            per_address,
-            unauthenticated,
-            idle: Duration::from_secs(10),
-            ..PortLimits::default()
-        }))
-    }
-
-    fn count_closed(registry: &ConnectionRegistry, reason: &'static str) -> u64 {
-        let closed = &registry.metrics.connections_closed;
-        closed.get_or_create(&[("reason", reason)]).get()
-    }
-
-    fn enter(registry: &Arc<ConnectionRegistry>, address: &str, admitted: bool) -> Result<Entered, CloseReason> {
-        let (activity, close) = (Arc::new(ConnectionActivity::new(admitted)), CancellationToken::new());
-        let slot = registry.enter(address.parse().unwrap(), activity.clone(), close.clone())?;
-        Ok(Entered { slot, activity, close })
-    }
-
-    struct Entered {
-        slot: ConnectionSlot,
-        activity: Arc<ConnectionActivity>,
-        close: CancellationToken,
-    }
-
-    #[tokio::test]
-    async fn a_flood_evicts_its_own_connections_but_none_with_a_guard() {
-        let registry = Arc::new(ConnectionRegistry::new(PortLimits {
-            connections: 4,
-            evicts: true,
-            ..PortLimits::default()
-        }));
-        let enter = |host: u8| enter(&registry, &format!("10.0.0.{host}"), true);
-        let open = [1, 2, 2, 2].map(|host| enter(host).unwrap());
-        let _guard = open[1].activity.prevent_eviction();
-        let new = enter(3).unwrap();
-        let closed = open.each_ref().map(|one| one.close.is_cancelled());
-        assert_eq!(closed, [false, false, true, false]);
-        assert!(open[2].activity.prevent_eviction().is_none());
-        let _guards = [&open[0], &open[3], &new].map(|one| one.activity.prevent_eviction());
-        assert_eq!(enter(4).err(), Some(CloseReason::Connections));
-    }
-
-    #[tokio::test]
-    async fn limits_in_all_and_per_address() {
-        let registry = registry(3, 2, 1);
-        let enter = |address: &str| enter(&registry, address, true);
-        let first = enter("10.0.0.1").unwrap();
-        let second = enter("10.0.0.1").unwrap();
-        assert_eq!(enter("10.0.0.1").err(), Some(CloseReason::Address));
-        let third = enter("10.0.0.2").unwrap();
-        assert_eq!(enter("10.0.0.3").err(), Some(CloseReason::Connections));
-        drop(first);
-        assert_eq!(registry.metrics().connections.get(), 2);
-        let again = enter("10.0.0.1").unwrap();
-        assert_eq!(
-            ["connections", "address"].map(|reason| count_closed(&registry, reason)),
-            [1, 1]
-        );
-        drop((second, third, again));
-        assert!(
-            registry.open.lock().by_address.is_empty(),
-            "closed connections leave no entry behind"
-        );
-    }
-
-    #[tokio::test]
-    async fn the_oldest_idle_unauthenticated_connection_is_evicted() {
-        let registry = registry(9, 9, 2);
-        let enter = || enter(&registry, "10.0.0.1", false);
-        let first = enter().unwrap();
-        let second = enter().unwrap();
-        // Its sign-in is in progress.
-        first.activity.request_arrived();
-        let third = enter().unwrap();
-        assert!(second.close.is_cancelled() && !first.close.is_cancelled());
-        third.activity.request_arrived();
-        assert_eq!(enter().err(), Some(CloseReason::Unauthenticated));
-        // A connection that signs in or closes frees its place without closing another.
-        third.activity.admit();
-        let fourth = enter().unwrap();
-        drop(fourth);
-        let fifth = enter().unwrap();
-        assert!(!first.close.is_cancelled() && !third.close.is_cancelled() && !fifth.close.is_cancelled());
-        assert_eq!(registry.metrics().connections_unauthenticated.get(), 2);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_largest_incomplete_frames_are_closed_first() {
-        let registry = registry(99, 99, 99);
-        let connections: Vec<_> = (0..8usize)
-            .map(|n| {
-                let entered = enter(&registry, "10.0.0.1", true).unwrap();
-                entered.activity.set_frame_length(n * 1000);
-                entered
-            })
-            .collect();
-        let closed = || -> Vec<usize> {
-            let closed = connections.iter().enumerate().filter(|(_, c)| c.close.is_cancelled());
-            closed.map(|(n, _)| n).collect()
-        };
-        registry.close_largest_frames();
-        assert_eq!(closed(), [0usize; 0], "they have just begun");
-        tokio::time::advance(GRACE_PERIOD + Duration::from_millis(10)).await;
-        connections[7].activity.set_frame_length(0);
-        registry.close_largest_frames();
-        assert_eq!(closed(), [5, 6]);
-        registry.close_largest_frames();
-        assert_eq!(closed(), [4, 5, 6]);
-        assert_eq!(count_closed(&registry, "half_frame"), 3);
-    }
-
-    /// Regression: a request that waited for memory was closed instead of the stalled one that held it.
-    #[tokio::test(start_paused = true)]
-    async fn a_silent_client_is_closed_before_one_that_waits_for_memory() {
-        let registry = registry(99, 99, 99);
-        let [waits, silent] = [2000, 1000].map(|bytes| {
-            let entered = enter(&registry, "10.0.0.1", true).unwrap();
-            entered.activity.set_frame_length(bytes);
-            entered
-        });
-        silent.activity.frame_progress();
-        tokio::time::advance(2 * GRACE_PERIOD).await;
-        registry.close_largest_frames();
-        assert!(silent.close.is_cancelled() && !waits.close.is_cancelled());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn idle_connections_are_closed_and_counted_once() {
-        let registry = registry(3, 3, 3);
-        let Entered { slot, activity, close } = enter(&registry, "10.0.0.1", true).unwrap();
-        registry.reap();
-        assert!(!close.is_cancelled());
-        tokio::time::advance(Duration::from_secs(11)).await;
-        registry.reap();
-        registry.reap();
-        assert!(close.is_cancelled());
-        assert_eq!(count_closed(&registry, "idle"), 1);
-        activity.received(5);
-        activity.sent(6);
-        drop(slot);
-        let metrics = registry.metrics();
-        assert_eq!(
-            (metrics.received_bytes.get(), metrics.sent_bytes.get()),
-            (5, 6),
-            "they outlive the connection"
-        );
-    }
-}
+mod tests;

@@ -1,30 +1,29 @@
 //! Keeps room on the port for health checks, metrics and the store's owners.
 //!
 //! At its limit, the port evicts a connection that runs no script. Scripts may take only two thirds of the connections,
-//! which is less than the share of one address. So a new connection finds room, wherever it comes from.
+//! which is less than the share of one address. So a new connection finds room, wherever it comes from. Each
+//! database has a share of these scripts.
 
 use super::server::HttpClient;
 use super::{HttpContext, response};
 use auth::{AccessTarget, Action, Caller, Subject, access_rights};
 use axum::response::Response;
-use connections::{EvictionGuard, PortLimits};
+use connections::{EvictionGuard, PortLimits, SharePermit, SharedLimit};
 use ql::Code;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The scripts that may still start.
 #[derive(Clone)]
-pub(super) struct ScriptSlots(Arc<Semaphore>);
+pub(super) struct ScriptSlots(SharedLimit);
 
 /// A script holds this from the end of its request until its response is written.
 pub(super) struct ScriptSlot {
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<SharePermit>,
     _connection: EvictionGuard,
 }
 
 impl ScriptSlots {
     pub fn new(limits: &PortLimits) -> Self {
-        Self(Arc::new(Semaphore::new((limits.connections * 2 / 3).max(1))))
+        Self(SharedLimit::new((limits.connections * 2 / 3).max(1)))
     }
 }
 
@@ -35,7 +34,7 @@ pub(super) fn admit(shared: &HttpContext, client: &HttpClient, caller: &Caller) 
             && access_rights(&shared.auth.view(), &caller.subject)
                 .is_ok_and(|rights| rights.may(Action::Administer, AccessTarget::Store))
     };
-    let permit = shared.script_slots.0.clone().try_acquire_owned().ok();
+    let permit = shared.script_slots.0.try_take(shared.auth.account(&caller.subject), 1);
     if permit.is_none() && !is_owner() {
         return None;
     }

@@ -216,6 +216,15 @@ async fn read<R: AsyncRead + Unpin>(
         if let Some(done) = done {
             // Nothing is ever sent on the channel; it only closes.
             let _ = done.await;
+            // Clients give up after a failed sign-in, but they connect again after a close.
+            if let Err(full) = activity.share.charge_to(shared.auth.account(&peer.sign_in.subject())) {
+                activity.request_arrived();
+                // An error means that the connection is closing already.
+                let _ = queue
+                    .send(Arrival::Answered(KafkaResponse::Close(full.into()), None))
+                    .await;
+                std::future::pending::<()>().await;
+            }
         }
         buffer.note_request(size as usize, throttle);
         if !throttle.is_zero() {

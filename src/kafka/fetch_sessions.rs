@@ -2,11 +2,11 @@
 //!
 //! A fetch takes its session out of the table and puts it back with the response, so two fetches never use it
 //! at once. A session belongs to the user that created it and is hidden from others. The number of sessions and
-//! their total memory are limited.
+//! their total memory are limited, and each database has a share of both.
 
-use auth::Subject;
 use broker::FetchFrom;
-use cluster::catalog::{MAX_NAME, MAX_TOPIC_NAME};
+use cluster::catalog::{Account, MAX_NAME, MAX_TOPIC_NAME};
+use connections::{SharePermit, SharedLimit};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};
 use kafka_protocol::protocol::StrBytes;
@@ -15,7 +15,6 @@ use partition_log::Offset;
 use std::collections::HashSet;
 use std::collections::hash_map::{Entry, HashMap};
 use std::time::Duration;
-use storage::ids::UserId;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -174,30 +173,27 @@ impl RequestedPartitions {
     }
 }
 
-/// The user of a session; `None` in a store without users.
-type Owner = Option<UserId>;
-
 struct SessionEntry {
-    owner: Owner,
+    owner: Account,
     by_id: bool,
     /// The epoch of the next fetch.
     epoch: i32,
     /// `None` while a fetch uses the session.
     wants: Option<RequestedPartitions>,
     /// The memory of `wants`.
-    bytes: usize,
+    memory: SharePermit,
+    slot: SharePermit,
     used: Instant,
 }
 
 pub(crate) struct FetchSessions {
     kept: Mutex<Sessions>,
-    max_sessions: usize,
 }
 
-#[derive(Default)]
 struct Sessions {
     by_number: HashMap<i32, SessionEntry>,
-    bytes: usize,
+    slots: SharedLimit,
+    memory: SharedLimit,
 }
 
 /// The partitions to serve, and their session, if there is one.
@@ -219,22 +215,24 @@ pub(crate) struct FetchSession<'a> {
 impl FetchSessions {
     pub(crate) fn new(max_sessions: usize) -> Self {
         Self {
-            kept: Mutex::default(),
-            max_sessions,
+            kept: Mutex::new(Sessions {
+                by_number: HashMap::new(),
+                slots: SharedLimit::new(max_sessions),
+                memory: SharedLimit::new(MAX_TOTAL_BYTES),
+            }),
         }
     }
 
     /// Finds or creates the session of a request.
     pub(crate) fn begin(
         &self,
-        subject: &Subject,
+        owner: Account,
         number: i32,
         epoch: i32,
         by_id: bool,
         topics: Vec<FetchTopic>,
         forgotten: Vec<ForgottenTopic>,
     ) -> Result<FetchContext<'_>, ResponseError> {
-        let owner = subject.user_id();
         let session = |number| FetchSession {
             sessions: self,
             number,
@@ -247,7 +245,7 @@ impl FetchSessions {
                 kept.remove(number);
             }
             let number = match epoch {
-                0 => kept.reserve(owner, by_id, self.max_sessions, wants.bytes()),
+                0 => kept.reserve(owner, by_id, wants.bytes()),
                 _ => None,
             };
             drop(kept);
@@ -277,7 +275,7 @@ impl FetchSessions {
         })
     }
 
-    fn take(&self, owner: Owner, number: i32, epoch: i32, by_id: bool) -> Result<RequestedPartitions, ResponseError> {
+    fn take(&self, owner: Account, number: i32, epoch: i32, by_id: bool) -> Result<RequestedPartitions, ResponseError> {
         let mut kept = self.kept.lock();
         let entry = kept.by_number.get_mut(&number).filter(|kept| kept.owner == owner);
         let entry = entry.ok_or(ResponseError::FetchSessionIdNotFound)?;
@@ -294,34 +292,35 @@ impl FetchSessions {
 
 impl Sessions {
     fn remove(&mut self, number: i32) {
-        if let Some(entry) = self.by_number.remove(&number) {
-            self.bytes -= entry.bytes;
-        }
+        self.by_number.remove(&number);
     }
 
     /// Creates a session in use, and evicts a stale session if necessary. `None` if there is no room.
-    fn reserve(&mut self, owner: Owner, by_id: bool, max_sessions: usize, bytes: usize) -> Option<i32> {
+    fn reserve(&mut self, owner: Account, by_id: bool, bytes: usize) -> Option<i32> {
         if bytes > MAX_TOTAL_BYTES {
             return None;
         }
-        while self.by_number.len() >= max_sessions || self.bytes + bytes > MAX_TOTAL_BYTES {
+        let (slot, memory) = loop {
+            if let Some(permits) = self.slots.try_take(owner, 1).zip(self.memory.try_take(owner, bytes)) {
+                break permits;
+            }
             let free = self.by_number.iter().filter(|(_, entry)| entry.wants.is_some());
             let stale = free.filter(|(_, entry)| entry.used.elapsed() >= EVICTION_AGE);
             let (number, _) = stale.min_by_key(|(_, entry)| entry.used)?;
             self.remove(*number);
-        }
+        };
         loop {
             let number = rand::random_range(1..=i32::MAX);
-            if let Entry::Vacant(slot) = self.by_number.entry(number) {
-                slot.insert(SessionEntry {
+            if let Entry::Vacant(vacant) = self.by_number.entry(number) {
+                vacant.insert(SessionEntry {
                     owner,
                     by_id,
                     epoch: 1,
                     wants: None,
-                    bytes,
+                    memory,
+                    slot,
                     used: Instant::now(),
                 });
-                self.bytes += bytes;
                 return Some(number);
             }
         }
@@ -334,19 +333,24 @@ impl FetchSession<'_> {
         self.back = true;
         let bytes = wants.bytes();
         let mut kept = self.sessions.kept.lock();
-        let all = kept.bytes;
         // If a full fetch has removed the session meanwhile, it stays removed.
-        let Some(entry) = kept.by_number.get_mut(&self.number) else {
+        let Some(mut entry) = kept.by_number.remove(&self.number) else {
             return;
         };
-        let total = all - entry.bytes + bytes;
-        if total > MAX_TOTAL_BYTES {
-            return kept.remove(self.number);
+        // A session in use never becomes stale, so it must make way when other tenants have grown.
+        if entry.slot.is_above_share() || entry.memory.is_above_share() {
+            return;
         }
-        entry.bytes = bytes;
+        if bytes != entry.memory.amount() {
+            drop(entry.memory);
+            let Some(memory) = kept.memory.try_take(entry.owner, bytes) else {
+                return;
+            };
+            entry.memory = memory;
+        }
         entry.wants = Some(wants);
         entry.used = Instant::now();
-        kept.bytes = total;
+        kept.by_number.insert(self.number, entry);
     }
 }
 

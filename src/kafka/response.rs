@@ -58,6 +58,8 @@ pub(crate) enum RequestError {
     #[error(transparent)]
     AboveQuota(#[from] auth::AboveQuota),
     #[error(transparent)]
+    TooManyConnections(#[from] connections::TooManyConnections),
+    #[error(transparent)]
     NoMemory(#[from] connections::NoMemory),
     #[error("this member has no majority, so the client must try another one")]
     NoMajority,

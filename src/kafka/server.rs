@@ -137,6 +137,7 @@ impl Protocol for KafkaContext {
             | KafkaEnd::Write(_)
             | KafkaEnd::Frame(FrameError::End | FrameError::Cut | FrameError::Io(_)) => None,
             KafkaEnd::Frame(_) => Some(CloseReason::Frame),
+            KafkaEnd::Refused(RequestError::TooManyConnections(_)) => Some(CloseReason::Share),
             KafkaEnd::Refused(_) => Some(CloseReason::Request),
         }
     }

@@ -3,11 +3,12 @@
 //! A session belongs to its connection, whichever members lead the partitions. When it ends, its records are released.
 
 use broker::queues::{QueuePartition, Queues, Worker};
+use cluster::catalog::Account;
+use connections::{SharePermit, SharedLimit};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
 /// The epochs that open and close a session.
@@ -24,11 +25,11 @@ const SHARED_PARTITIONS: usize = 500_000;
 
 /// A node's room for the partitions of large sessions.
 #[derive(Debug)]
-pub(crate) struct SharedRoom(Arc<Semaphore>);
+pub(crate) struct SharedRoom(SharedLimit);
 
 impl Default for SharedRoom {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(SHARED_PARTITIONS)))
+        Self(SharedLimit::new(SHARED_PARTITIONS))
     }
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct ShareSession {
     pub partitions: BTreeSet<SharePartition>,
     /// Where it may hold records.
     used: BTreeSet<QueuePartition>,
-    room: Option<OwnedSemaphorePermit>,
+    room: Option<SharePermit>,
 }
 
 impl ShareSession {
@@ -125,7 +126,12 @@ impl ShareSessions {
     }
 
     /// Reserves room for a session that was taken out.
-    pub fn reserve(&self, session: &mut ShareSession, shared: &SharedRoom) -> Result<(), ResponseError> {
+    pub fn reserve(
+        &self,
+        session: &mut ShareSession,
+        shared: &SharedRoom,
+        account: Account,
+    ) -> Result<(), ResponseError> {
         let full = ResponseError::ShareSessionLimitReached;
         let others: usize = self.0.lock().iter().map(ShareSession::size).sum();
         if others + session.partitions.len() > MAX_PARTITIONS {
@@ -133,8 +139,8 @@ impl ShareSessions {
         }
         session.room = None;
         if others + session.size() > FREE_PARTITIONS {
-            let room = shared.0.clone().try_acquire_many_owned(session.size() as u32);
-            session.room = Some(room.map_err(|_| full)?);
+            let room = shared.0.try_take(account, session.size());
+            session.room = Some(room.ok_or(full)?);
         }
         Ok(())
     }

@@ -314,6 +314,8 @@ pub enum CloseReason {
     Connections,
     /// Too many from one address.
     Address,
+    /// Too many of one tenant.
+    Share,
     /// Too many that have not signed in.
     Unauthenticated,
     /// No sign-in in time.
@@ -480,7 +482,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 85);
+        assert_eq!(count, 86);
     }
 
     #[test]

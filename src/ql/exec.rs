@@ -64,13 +64,13 @@ use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
 use implied_database::ImpliedDatabase;
 
+use connections::SharedLimit;
 use members::MemberDirectory;
 use queues::QueuePlan;
 use read::MessageReader;
 use rights::Rights;
 use std::sync::Arc;
 use storage::ids::NodeId;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -166,9 +166,9 @@ pub struct Engine {
     backup: Option<Arc<Backup>>,
     answer_bytes: usize,
     /// The number of partitions for which further READs can wait.
-    waits: Semaphore,
+    waits: SharedLimit,
     /// The number of further READs that can wait.
-    waiting_reads: Semaphore,
+    waiting_reads: SharedLimit,
     /// Ends the wait of READ with WAIT.
     stopping: CancellationToken,
 }
@@ -216,8 +216,8 @@ impl Engine {
             settings,
             backup: None,
             answer_bytes: ANSWER_BYTES,
-            waits: Semaphore::new(MAX_WAITING_PARTITIONS),
-            waiting_reads: Semaphore::new(MAX_WAITING_PARTITIONS),
+            waits: SharedLimit::new(MAX_WAITING_PARTITIONS),
+            waiting_reads: SharedLimit::new(MAX_WAITING_PARTITIONS),
             stopping: CancellationToken::new(),
         }
     }
@@ -230,7 +230,7 @@ impl Engine {
 
     /// Limits the READs that wait for messages. Each of them occupies a connection.
     pub fn with_max_waiting_reads(mut self, most: usize) -> Self {
-        self.waiting_reads = Semaphore::new(most);
+        self.waiting_reads = SharedLimit::new(most);
         self
     }
 

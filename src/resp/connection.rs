@@ -18,7 +18,7 @@ use auth::{AboveQuota, QuotaClient};
 use bytes::{BufMut, BytesMut};
 use cluster::catalog::QuotaKind;
 use cluster::lease::Origin;
-use connections::{BytePermit, ConnectionActivity, ResponsePermit, TrackedStream, send_last};
+use connections::{BytePermit, ConnectionActivity, ResponsePermit, TooManyConnections, TrackedStream, send_last};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
@@ -48,6 +48,8 @@ pub(crate) enum RespEnd {
     Io(#[from] io::Error),
     #[error("the user was changed since it signed in")]
     Revoked,
+    #[error(transparent)]
+    TooManyConnections(TooManyConnections),
     #[error("the node is stopping")]
     Stopping,
     #[error("its commands may be late")]
@@ -88,6 +90,7 @@ pub(crate) async fn serve(
         out: Vec::new(),
         answer: ResponsePermit::default(),
         throttle: Duration::ZERO,
+        refusal: None,
         shared: &peer.shared,
         peer,
     };
@@ -117,6 +120,8 @@ struct RespConnection<'s> {
     answer: ResponsePermit,
     /// How long the next command must wait, because the last one has exceeded a quota.
     throttle: Duration,
+    /// Set if the connection closes because its user has no room for it.
+    refusal: Option<TooManyConnections>,
 }
 
 impl RespConnection<'_> {
@@ -131,7 +136,7 @@ impl RespConnection<'_> {
                         self.free_buffer(&command);
                         self.handle(Request::new(command)).await?;
                         if self.session.is_closing {
-                            return Ok(RespEnd::Closed);
+                            return Ok(self.refusal.map_or(RespEnd::Closed, RespEnd::TooManyConnections));
                         }
                         self.wait_for_quota().await?;
                     }
@@ -285,10 +290,18 @@ impl RespConnection<'_> {
         let _counted = self.activity.hold_request(weight);
         self.activity
             .set_long_poll(request.duration() == CommandDuration::MayBlock);
-        let Some(reply) = self.execute(&request).await? else {
+        let user = peer.subject().user_id();
+        let Some(mut reply) = self.execute(&request).await? else {
             self.session.is_closing = true;
             return Ok(());
         };
+        if peer.subject().user_id() != user
+            && let Err(full) = self.activity.share.charge_to(shared.auth.account(&peer.subject()))
+        {
+            reply = RespError::try_again(full).into();
+            self.refusal = Some(full);
+            self.session.is_closing = true;
+        }
         let before = self.out.len();
         self.done(&start, reply);
         if request.is_read() && peer.is_authenticated() {

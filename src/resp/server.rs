@@ -92,6 +92,7 @@ impl Protocol for RespContext {
         match ended {
             RespEnd::Closed | RespEnd::Stopping | RespEnd::Late | RespEnd::Io(_) | RespEnd::Revoked => None,
             RespEnd::Malformed(ProtocolError::Size(_) | ProtocolError::Arguments(_)) => Some(CloseReason::Request),
+            RespEnd::TooManyConnections(_) => Some(CloseReason::Share),
             RespEnd::Malformed(_) => Some(CloseReason::Frame),
         }
     }

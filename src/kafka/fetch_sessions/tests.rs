@@ -1,7 +1,7 @@
 use super::*;
-use auth::Principal;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::fetch_request::FetchPartition;
+use storage::ids::UserId;
 
 fn topic(name: &'static str, partitions: &[i32]) -> FetchTopic {
     FetchTopic::default()
@@ -21,7 +21,7 @@ fn forgotten(name: &'static str, partitions: &[i32]) -> ForgottenTopic {
 }
 
 fn start(sessions: &FetchSessions, topics: Vec<FetchTopic>) -> Option<i32> {
-    let begun = sessions.begin(&Subject::Anonymous, 0, 0, false, topics, vec![]);
+    let begun = sessions.begin(Account::default(), 0, 0, false, topics, vec![]);
     let context = begun.unwrap();
     assert!(!context.changed_only);
     context.session.map(|s| {
@@ -38,7 +38,7 @@ fn go_on(
     topics: Vec<FetchTopic>,
     gone: Vec<ForgottenTopic>,
 ) -> Result<Vec<(StrBytes, i32)>, ResponseError> {
-    let context = sessions.begin(&Subject::Anonymous, number, epoch, false, topics, gone)?;
+    let context = sessions.begin(Account::default(), number, epoch, false, topics, gone)?;
     let wants = context.wants;
     let partitions = wants.partitions.iter();
     let names: Vec<_> = partitions
@@ -91,7 +91,7 @@ fn a_session_lives_by_its_epochs() {
         Err(ResponseError::FetchSessionIdNotFound)
     );
     assert!(matches!(
-        sessions.begin(&Subject::Anonymous, id, 4, true, vec![], vec![]),
+        sessions.begin(Account::default(), id, 4, true, vec![], vec![]),
         Err(ResponseError::FetchSessionTopicIdError)
     ));
     // Forgetting all partitions ends the session.
@@ -101,7 +101,7 @@ fn a_session_lives_by_its_epochs() {
         go_on(&sessions, id, 5, vec![], vec![]),
         Err(ResponseError::FetchSessionIdNotFound)
     );
-    assert_eq!(sessions.kept.lock().bytes, 0);
+    assert_eq!(sessions.kept.lock().memory.used(), 0);
 }
 
 /// Regression: the topic names of a session were slices of its requests, so each session kept a whole frame in memory.
@@ -124,7 +124,7 @@ fn a_full_fetch_that_names_a_session_ends_it() {
     let sessions = FetchSessions::new(10);
     let id = start(&sessions, vec![topic("a", &[0])]).unwrap();
     assert!(matches!(
-        sessions.begin(&Subject::Anonymous, id, -1, false, vec![topic("a", &[0])], vec![]),
+        sessions.begin(Account::default(), id, -1, false, vec![topic("a", &[0])], vec![]),
         Ok(FetchContext { session: None, .. })
     ));
     assert_eq!(
@@ -137,7 +137,7 @@ fn a_full_fetch_that_names_a_session_ends_it() {
 fn a_fetch_that_is_dropped_takes_its_session_along() {
     let sessions = FetchSessions::new(10);
     let id = start(&sessions, vec![topic("a", &[0])]).unwrap();
-    let taken = sessions.begin(&Subject::Anonymous, id, 1, false, vec![], vec![]);
+    let taken = sessions.begin(Account::default(), id, 1, false, vec![], vec![]);
     assert_eq!(
         go_on(&sessions, id, 1, vec![], vec![]),
         Err(ResponseError::InvalidFetchSessionEpoch)
@@ -147,7 +147,7 @@ fn a_fetch_that_is_dropped_takes_its_session_along() {
         go_on(&sessions, id, 2, vec![], vec![]),
         Err(ResponseError::FetchSessionIdNotFound)
     );
-    assert_eq!(sessions.kept.lock().bytes, 0);
+    assert_eq!(sessions.kept.lock().memory.used(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -166,7 +166,7 @@ async fn when_full_only_a_stale_session_gives_way() {
     assert!(go_on(&sessions, second, 1, vec![], vec![]).is_ok());
     assert!(
         FetchSessions::new(0)
-            .begin(&Subject::Anonymous, 0, 0, false, vec![topic("a", &[0])], vec![])
+            .begin(Account::default(), 0, 0, false, vec![topic("a", &[0])], vec![])
             .is_ok()
     );
 }
@@ -187,7 +187,7 @@ fn topics_that_come_and_go_do_not_pile_up() {
         go_on(&sessions, id, 3, vec![], vec![forgotten("b", &[0])]).unwrap(),
         named(&[("a", 3)])
     );
-    let begun = sessions.begin(&Subject::Anonymous, id, 4, false, vec![], vec![]);
+    let begun = sessions.begin(Account::default(), id, 4, false, vec![], vec![]);
     let context = begun.unwrap();
     assert!(context.changed_only);
     assert_eq!(context.wants.topics.len(), 1);
@@ -206,29 +206,26 @@ fn a_partition_named_twice_is_one() {
 
 #[test]
 fn a_session_is_not_there_for_other_users() {
-    let user = |id| {
-        Subject::User(Principal {
-            name: "u".into(),
-            id: UserId(id),
-            credential: 1,
-        })
+    let user = |id| Account {
+        user: Some(UserId(id)),
+        ..Account::default()
     };
     let sessions = FetchSessions::new(10);
-    let begun = sessions.begin(&user(1), 0, 0, false, vec![topic("a", &[0])], vec![]);
+    let begun = sessions.begin(user(1), 0, 0, false, vec![topic("a", &[0])], vec![]);
     let context = begun.unwrap();
     assert!(!context.changed_only, "a session begins in full");
     let session = context.session.unwrap();
     let id = session.number;
     session.put_back(context.wants);
-    for other in [user(2), Subject::Anonymous] {
+    for other in [user(2), Account::default()] {
         assert_eq!(
-            sessions.begin(&other, id, 1, false, vec![], vec![]).err(),
+            sessions.begin(other, id, 1, false, vec![], vec![]).err(),
             Some(ResponseError::FetchSessionIdNotFound)
         );
         // Other users can't end it either.
-        let _ = sessions.begin(&other, id, -1, false, vec![topic("a", &[0])], vec![]);
+        let _ = sessions.begin(other, id, -1, false, vec![topic("a", &[0])], vec![]);
     }
-    assert!(sessions.begin(&user(1), id, 1, false, vec![], vec![]).is_ok());
+    assert!(sessions.begin(user(1), id, 1, false, vec![], vec![]).is_ok());
 }
 
 #[test]
@@ -248,7 +245,11 @@ fn topic_names_count_towards_the_memory_of_sessions() {
         .swap_remove(0)
         .with_partitions(vec![FetchPartition::default()]);
     go_on(&sessions, number, 1, vec![long], vec![]).unwrap();
-    assert_eq!(sessions.kept.lock().bytes, 0, "a session that grows too much ends");
+    assert_eq!(
+        sessions.kept.lock().memory.used(),
+        0,
+        "a session that grows too much ends"
+    );
 }
 
 #[test]

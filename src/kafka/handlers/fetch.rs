@@ -102,7 +102,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         endpoints: &[],
     };
     let context = call.shared.sessions.begin(
-        &call.subject,
+        call.shared.auth.account(&call.subject),
         request.session_id,
         request.session_epoch,
         by_id,

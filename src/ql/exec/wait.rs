@@ -18,13 +18,12 @@ use super::start::partitions;
 use auth::Action;
 use std::time::Duration;
 use storage::ids::PartitionId;
-use tokio::sync::TryAcquireError;
 use tokio::time::{Instant, sleep};
 
 /// Pause between two searches of a statement, so that a busy topic is not searched at each append.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
-fn too_many(_: TryAcquireError) -> ErrorKind {
+fn too_many() -> ErrorKind {
     ErrorKind::Unavailable("too many READs wait for messages; try again later".to_owned())
 }
 
@@ -43,12 +42,13 @@ impl ScriptRun<'_> {
         let engine = self.engine;
         let broker = &engine.broker;
         let until = self.waits_until.min(Instant::now() + read.wait.unwrap_or_default());
+        let account = engine.auth.account(&self.caller.subject);
         let mut room = None;
         // A READ that finds messages at once needs no permit.
         let mut permit = None;
         let mut begin_wait = || -> Result<(), ErrorKind> {
             if permit.is_none() {
-                permit = Some(engine.waiting_reads.try_acquire().map_err(too_many)?);
+                permit = Some(engine.waiting_reads.try_take(account, 1).ok_or_else(too_many)?);
             }
             Ok(())
         };
@@ -61,7 +61,7 @@ impl ScriptRun<'_> {
             let topic = rights.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
             if room.is_none() && read.wait.is_some() {
-                room = Some(engine.waits.try_acquire_many(indexes.len() as u32).map_err(too_many)?);
+                room = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
             }
             // If a group is dropped during the wait, its name must not begin to read as a plain reader.
             is_of_group |= queues::is_of_group(&read, topic, &view);

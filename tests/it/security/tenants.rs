@@ -8,13 +8,16 @@ mod offsets;
 mod passwords;
 mod rights;
 mod share_worker;
+mod shares;
 mod tools;
 
 use super::authorization::calls::*;
+use crate::resp::wire::Wire as RespWire;
 use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::*;
+use std::net::TcpStream;
 
 const PASSWORD: &str = "correct horse";
 const PLAIN: &[&str] = &["--kafka-plain-names"];
@@ -47,6 +50,13 @@ impl SharedStore {
 
     fn wire(&self, user: &str) -> Wire {
         Wire::signed_in(self.node.kafka, user, PASSWORD)
+    }
+
+    /// A Redis connection, if the node accepts it and its sign-in.
+    fn try_redis(&self, user: &str) -> Option<RespWire<TcpStream>> {
+        let mut redis = RespWire::connect(self.node.resp);
+        redis.send(&["AUTH", user, PASSWORD]).ok()?;
+        (redis.next()? == "+OK").then_some(redis)
     }
 
     /// Declares a user, and signs in. `rights`: what follows its name.

@@ -58,9 +58,11 @@ async fn fetch(call: &KafkaCall, request: &ShareFetchRequest) -> Result<ShareFet
             session.partitions.remove(&(topic.topic_id, *index));
         }
     }
-    call.peer
-        .share_sessions
-        .reserve(&mut session, &call.shared.share_room)?;
+    call.peer.share_sessions.reserve(
+        &mut session,
+        &call.shared.share_room,
+        call.shared.auth.account(&call.subject),
+    )?;
     for (partition, code) in requested.apply(call, &group, &session.worker).await {
         answers.entry(partition).or_default().acknowledge_error_code = code;
     }

@@ -259,8 +259,7 @@ async fn the_memory_of_waiting_reads_is_limited() {
     let others = store
         .engine
         .waits
-        .acquire_many(MAX_WAITING_PARTITIONS as u32 - 2)
-        .await
+        .try_take(Default::default(), MAX_WAITING_PARTITIONS - 2)
         .unwrap();
     let refused = store.refusal("READ FROM orders WAIT 30s").await;
     assert_eq!(refused, "too many READs wait for messages; try again later");

@@ -11,7 +11,9 @@ use std::net::TcpStream;
 use std::process::Command;
 
 /// The default of `--max-http-connections`.
-const CONNECTIONS: usize = 1_000;
+const CONNECTIONS: usize = 1_200;
+/// The READs of one user of the whole store that may wait.
+const WAITS: usize = CONNECTIONS / 2 * 15 / 16;
 const PASSWORD: &str = "a long enough password";
 
 /// A node with the topic `a.b.t`, the owner `root` and the editor `app`.
@@ -90,7 +92,7 @@ fn silent_connections_take_no_probe_away() {
 fn waiting_reads_take_no_probe_away() {
     let node = node(&[]);
     let read = request("POST /script", "READ FROM a.b.t WAIT 30s");
-    let waiting = open(&node, CONNECTIONS / 2, &read);
+    let waiting = open(&node, WAITS, &read);
     until("they wait", || running_scripts(&node) == waiting.len());
     let _others = open(&node, CONNECTIONS / 2, &read);
     assert_serves_operators(&node);

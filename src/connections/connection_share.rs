@@ -1,0 +1,46 @@
+//! Charges a connection to the database of its user.
+//!
+//! Tenants behind a load balancer have the same address, so the limit of an address is divided like that of the port.
+
+use super::shared_limit::{SharePermit, SharedLimit};
+use cluster::catalog::Account;
+use parking_lot::Mutex;
+use std::sync::OnceLock;
+
+/// A connection must close right after its sign-in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the user or its database has used up its share of the connections, and must close some")]
+pub struct TooManyConnections;
+
+/// What one connection holds of its tenant's shares.
+#[derive(Default)]
+pub struct ConnectionShare {
+    /// Those of the port and of the client's address.
+    pub(super) limits: OnceLock<[SharedLimit; 2]>,
+    permits: Mutex<Vec<SharePermit>>,
+}
+
+impl ConnectionShare {
+    /// Call it after each sign-in. A client that signs out stays charged, because it keeps its connection.
+    ///
+    /// # Errors
+    /// The account has no room for the connection.
+    pub fn charge_to(&self, account: Account) -> Result<(), TooManyConnections> {
+        let mut permits = self.permits.lock();
+        if account == Account::default() || permits.iter().any(|permit| permit.is_for(account)) {
+            return Ok(());
+        }
+        let limits = self.limits.get().into_iter().flatten();
+        let taken: Option<_> = limits.map(|limit| limit.try_take(account, 1)).collect();
+        *permits = taken.ok_or(TooManyConnections)?;
+        Ok(())
+    }
+
+    pub(super) fn is_exceeded(&self) -> bool {
+        self.permits.lock().iter().any(SharePermit::is_above_share)
+    }
+
+    pub(super) fn release(&self) {
+        self.permits.lock().clear();
+    }
+}

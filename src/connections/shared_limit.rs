@@ -1,0 +1,123 @@
+//! Divides a number of connections, waits or sessions among tenants, by the rule of [`Charges::transient_room`].
+//!
+//! A share shrinks while others grow. So the shares of tenants that all want more even out as their permits end.
+
+use cluster::catalog::{Account, Charges};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// A limit of which each database has a share. Clones share it.
+#[derive(Clone, Debug)]
+pub struct SharedLimit {
+    limit: u64,
+    held: Arc<Mutex<Charges>>,
+}
+
+/// A part of a [`SharedLimit`]. Dropping it returns the part.
+#[derive(Debug)]
+pub struct SharePermit {
+    from: SharedLimit,
+    account: Account,
+    amount: u64,
+}
+
+impl SharedLimit {
+    /// All accounts together may hold `limit`.
+    pub fn new(limit: usize) -> Self {
+        Self {
+            limit: limit as u64,
+            held: Arc::default(),
+        }
+    }
+
+    /// Takes `amount` for a user's account. Returns `None` if that exceeds its share.
+    pub fn try_take(&self, account: Account, amount: usize) -> Option<SharePermit> {
+        let (account, amount) = (account.for_transient(), amount as u64);
+        let mut held = self.held.lock();
+        if amount > held.transient_room(account, self.limit)? {
+            return None;
+        }
+        held.add((account, amount));
+        Some(SharePermit {
+            from: self.clone(),
+            account,
+            amount,
+        })
+    }
+
+    /// What all accounts hold.
+    pub fn used(&self) -> usize {
+        self.held.lock().total() as usize
+    }
+}
+
+impl SharePermit {
+    /// What it holds.
+    pub fn amount(&self) -> usize {
+        self.amount as usize
+    }
+
+    pub(super) fn is_for(&self, account: Account) -> bool {
+        self.account == account.for_transient()
+    }
+
+    /// Whether its account holds more than its share, because others have grown.
+    pub fn is_above_share(&self) -> bool {
+        self.from
+            .held
+            .lock()
+            .transient_room(self.account, self.from.limit)
+            .is_none()
+    }
+}
+
+impl Drop for SharePermit {
+    fn drop(&mut self) {
+        self.from.held.lock().remove((self.account, self.amount));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::ids::{DatabaseId, NamespaceId, UserId};
+
+    /// Takes all that a database gets, each permit for another user.
+    fn fill(limit: &SharedLimit, namespace: u32, database: u32) -> Vec<SharePermit> {
+        let account = |user| Account {
+            namespace: Some(NamespaceId(namespace)),
+            database: Some(DatabaseId(database)),
+            user: Some(UserId(user)),
+            is_for_readers: false,
+        };
+        (0..10_000).map_while(|user| limit.try_take(account(user), 1)).collect()
+    }
+
+    #[test]
+    fn a_single_tenant_gets_nearly_all() {
+        let limit = SharedLimit::new(600);
+        assert_eq!(fill(&limit, 1, 1).len(), 526);
+        assert!(limit.try_take(Account::default(), 600).is_some());
+        assert!(limit.try_take(Account::default(), 601).is_none());
+        assert_eq!(fill(&SharedLimit::new(1), 1, 1).len(), 1);
+    }
+
+    #[test]
+    fn further_databases_do_not_raise_the_share_of_a_namespace() {
+        let limit = SharedLimit::new(600);
+        let _held: Vec<_> = (1..100).map(|database| fill(&limit, 1, database)).collect();
+        assert_eq!(limit.used(), 562);
+        assert_eq!(fill(&limit, 2, 100).len(), 32);
+    }
+
+    #[test]
+    fn shares_even_out_as_permits_end() {
+        let limit = SharedLimit::new(600);
+        let mut held = [Vec::new(), Vec::new()];
+        for team in [0, 1].repeat(30) {
+            held[team].clear();
+            held[team] = fill(&limit, team as u32, team as u32);
+        }
+        assert!(held.iter().all(|permits| permits.len() > 260));
+    }
+}
