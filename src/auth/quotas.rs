@@ -3,14 +3,17 @@
 //! Each quota is a token bucket that may go into debt. The connection of a request then waits until the debt is repaid
 //! (KIP-219). A debt is never forgiven. It stays bounded, because requests are refused while it is too large: else each
 //! new connection would add to it.
+//!
+//! A client pays into up to three buckets: its own, that of its user's database, and that of the namespace.
 
 use super::Subject;
-use cluster::catalog::{Catalog, QuotaKind};
+use cluster::catalog::{Catalog, CatalogState, QuotaKind, Scope};
 use metrics::AuthMetrics;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
+use storage::ids::DatabaseId;
 use tokio::time::Instant;
 
 /// A client that was quiet may send the bytes of this time at once.
@@ -21,7 +24,7 @@ const MIN_DELAY: Duration = Duration::from_millis(10);
 const MAX_DELAY: Duration = Duration::from_secs(50);
 /// Keeps the times in range.
 const MAX_CHARGE: Duration = Duration::from_secs(24 * 3600);
-/// Most buckets in use. Further clients of a default quota share one.
+/// Most buckets in use. Further clients of a default quota share one in each database.
 const MAX_BUCKETS: usize = 100_000;
 /// Kafka's name for the user of clients that have not signed in.
 const ANONYMOUS: &str = "ANONYMOUS";
@@ -55,9 +58,12 @@ struct Limit {
     /// Bytes per second.
     rate: u64,
     bucket: u64,
-    /// The bucket for all clients of the quota.
+    /// The bucket for all clients of the quota that have the same scope.
     shared_bucket: u64,
 }
+
+/// The quotas of a client, of its database and of its namespace.
+type Limits = [Option<Limit>; 3];
 
 impl Quotas {
     pub(super) fn new(catalog: Catalog, metrics: AuthMetrics) -> Self {
@@ -71,56 +77,103 @@ impl Quotas {
 
     /// The bytes per second that a client may write or read; `None` if it has no quota.
     pub fn rate(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Option<u64> {
-        self.limit(client, kind).map(|limit| limit.rate)
+        self.limits(client, kind).iter().flatten().map(|limit| limit.rate).min()
     }
 
     /// The time until a client's debt is repaid, at most 50 s. Call it before a request is served.
     pub fn admit(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Result<Duration, AboveQuota> {
-        let debt = self
-            .limit(client, kind)
-            .map(|limit| self.buckets.lock().charge(limit, 0));
-        match debt.unwrap_or_default() {
+        self.admit_to(self.limits(client, kind))
+    }
+
+    /// Counts bytes that a client has written or read. Returns how long its connection must wait, at most 50 s.
+    pub fn charge(&self, client: QuotaClient<'_>, kind: QuotaKind, bytes: usize) -> Duration {
+        self.charge_to(self.limits(client, kind), kind, bytes)
+    }
+
+    /// [`Self::admit`] for what the store itself writes to a database, such as dead letters.
+    pub fn admit_database(&self, database: DatabaseId) -> Result<Duration, AboveQuota> {
+        self.admit_to(self.write_limits(database))
+    }
+
+    /// [`Self::charge`] for the same.
+    pub fn charge_database(&self, database: DatabaseId, bytes: usize) -> Duration {
+        self.charge_to(self.write_limits(database), QuotaKind::Write, bytes)
+    }
+
+    fn admit_to(&self, limits: Limits) -> Result<Duration, AboveQuota> {
+        match self.add_debt(limits, 0) {
             debt if debt > MAX_DELAY => Err(AboveQuota),
             debt if debt < MIN_DELAY => Ok(Duration::ZERO),
             debt => Ok(debt),
         }
     }
 
-    /// Counts bytes that a client has written or read. Returns how long its connection must wait, at most 50 s.
-    pub fn charge(&self, client: QuotaClient<'_>, kind: QuotaKind, bytes: usize) -> Duration {
-        let Some(limit) = self.limit(client, kind) else {
-            return Duration::ZERO;
-        };
-        let delay = self.buckets.lock().charge(limit, bytes);
+    fn charge_to(&self, limits: Limits, kind: QuotaKind, bytes: usize) -> Duration {
+        let delay = self.add_debt(limits, bytes);
         if delay < MIN_DELAY {
             return Duration::ZERO;
         }
-        let label = match kind {
-            QuotaKind::Write => [("quota", "write")],
-            QuotaKind::Read => [("quota", "read")],
-        };
+        let label = [("quota", if kind == QuotaKind::Read { "read" } else { "write" })];
         self.metrics.throttled_requests.get_or_create(&label).inc();
         delay.min(MAX_DELAY)
     }
 
-    fn limit(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Option<Limit> {
+    /// Returns the largest of the debts.
+    fn add_debt(&self, limits: Limits, bytes: usize) -> Duration {
+        let debts = limits
+            .into_iter()
+            .flatten()
+            .map(|limit| self.buckets.lock().charge(limit, bytes));
+        debts.max().unwrap_or_default()
+    }
+
+    fn limits(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Limits {
         let view = self.catalog.view();
-        let user = match client.subject {
-            _ if !view.has_quotas() => return None,
-            Subject::LocalShell => return None,
-            Subject::Anonymous => ANONYMOUS,
-            Subject::User(user) => &user.name,
+        let (user, scope) = match client.subject {
+            _ if !view.has_quotas() => return Limits::default(),
+            Subject::LocalShell => return Limits::default(),
+            Subject::Anonymous => (ANONYMOUS, Scope::Store),
+            Subject::User(user) => (
+                &*user.name,
+                view.user(&user.name).map_or(Scope::Store, |user| user.scope),
+            ),
         };
-        let (entity, rate) = view.quota(kind, user, client.id)?;
-        let names = (
-            entity.user.as_ref().and(Some(user)),
-            entity.client.as_ref().and(client.id),
-        );
-        Some(Limit {
-            rate,
-            // With the rate in the key, a changed quota starts without the debt of the old one.
-            bucket: self.hasher.hash_one((kind, rate, names)),
-            shared_bucket: self.hasher.hash_one((kind, rate, &entity, "shared")),
+        let own = view.quota(kind, user, client.id).map(|(entity, rate)| {
+            let names = (
+                entity.user.as_ref().and(Some(user)),
+                entity.client.as_ref().and(client.id),
+            );
+            Limit {
+                rate,
+                // With the rate in the key, a changed quota starts without the debt of the old one. With the scope, a team
+                // can't use up the quota of another team's client id.
+                bucket: self.hasher.hash_one((kind, rate, scope, names)),
+                shared_bucket: self.hasher.hash_one((kind, rate, scope, &entity, "shared")),
+            }
+        });
+        let [database, namespace] = self.scope_limits(&view, scope, kind);
+        [own, database, namespace]
+    }
+
+    fn write_limits(&self, database: DatabaseId) -> Limits {
+        let [database, namespace] =
+            self.scope_limits(&self.catalog.view(), Scope::Database(database), QuotaKind::Write);
+        [None, database, namespace]
+    }
+
+    fn scope_limits(&self, view: &CatalogState, inner: Scope, kind: QuotaKind) -> [Option<Limit>; 2] {
+        let scopes = [
+            inner.database().map(Scope::Database),
+            view.namespace_of(inner).map(Scope::Namespace),
+        ];
+        scopes.map(|scope| {
+            let rate = view.scope_quota(kind, scope?)?;
+            let bucket = self.hasher.hash_one((kind, rate, scope?));
+            Some(Limit {
+                rate,
+                bucket,
+                shared_bucket: bucket,
+            })
         })
     }
 }

@@ -2,7 +2,8 @@
 
 use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use super::ranges::{Ranges, not_leader};
-use super::{AppendBatch, AppendError, Appended};
+use super::{AppendBatch, AppendError, Appended, StorageUse};
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::raft::ProposeError;
 use metrics::{BrokerMetrics, InProgress, Timer};
@@ -79,6 +80,7 @@ pub struct Appender {
     ranges: Arc<Ranges>,
     clock: Arc<Clock>,
     metrics: Arc<BrokerMetrics>,
+    pub(super) storage: Arc<ArcSwap<StorageUse>>,
     /// Counts the appends that succeeded.
     pub totals: Arc<AppendTotals>,
 }
@@ -90,6 +92,7 @@ impl Appender {
             ranges,
             clock,
             metrics,
+            storage: Arc::default(),
             totals,
         }
     }
@@ -112,7 +115,7 @@ impl Appender {
         let in_flight = InProgress::new(&self.metrics.append_in_flight_bytes, bytes);
         let mut answers: Vec<Option<Answer>> = vec![None; count];
         let mut pending = SmallVec::<[_; 2]>::new();
-        for group in self.group(batches) {
+        for group in self.group(batches, &mut answers) {
             let command = Payload::new(RangeCommand::Append(group.append).encode(), group.parts);
             match self.ranges.submit(group.range, command).await {
                 Ok(answer) => pending.push((group.range, group.slots, answer)),
@@ -137,7 +140,8 @@ impl Appender {
         }
     }
 
-    fn group(&self, batches: Vec<AppendBatch>) -> SmallVec<[RangeAppend; 2]> {
+    /// Batches beyond a storage quota get their answer instead of a group.
+    fn group(&self, batches: Vec<AppendBatch>, answers: &mut [Option<Answer>]) -> SmallVec<[RangeAppend; 2]> {
         let append_ms = self.clock.now_ms();
         // If the members' clocks disagree, the stamp may be far ahead. A producer that is forgotten too early could store
         // its retries twice.
@@ -145,8 +149,13 @@ impl Appender {
         let count = batches.len();
         let mut groups = SmallVec::<[RangeAppend; 2]>::new();
         let catalog = self.ranges.catalog.view();
+        let storage = self.storage.load();
         for (index, batch) in batches.into_iter().enumerate() {
             let topic = catalog.topic_by_id(batch.partition.topic);
+            if topic.is_some_and(|topic| storage.refuses(topic, &catalog)) {
+                answers[index] = Some(Err(AppendError::StorageQuota));
+                continue;
+            }
             // A split may have changed the range since the caller looked up the topic.
             let current = topic.and_then(|topic| topic.partitions.get(batch.partition.index as usize));
             let range = current.copied().unwrap_or(batch.range);

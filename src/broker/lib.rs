@@ -72,6 +72,7 @@ use upkeep::repair::Repairer;
 use upkeep::retention::Retention;
 use upkeep::scrub::Scrubber;
 use upkeep::space::SpaceWatch;
+use upkeep::storage_quotas::StorageMeter;
 
 pub use append::{AppendTotals, Appender};
 pub use archive::{ArchiveAccess, ChangedReaders, LedRange};
@@ -97,6 +98,7 @@ pub use recovery::recover_child;
 pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader};
 pub use upkeep::repair::read_chunk;
 pub use upkeep::scrub::{ScrubConfig, ScrubProgress};
+pub use upkeep::storage_quotas::StorageUse;
 
 /// A batch that passed `record::validate` and may be stored.
 #[derive(Clone, Debug)]
@@ -162,6 +164,9 @@ pub enum AppendError {
     /// Rejected: fewer copies would have the batch than the topic's `min.insync.replicas` promises (Kafka 19).
     #[error("the partition has too few copies for min.insync.replicas; try again when its new copies are complete")]
     NotEnoughReplicas,
+    /// Rejected: the topic's database or namespace has reached its storage quota (Kafka 56).
+    #[error("the database or its namespace has reached its storage quota; delete records, or have the quota raised")]
+    StorageQuota,
 }
 
 /// A change of what is stored about a reader, applied atomically.
@@ -454,6 +459,13 @@ impl Broker {
             logs: logs.clone(),
             queries: self.queries.clone(),
         };
+        let meter = StorageMeter {
+            catalog: catalog.clone(),
+            queries: self.queries.clone(),
+            measured: self.appender.storage.clone(),
+            sizes: Default::default(),
+        };
+        self.spawn("storage-quotas", meter.run());
         self.spawn(
             "retention",
             self.retention().run(config.retention_interval, clock.clone()),
@@ -516,6 +528,11 @@ impl Broker {
     /// A time that has passed for certain, even if a member's clock is wrong. Use it to delete by age.
     pub fn passed_ms(&self) -> i64 {
         self.parts.clock.surely_passed_ms()
+    }
+
+    /// What the databases and namespaces with a storage quota hold.
+    pub fn storage_use(&self) -> Arc<StorageUse> {
+        self.appender.storage.load_full()
     }
 
     /// The broker's metrics.

@@ -6,3 +6,4 @@ pub(super) mod repair;
 pub(super) mod retention;
 pub(super) mod scrub;
 pub(super) mod space;
+pub(super) mod storage_quotas;

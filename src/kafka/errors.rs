@@ -95,6 +95,8 @@ pub(crate) fn append(error: &AppendError) -> ResponseError {
         // Kafka 4.3.1 answers a duplicate older than five batches with 45.
         AppendError::DuplicateSequence => ResponseError::OutOfOrderSequenceNumber,
         AppendError::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
+        // The batch may repeat one that is stored, so the error must not be final.
+        AppendError::StorageQuota => ResponseError::KafkaStorageError,
         AppendError::Gone => ResponseError::UnknownTopicOrPartition,
     }
 }

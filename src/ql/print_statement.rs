@@ -350,6 +350,7 @@ impl Display for Administration {
                 changes.iter().try_for_each(|(kind, rate)| match kind {
                     QuotaKind::Write => clause_or_none(f, "WRITE", *rate),
                     QuotaKind::Read => clause_or_none(f, "READ", *rate),
+                    QuotaKind::Storage => clause_or_none(f, "STORAGE", *rate),
                 })
             }
             Self::Grant(grant) => grant.print(f, "GRANT", "TO"),
@@ -441,7 +442,12 @@ pub(crate) fn quota_entity(entity: &QuotaEntity) -> String {
         QuotaName::Default => "DEFAULT CLIENT".to_owned(),
         QuotaName::Named(id) => format!("CLIENT {}", Quoted(id)),
     });
-    user.chain(client).collect::<Vec<_>>().join(" ")
+    let scope = entity.scope.iter().map(|scope| match scope {
+        ScopeName::Store => "STORE".to_owned(),
+        ScopeName::Namespace(name) => format!("NAMESPACE {}", Identifier(name)),
+        ScopeName::Database { namespace, name } => format!("DATABASE {}.{}", Identifier(namespace), Identifier(name)),
+    });
+    scope.chain(user).chain(client).collect::<Vec<_>>().join(" ")
 }
 
 /// ` KEYWORD value` or ` KEYWORD NONE`.

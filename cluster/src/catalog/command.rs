@@ -78,7 +78,7 @@ pub enum TopicChange {
 }
 
 /// The scope of a user's role, by name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs)]
 pub enum ScopeName {
@@ -258,7 +258,7 @@ pub enum CatalogCommand {
     Grant { user: UserRef, grants: Vec<Grant> },
     /// Removes those of the grants that the user has.
     Revoke { user: UserRef, grants: Vec<Grant> },
-    /// Sets or removes quotas, in bytes per second.
+    /// Sets or removes quotas.
     AlterQuota {
         entity: QuotaEntity,
         changes: Vec<(QuotaKind, Option<u64>)>,

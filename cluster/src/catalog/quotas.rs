@@ -1,6 +1,9 @@
-//! Byte-rate quotas for users and client ids (KIP-13, KIP-55).
+//! Byte-rate quotas for users and client ids (KIP-13, KIP-55), and quotas of rates and storage for databases and
+//! namespaces.
 
+use super::command::ScopeName;
 use super::error::{CatalogError, ObjectKind};
+use super::model::Scope;
 use super::names::check_name;
 use super::state::CatalogState;
 use serde::{Deserialize, Serialize};
@@ -19,6 +22,8 @@ pub enum QuotaKind {
     Write,
     /// Kafka's `consumer_byte_rate`.
     Read,
+    /// The bytes of records in a database or namespace. One copy of each partition counts.
+    Storage,
 }
 
 /// The users or client ids that a quota is for.
@@ -34,19 +39,33 @@ pub enum QuotaName {
 /// The clients that a quota is for. They share the rate across a part that is `None`. At least one part is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
+    /// Their database or namespace, without another part. It is a name, so a drop and a new declaration keep the quota.
+    /// As the first field, it sorts these entities behind all others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<ScopeName>,
     /// Their user.
     pub user: Option<QuotaName>,
     /// Their client id.
     pub client: Option<QuotaName>,
 }
 
-/// The quotas of an entity, in bytes per second on each member. Each is at least 1.
+/// The quotas of an entity: rates in bytes per second on each member, storage in bytes. Each is at least 1.
 pub type QuotaRates = BTreeMap<QuotaKind, u64>;
 
 impl QuotaEntity {
+    /// All users of a database or namespace together.
+    pub fn of_scope(scope: ScopeName) -> Self {
+        Self {
+            scope: Some(scope),
+            ..Self::default()
+        }
+    }
+
     fn check(&self) -> Result<(), CatalogError> {
         let invalid = |why: String| Err(CatalogError::InvalidValue(why));
         match (&self.user, &self.client) {
+            (None, None) if self.scope.as_ref().is_some_and(|scope| *scope != ScopeName::Store) => Ok(()),
+            _ if self.scope.is_some() => invalid("a quota is for a database, a namespace, or clients".to_owned()),
             (None, None) => invalid("a quota needs a user or a client id".to_owned()),
             (_, Some(QuotaName::Named(id))) if id.is_empty() || id.len() > MAX_CLIENT_ID => {
                 invalid(format!("a client id in a quota has 1 to {MAX_CLIENT_ID} bytes"))
@@ -68,6 +87,27 @@ impl CatalogState {
         !self.quotas.is_empty()
     }
 
+    /// The quota of exactly this database or namespace.
+    pub fn scope_quota(&self, kind: QuotaKind, scope: Scope) -> Option<u64> {
+        if self.quotas.get_max().is_none_or(|(last, _)| last.scope.is_none()) {
+            return None;
+        }
+        let namespace = self.namespace_by_id(self.namespace_of(scope)?)?.name.clone();
+        let name = match scope.database() {
+            Some(id) => ScopeName::Database {
+                namespace,
+                name: self.database_by_id(id)?.name.clone(),
+            },
+            None => ScopeName::Namespace(namespace),
+        };
+        self.quotas.get(&QuotaEntity::of_scope(name))?.get(&kind).copied()
+    }
+
+    /// The database or namespace of an entity, if it has one and that is declared.
+    pub fn quota_scope(&self, entity: &QuotaEntity) -> Option<Scope> {
+        self.find_scope(entity.scope.as_ref()?).ok()
+    }
+
     /// The most specific quota of a client, and its entity. The user decides before the client id, and a name before
     /// the default (KIP-55). `client`: `None` if the protocol has no client ids.
     pub fn quota(&self, kind: QuotaKind, user: &str, client: Option<&str>) -> Option<(QuotaEntity, u64)> {
@@ -75,10 +115,17 @@ impl CatalogState {
             let names = name.map(|name| [QuotaName::Named(name.to_owned()), QuotaName::Default]);
             names.into_iter().flatten().map(Some).chain([None])
         }
+        if self.quotas.get_min().is_none_or(|(first, _)| first.scope.is_some()) {
+            return None;
+        }
         candidates(Some(user)).find_map(|user| {
             candidates(client).find_map(|client| {
                 let user = user.clone();
-                let entity = QuotaEntity { user, client };
+                let entity = QuotaEntity {
+                    scope: None,
+                    user,
+                    client,
+                };
                 let rate = *self.quotas.get(&entity)?.get(&kind)?;
                 Some((entity, rate))
             })
@@ -91,6 +138,18 @@ impl CatalogState {
         changes: Vec<(QuotaKind, Option<u64>)>,
     ) -> Result<(), CatalogError> {
         entity.check()?;
+        match &entity.scope {
+            // The quota of a dropped database can only be removed.
+            Some(_) if self.quotas.contains_key(&entity) && changes.iter().all(|(_, value)| value.is_none()) => {}
+            Some(scope) => {
+                self.find_scope(scope)?;
+            }
+            None if changes.iter().any(|(kind, _)| *kind == QuotaKind::Storage) => {
+                let why = "only a database or a namespace can have a storage quota";
+                return Err(CatalogError::InvalidValue(why.to_owned()));
+            }
+            None => {}
+        }
         let mut rates = self.quotas.remove(&entity).unwrap_or_default();
         for (kind, rate) in changes {
             match rate {
@@ -104,7 +163,7 @@ impl CatalogState {
         }
         if self.quotas.len() > MAX_ENTITIES {
             return Err(CatalogError::InvalidValue(format!(
-                "{MAX_ENTITIES} users and client ids have quotas, which is the limit; use default quotas instead"
+                "{MAX_ENTITIES} users, client ids and databases have quotas, which is the limit; remove some"
             )));
         }
         Ok(())
@@ -122,7 +181,11 @@ mod tests {
             "*" => Some(QuotaName::Default),
             name => Some(QuotaName::Named(name.to_owned())),
         });
-        QuotaEntity { user, client }
+        QuotaEntity {
+            scope: None,
+            user,
+            client,
+        }
     }
 
     fn set(state: &mut CatalogState, entity: QuotaEntity, rate: Option<u64>) -> Result<(), CatalogError> {

@@ -49,7 +49,10 @@ pub(crate) async fn describe_client_quotas(
     if checked.is_ok() {
         call.answer.reserve(state.quotas().count() * ENTITY_BYTES).await?;
     }
-    let found = state.quotas().filter(|(entity, _)| matches(&request, entity));
+    // Kafka's clients know no entity type for a database.
+    let found = state
+        .quotas()
+        .filter(|(entity, _)| entity.scope.is_none() && matches(&request, entity));
     let entries = checked.is_ok().then(|| found.map(describe).collect());
     let (code, message) = AdminError::fields(checked);
     Ok(DescribeClientQuotasResponse::default()

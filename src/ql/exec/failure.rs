@@ -74,6 +74,7 @@ impl From<AppendError> for ErrorKind {
         match error {
             AppendError::Propose(error) => error.into(),
             AppendError::Gone | AppendError::NotEnoughReplicas => Self::Retry(error.to_string()),
+            AppendError::StorageQuota => Self::NoRoom(error.to_string()),
             // Only idempotent producers get these errors, and a script is none.
             AppendError::OutOfOrderSequence { .. }
             | AppendError::InvalidProducerEpoch { .. }

@@ -129,7 +129,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
         Info::Backup(at) => info_backup(engine, at, rights).await?,
         Info::Quotas => {
             rights.may(Action::Describe, AccessTarget::Store, "the store")?;
-            info_quotas(rights.state)
+            info_quotas(rights.state, &broker.storage_use())
         }
         Info::Users => {
             rights.administers_users("users")?;

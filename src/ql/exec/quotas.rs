@@ -9,6 +9,7 @@ use super::super::print_statement::quota_entity;
 use super::super::value::{Object, Value};
 use super::Engine;
 use auth::{AboveQuota, Caller, QuotaClient, Subject};
+use broker::StorageUse;
 use cluster::catalog::{CatalogState, QuotaKind};
 use std::time::Duration;
 
@@ -69,12 +70,15 @@ pub(super) fn charge_read(engine: &Engine, subject: &Subject, bytes: usize) {
     engine.auth.quotas.charge(client, QuotaKind::Read, bytes);
 }
 
-pub(super) fn info_quotas(state: &CatalogState) -> Value {
+pub(super) fn info_quotas(state: &CatalogState, storage: &StorageUse) -> Value {
     let rows = state.quotas().map(|(entity, rates)| {
         let rate = |kind| Value::from(rates.get(&kind).copied());
+        let stored = state.quota_scope(entity).and_then(|scope| storage.bytes(scope));
         Value::object([
             ("for", quota_entity(entity).into()),
             ("read", rate(QuotaKind::Read)),
+            ("storage", rate(QuotaKind::Storage)),
+            ("stored", stored.into()),
             ("write", rate(QuotaKind::Write)),
         ])
     });

@@ -3,24 +3,39 @@
 use super::super::ast::Administration;
 use super::super::error::Error;
 use super::Parser;
-use cluster::catalog::{ObjectKind, QuotaEntity, QuotaKind, QuotaName};
+use cluster::catalog::{ObjectKind, QuotaEntity, QuotaKind, QuotaName, ScopeName};
 
 impl Parser<'_> {
     pub(super) fn alter_quota(&mut self) -> Result<Administration, Error> {
         self.expect("FOR")?;
         let entity = self.quota_entity()?;
-        let (mut write, mut read) = (None, None);
+        let (mut write, mut read, mut storage) = (None, None, None);
         let rate = |parser: &mut Self| parser.or_none(|parser| parser.count(1, i64::MAX as u64));
-        while self.clause(&mut write, "WRITE", rate)? || self.clause(&mut read, "READ", rate)? {}
-        let given = [(QuotaKind::Write, write), (QuotaKind::Read, read)].into_iter();
+        while self.clause(&mut write, "WRITE", rate)?
+            || self.clause(&mut read, "READ", rate)?
+            || self.clause(&mut storage, "STORAGE", rate)?
+        {}
+        let given = [
+            (QuotaKind::Write, write),
+            (QuotaKind::Read, read),
+            (QuotaKind::Storage, storage),
+        ]
+        .into_iter();
         let changes: Vec<_> = given.filter_map(|(kind, rate)| Some((kind, rate?))).collect();
         if changes.is_empty() {
-            return Err(self.unexpected("WRITE or READ, and the bytes per second"));
+            return Err(self.unexpected("WRITE or READ and the bytes per second, or STORAGE and the bytes"));
         }
         Ok(Administration::AlterQuota { entity, changes })
     }
 
     fn quota_entity(&mut self) -> Result<QuotaEntity, Error> {
+        if self.eat("NAMESPACE")? {
+            let name = self.name(ObjectKind::Namespace)?;
+            return Ok(QuotaEntity::of_scope(ScopeName::Namespace(name)));
+        }
+        if self.eat("DATABASE")? {
+            return self.database_scope().map(QuotaEntity::of_scope);
+        }
         let mut entity = QuotaEntity::default();
         loop {
             let is_default = self.eat("DEFAULT")?;
@@ -36,8 +51,11 @@ impl Parser<'_> {
             if self.clause(&mut entity.user, "USER", user)? || self.clause(&mut entity.client, "CLIENT", client)? {
                 continue;
             }
-            if is_default || entity == QuotaEntity::default() {
+            if is_default {
                 return Err(self.unexpected("USER or CLIENT"));
+            }
+            if entity == QuotaEntity::default() {
+                return Err(self.unexpected("DATABASE, NAMESPACE, USER or CLIENT"));
             }
             return Ok(entity);
         }

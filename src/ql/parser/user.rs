@@ -49,6 +49,11 @@ impl Parser<'_> {
             return self.name(ObjectKind::Namespace).map(ScopeName::Namespace);
         }
         self.eat("DATABASE")?;
+        self.database_scope()
+    }
+
+    /// `namespace.database`.
+    pub(super) fn database_scope(&mut self) -> Result<ScopeName, Error> {
         let namespace = self.name(ObjectKind::Namespace)?;
         self.expect_mark('.')?;
         let name = self.name(ObjectKind::Database)?;

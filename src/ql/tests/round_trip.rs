@@ -217,12 +217,29 @@ fn quota() -> impl Strategy<Value = Administration> {
     use cluster::catalog::{QuotaEntity, QuotaKind, QuotaName};
     let name = |name: Option<String>| name.map_or(QuotaName::Default, QuotaName::Named);
     let entity = (of(of(user()).prop_map(name)), of(of(text()).prop_map(name)))
-        .prop_map(|(user, client)| QuotaEntity { user, client })
+        .prop_map(|(user, client)| QuotaEntity {
+            scope: None,
+            user,
+            client,
+        })
         .prop_filter("has a part", |entity| *entity != QuotaEntity::default());
-    let rate = || of(1..=i64::MAX as u64);
-    (entity, rate(), rate(), 0..2usize).prop_map(|(entity, write, read, skipped)| Administration::AlterQuota {
+    let entity = prop_oneof![
         entity,
-        changes: [(QuotaKind::Write, write), (QuotaKind::Read, read)][skipped..].to_vec(),
+        self::name().prop_map(|name| QuotaEntity::of_scope(ScopeName::Namespace(name))),
+        (self::name(), self::name())
+            .prop_map(|(namespace, name)| QuotaEntity::of_scope(ScopeName::Database { namespace, name })),
+    ];
+    let rate = || of(1..=i64::MAX as u64);
+    (entity, rate(), rate(), rate(), 0..3usize).prop_map(|(entity, write, read, storage, skipped)| {
+        Administration::AlterQuota {
+            entity,
+            changes: [
+                (QuotaKind::Write, write),
+                (QuotaKind::Read, read),
+                (QuotaKind::Storage, storage),
+            ][skipped..]
+                .to_vec(),
+        }
     })
 }
 

@@ -6,6 +6,7 @@ mod groups;
 mod largest_requests;
 mod offsets;
 mod passwords;
+mod quotas;
 mod rights;
 mod share_worker;
 mod shares;

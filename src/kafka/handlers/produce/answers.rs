@@ -122,7 +122,8 @@ pub(super) fn fill(
             }
             Some(Err(error)) => {
                 let code = error_code(call, &batch, &error);
-                if let (AppendError::Propose(_) | AppendError::NotEnoughReplicas, Some(sequenced)) = (&error, sequenced)
+                if let AppendError::Propose(_) | AppendError::NotEnoughReplicas | AppendError::StorageQuota = &error
+                    && let Some(sequenced) = sequenced
                 {
                     known.refused(sequenced);
                 }

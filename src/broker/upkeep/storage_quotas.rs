@@ -1,0 +1,129 @@
+//! Measures the databases and namespaces that have a storage quota.
+//!
+//! Each member asks the leaders for the sizes of the partitions, in the background. An append only looks at the last
+//! result, so a database can exceed its quota by what it writes between two measurements.
+
+use crate::{OffsetQuery, PartitionQuery, Queries};
+use arc_swap::ArcSwap;
+use cluster::catalog::{Catalog, CatalogState, QuotaKind, Scope, Topic};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::next_tick;
+use storage::ids::PartitionId;
+use tokio::time::{sleep, sleep_until};
+
+/// The time between two measurements.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Most partitions in one query.
+const MAX_QUERIES: usize = 1000;
+/// The pause after a query of that size, so that many partitions take little CPU time.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The last measurement of the databases and namespaces that have a storage quota.
+#[derive(Debug, Default)]
+pub struct StorageUse {
+    bytes: BTreeMap<Scope, u64>,
+    /// Those that have reached their quota.
+    full: BTreeSet<Scope>,
+}
+
+impl StorageUse {
+    /// The bytes of records in one copy of each partition; `None` if the scope was not measured.
+    pub fn bytes(&self, scope: Scope) -> Option<u64> {
+        self.bytes.get(&scope).copied()
+    }
+
+    /// Whether the topic takes no more records. A quota that was raised since the measurement counts at once.
+    pub(crate) fn refuses(&self, topic: &Topic, catalog: &CatalogState) -> bool {
+        scopes_of(topic).into_iter().any(|scope| {
+            self.full.contains(&scope)
+                && catalog
+                    .scope_quota(QuotaKind::Storage, scope)
+                    .is_some_and(|quota| self.bytes[&scope] >= quota)
+        })
+    }
+}
+
+fn scopes_of(topic: &Topic) -> [Scope; 2] {
+    [Scope::Database(topic.database), Scope::Namespace(topic.namespace)]
+}
+
+/// Keeps a [`StorageUse`] current.
+pub(crate) struct StorageMeter {
+    pub catalog: Catalog,
+    pub queries: Queries,
+    pub measured: Arc<ArcSwap<StorageUse>>,
+    /// A partition without a leader counts with its last known size.
+    pub sizes: BTreeMap<PartitionId, u64>,
+}
+
+impl StorageMeter {
+    /// Runs until it is dropped.
+    pub async fn run(mut self) {
+        loop {
+            sleep_until(next_tick(INTERVAL)).await;
+            let catalog = self.catalog.view();
+            let quotas = storage_quotas(&catalog);
+            let bytes = self.measure(&catalog, &quotas).await;
+            let full: BTreeSet<Scope> = quotas
+                .keys()
+                .copied()
+                .filter(|scope| bytes[scope] >= quotas[scope])
+                .collect();
+            for scope in full.difference(&self.measured.load().full) {
+                let topics = catalog.name_prefix(*scope);
+                tracing::warn!(
+                    quota = quotas[scope],
+                    "storage quota reached: writes to {topics}* are refused"
+                );
+            }
+            self.measured.store(Arc::new(StorageUse { bytes, full }));
+        }
+    }
+
+    /// The bytes in each scope of `quotas`.
+    async fn measure(&mut self, catalog: &CatalogState, quotas: &BTreeMap<Scope, u64>) -> BTreeMap<Scope, u64> {
+        let known = std::mem::take(&mut self.sizes);
+        let mut bytes: BTreeMap<Scope, u64> = quotas.keys().map(|scope| (*scope, 0)).collect();
+        for queries in size_queries(catalog, quotas).chunks(MAX_QUERIES) {
+            let answers = self.queries.query_offsets(queries.to_vec()).await;
+            for (query, answer) in queries.iter().zip(answers) {
+                let size = match answer {
+                    Ok(answer) => answer.offsets.size,
+                    Err(_) => known.get(&query.id()).copied().unwrap_or(0),
+                };
+                self.sizes.insert(query.id(), size);
+                for scope in scopes_of(&query.topic) {
+                    bytes.entry(scope).and_modify(|sum| *sum += size);
+                }
+            }
+            if queries.len() == MAX_QUERIES {
+                sleep(PAUSE).await;
+            }
+        }
+        bytes
+    }
+}
+
+fn storage_quotas(catalog: &CatalogState) -> BTreeMap<Scope, u64> {
+    catalog
+        .quotas()
+        .filter_map(|(entity, values)| Some((catalog.quota_scope(entity)?, *values.get(&QuotaKind::Storage)?)))
+        .collect()
+}
+
+/// A query for each partition that counts towards one of the quotas.
+fn size_queries(catalog: &CatalogState, quotas: &BTreeMap<Scope, u64>) -> Vec<PartitionQuery> {
+    if quotas.is_empty() {
+        return Vec::new();
+    }
+    catalog
+        .topics()
+        .filter(|topic| scopes_of(topic).iter().any(|scope| quotas.contains_key(scope)))
+        .flat_map(|topic| {
+            (0..topic.partitions.len() as u32)
+                .map(move |index| PartitionQuery::new(topic, index, OffsetQuery::Unconfirmed))
+        })
+        .collect()
+}
