@@ -145,8 +145,8 @@ impl Quotas {
             );
             Limit {
                 rate,
-                // With the rate in the key, a changed quota starts without the debt of the old one. With the scope, a team
-                // can't use up the quota of another team's client id.
+                // With the rate in the key, a changed quota starts without the debt of the old one. With the scope,
+                // a team can't use up the quota of another team's client id.
                 bucket: self.hasher.hash_one((kind, rate, scope, names)),
                 shared_bucket: self.hasher.hash_one((kind, rate, scope, &entity, "shared")),
             }

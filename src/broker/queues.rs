@@ -82,7 +82,7 @@ pub enum QueueError {
     #[error("the member does not hold these records; their locks may have expired")]
     NotHeld = 3,
     /// Rejected: the queue's account has used up its memory.
-    #[error("this user's groups have too many unfinished records or consumers; acknowledge or delete some")]
+    #[error("the database's groups have too many unfinished records or consumers; acknowledge or delete some")]
     NoRoom = 4,
     /// Rejected: a disk is full.
     #[error("the disk is full")]

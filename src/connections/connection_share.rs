@@ -27,7 +27,7 @@ impl ConnectionShare {
     /// The account has no room for the connection.
     pub fn charge_to(&self, account: Account) -> Result<(), TooManyConnections> {
         let mut permits = self.permits.lock();
-        if account == Account::default() || permits.iter().any(|permit| permit.is_for(account)) {
+        if account == Account::default() || permits.iter().any(|permit| permit.account == account.for_transient()) {
             return Ok(());
         }
         let limits = self.limits.get().into_iter().flatten();
@@ -36,8 +36,13 @@ impl ConnectionShare {
         Ok(())
     }
 
-    pub(super) fn is_exceeded(&self) -> bool {
-        self.permits.lock().iter().any(SharePermit::is_above_share)
+    /// Its account, if that holds more than its share.
+    pub(super) fn exceeded_by(&self) -> Option<Account> {
+        let permits = self.permits.lock();
+        permits
+            .iter()
+            .find(|permit| permit.is_above_share())
+            .map(|permit| permit.account)
     }
 
     pub(super) fn release(&self) {

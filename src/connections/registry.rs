@@ -187,11 +187,21 @@ impl ConnectionRegistry {
         if self.shares.used() < self.limits.connections.min(self.limits.per_address) / 2 {
             return;
         }
-        let mut surplus: Vec<_> = self.open.lock().by_number.values().cloned().collect();
-        surplus.retain(|(activity, _)| activity.share.is_exceeded());
-        surplus.sort_by_cached_key(|(activity, _)| (activity.open() > 0, activity.evictable_since()));
-        for (activity, close) in surplus {
-            if activity.share.is_exceeded() {
+        let open: Vec<_> = self.open.lock().by_number.values().cloned().collect();
+        let mut by_account = BTreeMap::<_, Vec<_>>::new();
+        for (activity, close) in open {
+            if let Some(account) = activity.share.exceeded_by() {
+                by_account.entry(account).or_default().push((activity, close));
+            }
+        }
+        let mut tenants: Vec<_> = by_account.into_values().collect();
+        // If a namespace is above its share, so are all its databases. The largest must make way, not its neighbours.
+        tenants.sort_by_key(|connections| Reverse(connections.len()));
+        for connections in &mut tenants {
+            connections.sort_by_cached_key(|(activity, _)| (activity.open() > 0, activity.evictable_since()));
+        }
+        for (activity, close) in tenants.into_iter().flatten() {
+            if activity.share.exceeded_by().is_some() {
                 activity.share.release();
                 close.cancel();
                 self.closed(CloseReason::Share);
@@ -280,8 +290,8 @@ impl OpenConnections {
         }
     }
 
-    /// The same for the oldest silent connection that has not signed in. No tenant pays for those, so they must not fill
-    /// the room that the shares leave.
+    /// The same for the oldest silent connection that has not signed in. No tenant pays for those, so they must not
+    /// fill the room that the shares leave.
     fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
         self.forget_admitted();
         let evicted = self.newcomers.iter().find(|(_, (address, (activity, _)))| {

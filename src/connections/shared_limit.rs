@@ -17,7 +17,7 @@ pub struct SharedLimit {
 #[derive(Debug)]
 pub struct SharePermit {
     from: SharedLimit,
-    account: Account,
+    pub(super) account: Account,
     amount: u64,
 }
 
@@ -55,10 +55,6 @@ impl SharePermit {
     /// What it holds.
     pub fn amount(&self) -> usize {
         self.amount as usize
-    }
-
-    pub(super) fn is_for(&self, account: Account) -> bool {
-        self.account == account.for_transient()
     }
 
     /// Whether its account holds more than its share, because others have grown.

@@ -4,7 +4,7 @@
 //! takes all it can still leaves room. The same rule divides the share of a namespace among its databases, and that of
 //! a database among its users. So a tenant gains nothing by declaring more of those.
 //!
-//! Connections and waits end soon, or can be ended. So a tenant may take more of those: see [`Charges::transient_room`].
+//! Connections and waits end soon, or can be ended. So a tenant may take more of those: [`Charges::transient_room`].
 
 use super::error::CatalogError;
 use super::model::{Scope, User};
@@ -162,8 +162,8 @@ impl CatalogState {
         }
     }
 
-    /// The account of a new queue: its creator's share in the database of its topic. So the queues of one database can't
-    /// stop those of another, whoever has created them.
+    /// The account of a new queue: its creator's share in the database of its topic. So the queues of one database
+    /// can't stop those of another, whoever has created them.
     pub(super) fn queue_account(&self, queue: &Queue) -> Account {
         self.topic_by_id(queue.topic).map_or(queue.account, |topic| Account {
             user: queue.account.user,

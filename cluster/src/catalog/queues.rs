@@ -27,8 +27,8 @@ pub struct Queue {
     /// Set if a Redis client has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_start: Option<StreamStart>,
-    /// Who pays for the declaration, and for the unfinished records. Propose the creator's account: the catalog moves it
-    /// into the database of the topic.
+    /// Who pays for the declaration, and for the unfinished records. Propose the creator's account: the catalog moves
+    /// it into the database of the topic.
     pub account: Account,
 }
 

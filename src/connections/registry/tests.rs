@@ -1,5 +1,7 @@
 use super::*;
+use cluster::catalog::Account;
 use std::time::Duration;
+use storage::ids::{DatabaseId, NamespaceId};
 
 fn registry(connections: usize, per_address: usize, unauthenticated: usize) -> Arc<ConnectionRegistry> {
     Arc::new(ConnectionRegistry::new(PortLimits {
@@ -150,4 +152,25 @@ async fn idle_connections_are_closed_and_counted_once() {
         (5, 6),
         "they outlive the connection"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_largest_database_of_a_namespace_makes_way() {
+    let registry = registry(600, 600, 1);
+    let sign_in = |namespace, database| {
+        let account = Account {
+            namespace: Some(NamespaceId(namespace)),
+            database: Some(DatabaseId(database)),
+            ..Account::default()
+        };
+        let entered = enter(&registry, "10.0.0.1", true).ok()?;
+        entered.activity.share.charge_to(account).ok().map(|()| entered)
+    };
+    let neighbour = sign_in(1, 1).unwrap();
+    tokio::time::advance(Duration::from_secs(1)).await;
+    let leaked: Vec<_> = std::iter::from_fn(|| sign_in(1, 2)).collect();
+    let strangers: Vec<_> = std::iter::from_fn(|| sign_in(2, 3)).collect();
+    registry.reap();
+    assert!(leaked.iter().any(|one| one.close.is_cancelled()));
+    assert!(!strangers.iter().chain([&neighbour]).any(|one| one.close.is_cancelled()));
 }
