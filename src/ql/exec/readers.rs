@@ -43,9 +43,12 @@ fn other_homes(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
 }
 
 /// The name of a stored reader for the caller; `None` if the caller may not know it.
-fn visible_name(rights: &Rights<'_>, home: Scope, reader: String) -> Option<String> {
+fn visible_name(rights: &Rights<'_>, topic: &Topic, home: Scope, reader: String) -> Option<String> {
     let Some(id) = group_of_reader(&reader) else {
-        return Some(reader);
+        return rights
+            .access
+            .may_message_group(Action::Describe, topic, &reader)
+            .then_some(reader);
     };
     rights
         .may_group(Action::Describe, home, id)
@@ -91,7 +94,7 @@ pub(super) async fn readers_of(
         .map(|(reader, partition, position)| (topic.database, reader, partition, position));
     let mut readers = Readers::new();
     for (database, reader, partition, position) in own.chain(in_others) {
-        if let Some(reader) = visible_name(rights, Scope::of_storage_id(database), reader) {
+        if let Some(reader) = visible_name(rights, topic, Scope::of_storage_id(database), reader) {
             readers
                 .entry(reader)
                 .or_default()

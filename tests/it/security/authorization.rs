@@ -131,14 +131,18 @@ impl Node {
         node.own(
             "USE NAMESPACE shop DATABASE orders;
              GRANT read ON orders TO reader; GRANT write ON orders TO writer;
-             GRANT read ON GROUP PREFIX '' TO reader; GRANT read ON GROUP PREFIX '' TO revoked;
              GRANT read, write ON orders TO revoked; GRANT read ON kept TO revoked;",
         );
+        node.grant_groups();
         let mut revoked = node.wire(Revoked);
         assert_eq!(list_offsets(&mut revoked, TOPIC), 0, "not yet revoked");
         node.own("USE NAMESPACE shop DATABASE orders; REVOKE read, write ON orders FROM revoked");
         node.revoked = Some(revoked);
         node
+    }
+
+    fn grant_groups(&self) {
+        self.own("GRANT read ON GROUP PREFIX '' TO reader; GRANT read ON GROUP PREFIX '' TO revoked");
     }
 
     fn own(&self, script: &str) -> String {

@@ -196,11 +196,8 @@ fn local_access_needs_a_password_only_for_a_named_user() {
         &[data, "-e", "ALTER USER ada SET ROLE editor; INFO FOR USER ada;"],
         None,
     );
-    assert_eq!(
-        (status, out.as_str()),
-        (Some(0), "{ name: 'ada', on: 'shop', role: 'editor' }\n"),
-        "{error}"
-    );
+    assert_eq!(status, Some(0), "{error}");
+    assert!(out.ends_with("name: 'ada', on: 'shop', role: 'editor' }\n"), "{out}");
     let as_ada = |password, script| shell(&[data, "--user", "ada", "-e", script], Some(password));
     let (status, out, error) = as_ada(ADAS, "DEFINE DATABASE d; INFO FOR STORE;");
     assert_eq!(

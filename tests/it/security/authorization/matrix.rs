@@ -435,7 +435,8 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::IncrementalAlterConfigs,
         "of a group",
         |wire, _, caller| incremental_alter_configs(wire, OF_GROUP, caller),
-        [X, 30, 40, 40, 40, 30, 30, 30],
+        // The store's owner must name the group in full.
+        [X, 30, 40, 42, 40, 30, 30, 30],
     ),
     (
         ApiKey::CreateAcls,
@@ -592,6 +593,8 @@ fn every_request_kind_enforces_rights() {
     let mut node = Node::start();
     let mut wrong = Vec::new();
     for (place, caller) in CALLERS.into_iter().enumerate() {
+        // The owner's DeleteAcls also matches the grants on all groups.
+        node.grant_groups();
         let mut wire = node.wire(caller);
         for (key, what, ask, expected) in MATRIX {
             if caller == Anonymous {

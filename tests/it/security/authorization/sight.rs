@@ -76,18 +76,28 @@ fn lists_contain_only_visible_topics_and_groups() {
     };
     let mut owner = node.wire(Owner);
     for topic in [TOPIC, "shop.orders.kept"] {
-        assert_eq!(offset_commit(&mut owner, "shop_group", topic), 0);
+        for name in ["shop_group", "@shop.orders:shop_group"] {
+            assert_eq!(offset_commit(&mut owner, name, topic), 0);
+        }
     }
-    assert_eq!(offset_commit(&mut owner, "bank_group", "bank.accounts.accounts"), 0);
+    assert_eq!(
+        offset_commit(&mut owner, "@bank:bank_group", "bank.accounts.accounts"),
+        0
+    );
     let (orders, kept, accounts) = (TOPIC, "shop.orders.kept", "bank.accounts.accounts");
     for (caller, topics, seen, read) in [
         (
             Owner,
             vec![accounts, kept, orders],
-            vec!["bank_group", "shop_group"],
+            vec!["@bank:bank_group", "@shop.orders:shop_group", "shop_group"],
             Some(vec![kept, orders]),
         ),
-        (Viewer, vec![kept, orders], vec!["shop_group"], Some(vec![kept, orders])),
+        (
+            Viewer,
+            vec![kept, orders],
+            vec!["@shop.orders:shop_group"],
+            Some(vec![]),
+        ),
         (Editor, vec![kept, orders], vec!["shop_group"], Some(vec![kept, orders])),
         (Tenant, vec![accounts], vec!["bank_group"], Some(vec![])),
         (Reader, vec![orders], vec!["shop_group"], Some(vec![orders])),
@@ -187,10 +197,10 @@ fn a_group_belongs_to_the_namespace_of_its_users() {
     // An editor of a database can't delete a group that also reads from another database.
     node.own("USE NAMESPACE shop; DEFINE DATABASE other; USE DATABASE other; DEFINE TOPIC t");
     for name in [TOPIC, "shop.other.t"] {
-        assert_eq!(offset_commit(&mut owner, "wide", name), 0);
+        assert_eq!(offset_commit(&mut owner, "@shop.orders:wide", name), 0);
     }
     let mut editor = node.wire(Editor);
-    let request = DeleteGroupsRequest::default().with_groups_names(vec![group("wide")]);
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![group("@shop.orders:wide")]);
     let answer: DeleteGroupsResponse = editor.call(ApiKey::DeleteGroups, 2, &request);
     assert_eq!(answer.results[0].error_code, 30);
     let answer: DeleteGroupsResponse = owner.call(ApiKey::DeleteGroups, 2, &request);
