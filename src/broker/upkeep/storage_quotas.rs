@@ -3,6 +3,7 @@
 //! Each member asks the leaders for the sizes of the partitions, in the background. An append only looks at the last
 //! result, so a database can exceed its quota by what it writes between two measurements.
 
+use super::retention::MIN_SEGMENTS;
 use crate::{OffsetQuery, PartitionQuery, Queries};
 use arc_swap::ArcSwap;
 use cluster::catalog::{Catalog, CatalogState, QuotaKind, Scope, Topic};
@@ -19,6 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_QUERIES: usize = 1000;
 /// The pause after a query of that size, so that many partitions take little CPU time.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A quota closes no smaller segment, in bytes.
+const MIN_SEGMENT_BYTES: u64 = 256 << 10;
 
 /// The last measurement of the databases and namespaces that have a storage quota.
 #[derive(Debug, Default)]
@@ -82,11 +85,28 @@ impl StorageMeter {
         }
     }
 
+    /// Closes segments early. Space is freed in whole segments, so deleted records in active ones could fill a quota.
+    fn roll_segments(&self, partitions: &[PartitionQuery], quotas: &BTreeMap<Scope, u64>) {
+        let mut counts = BTreeMap::<Scope, u64>::new();
+        for scope in partitions.iter().flat_map(|partition| scopes_of(&partition.topic)) {
+            *counts.entry(scope).or_default() += 1;
+        }
+        let share = |scope| Some(quotas.get(&scope)? / counts[&scope] / MIN_SEGMENTS);
+        for partition in partitions {
+            let bytes = scopes_of(&partition.topic).into_iter().filter_map(share).min();
+            if let Some(log) = self.queries.local.logs.get(partition.id()) {
+                log.roll_if(0, None, bytes.max(Some(MIN_SEGMENT_BYTES)));
+            }
+        }
+    }
+
     /// The bytes in each scope of `quotas`.
     async fn measure(&mut self, catalog: &CatalogState, quotas: &BTreeMap<Scope, u64>) -> BTreeMap<Scope, u64> {
         let known = std::mem::take(&mut self.sizes);
         let mut bytes: BTreeMap<Scope, u64> = quotas.keys().map(|scope| (*scope, 0)).collect();
-        for queries in size_queries(catalog, quotas).chunks(MAX_QUERIES) {
+        let all = size_queries(catalog, quotas);
+        self.roll_segments(&all, quotas);
+        for queries in all.chunks(MAX_QUERIES) {
             let answers = self.queries.query_offsets(queries.to_vec()).await;
             for (query, answer) in queries.iter().zip(answers) {
                 let size = match answer {

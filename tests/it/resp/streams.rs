@@ -294,6 +294,20 @@ fn xadd_creates_a_stream_within_the_limit_of_topics() {
 }
 
 #[test]
+fn trimmed_entries_do_not_fill_a_storage_quota() {
+    let node = node();
+    node.script("ALTER QUOTA FOR DATABASE shop.orders STORAGE 1000000");
+    let mut redis = Wire::connect(node.resp);
+    let stored = || node.script("INFO FOR QUOTAS");
+    for size in [700_000, 500_000] {
+        redis.ask(&["XADD", "t", "MAXLEN", "1", "*", "n", &"x".repeat(size)]);
+        harness::wait::until("only the last entry counts", || {
+            stored().contains(&format!("stored: {}", size / 1000))
+        });
+    }
+}
+
+#[test]
 fn each_key_has_a_topic_of_its_own() {
     let node = creating_node();
     let mut redis = Wire::connect(node.resp);
