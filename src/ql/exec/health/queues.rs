@@ -5,6 +5,11 @@ use crate::exec::queues::{MAX_PARTITIONS, may_know};
 use crate::exec::rights::Rights;
 use broker::Broker;
 use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// A queue has stopped only if none of its dead letters is written within this time. Their writer works in rounds.
+const OBSERVATION: Duration = Duration::from_millis(500);
 
 const TOPIC_ADVICE: &str = "Declare the dead-letter topic, or choose another one.";
 const WRITE_ADVICE: &str =
@@ -27,11 +32,22 @@ pub(super) async fn queue_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<
         partitions += queue.partitions(topic).len();
         has_room
     });
-    let statuses = tokio::time::timeout(GROUPS_TIMEOUT, broker.queue_statuses(&queues)).await;
+    let inspect = || timeout(GROUPS_TIMEOUT, broker.queue_statuses(&queues));
+    let before = inspect().await.unwrap_or_default();
+    if before.iter().flatten().all(|status| status.unwritten == 0) {
+        return Vec::new();
+    }
+    sleep(OBSERVATION).await;
+    let after = inspect().await.unwrap_or_default();
     queues
-        .into_iter()
-        .zip(statuses.unwrap_or_default())
-        .filter_map(|((topic, queue), status)| problem(state, topic, queue, status?.unwritten))
+        .iter()
+        .zip(before.into_iter().zip(after))
+        .filter_map(|((topic, queue), (before, after))| {
+            let (before, after) = before
+                .zip(after)
+                .filter(|(before, after)| before.archived == after.archived)?;
+            problem(state, topic, queue, before.unwritten.min(after.unwritten))
+        })
         .take(MAX_GROUPS)
         .collect()
 }
