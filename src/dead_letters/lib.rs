@@ -108,7 +108,9 @@ impl DeadLetterWriter {
                     .read_barrier()
                     .await
                     .map_err(|_| QueueError::NotLeader)?;
-                if self.broker.catalog().view().queue_rules(queue).dead_letters.is_some() {
+                let newest = self.broker.catalog().view();
+                let queue = newest.queue(source.id, target.queue()).ok_or(QueueError::Dropped)?;
+                if newest.queue_rules(queue).dead_letters.is_some() {
                     return Ok(0);
                 }
                 queues.dead_records(target)?.iter().map(|span| span.offsets()).collect()

@@ -98,9 +98,11 @@ impl LedWindow {
         }
     }
 
-    /// See [`Window::has_expired`].
+    /// See [`Window::has_expired`] and [`Window::lacks_deadlines`].
     pub fn has_expired(&self) -> bool {
-        self.look(|window, _| window.has_expired(self.command.term, self.command.now_ms))
+        self.look(|window, _| {
+            window.has_expired(self.command.term, self.command.now_ms) || window.lacks_deadlines(&self.command)
+        })
     }
 
     /// Notes that the worker has asked for records.

@@ -72,6 +72,8 @@ pub(super) struct Spans {
     /// The number of records in each state, and with each due time.
     by_state: [i64; 5],
     by_due_time: BTreeMap<i64, i64>,
+    /// The number of held records without a due time.
+    endless_locks: i64,
 }
 
 impl Spans {
@@ -127,6 +129,11 @@ impl Spans {
         self.by_state.iter().sum()
     }
 
+    /// Whether a record is held without a due time.
+    pub fn has_endless_locks(&self) -> bool {
+        self.endless_locks > 0
+    }
+
     /// When the next lock or delay ends.
     pub fn next_due_ms(&self) -> Option<i64> {
         self.by_due_time.keys().next().copied()
@@ -167,6 +174,9 @@ impl Spans {
 
     fn add_to_totals(&mut self, span: Span, records: i64) {
         self.by_state[span.state() as usize] += records;
+        if span.holder.is_some() && span.due_ms.is_none() {
+            self.endless_locks += records;
+        }
         if let Some(due_ms) = span.due_ms {
             let due = self.by_due_time.entry(due_ms).or_default();
             *due += records;

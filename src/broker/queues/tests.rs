@@ -99,14 +99,27 @@ fn records_that_reach_the_limit_in_one_claim_get_another_delivery() {
         is_delivery: true,
         ..Claim::default()
     };
-    for _ in 0..2 {
-        queue.apply(WindowChange::Claim(claim.clone())).unwrap();
+    for expected in [2, 2, 0] {
+        assert_eq!(queue.apply(WindowChange::Claim(claim.clone())).unwrap().count, expected);
     }
     queue.command.now_ms = 100;
     assert_eq!(queue.acquire(0..1), [(0, 4)]);
     queue.command.now_ms = 200;
     assert_eq!(queue.acquire(0..2), [(1, 4)]);
     assert_eq!(queue.window().spans.dead(), 1);
+}
+
+#[test]
+fn held_records_get_a_new_deadline_and_a_last_delivery_under_a_new_limit() {
+    let mut queue = Fixture::new();
+    queue.command.worker.session = None;
+    queue.command.lock_ms = None;
+    queue.acquire(0..2);
+    queue.command.lock_ms = Some(100);
+    queue.command.max_deliveries = Some(1);
+    assert_eq!(queue.acquire(0..2), []);
+    queue.command.now_ms = 100;
+    assert_eq!(queue.acquire(0..1), [(0, 2)]);
 }
 
 #[test]

@@ -45,6 +45,14 @@ pub(crate) struct Window {
     account: Account,
 }
 
+fn is_at_limit(span: &Span, command: &WindowCommand) -> bool {
+    command.max_deliveries.is_some_and(|max| span.deliveries >= max)
+}
+
+fn lock_end(command: &WindowCommand) -> Option<i64> {
+    Some(command.now_ms.saturating_add_unsigned(command.lock_ms?))
+}
+
 impl Window {
     /// The window before its first command.
     pub(super) fn new(command: &WindowCommand) -> Self {
@@ -102,6 +110,7 @@ impl Window {
     /// Applies a command. Locks and delays end first, even if the change is refused.
     pub(super) fn apply(&mut self, command: &WindowCommand) -> Result<Changed, QueueError> {
         self.follow_clock(command.now_ms);
+        self.add_deadlines(command);
         self.expire(command);
         let worker = &command.worker;
         let mut answer = Changed::default();
@@ -156,6 +165,23 @@ impl Window {
         }
     }
 
+    /// Whether records are held from a time in which the queue had no deadline.
+    pub(super) fn lacks_deadlines(&self, command: &WindowCommand) -> bool {
+        command.lock_ms.is_some() && self.spans.has_endless_locks()
+    }
+
+    fn add_deadlines(&mut self, command: &WindowCommand) {
+        if self.lacks_deadlines(command) {
+            for span in self.select(ALL, |span| span.holder.is_some() && span.due_ms.is_none()) {
+                self.spans.put(Span {
+                    due_ms: lock_end(command),
+                    timed_ms: command.now_ms,
+                    ..span
+                });
+            }
+        }
+    }
+
     fn expire(&mut self, command: &WindowCommand) {
         if !self.has_expired(command.term, command.now_ms) {
             return;
@@ -167,7 +193,7 @@ impl Window {
             }
         }
         for span in self.select(ALL, |span| span.due_ms.is_some_and(|due| due <= command.now_ms)) {
-            if span.is_claimed_with_others {
+            if span.has_delivery_left {
                 // Even at the limit, it gets one more delivery, in which it is alone.
                 self.spans.put(span.with_state(RecordState::Available));
             } else {
@@ -210,7 +236,8 @@ impl Window {
                     // The time may have been lost at one of the deliveries.
                     span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
-                    span.is_claimed_with_others = false;
+                    // The limit may be lowered while the record is held.
+                    span.has_delivery_left = command.worker.session.is_none() && !is_at_limit(&span, command);
                     acquired.push(self.hold(span, command.now_ms, command));
                 }
             }
@@ -237,9 +264,7 @@ impl Window {
         let held = Span {
             holder: Some(command.worker.key()),
             delivered_ms,
-            due_ms: command
-                .lock_ms
-                .map(|lock_ms| command.now_ms.saturating_add_unsigned(lock_ms)),
+            due_ms: lock_end(command),
             timed_ms: command.now_ms,
             ..span.with_state(RecordState::Held)
         };
@@ -286,7 +311,7 @@ impl Window {
     }
 
     fn release(&mut self, span: Span, delay_ms: u64, command: &WindowCommand) {
-        if command.max_deliveries.is_some_and(|max| span.deliveries >= max) {
+        if is_at_limit(&span, command) {
             self.give_up(span.with_state(RecordState::Exhausted), command);
         } else if delay_ms > 0 {
             let due_ms = Some(command.now_ms.saturating_add_unsigned(delay_ms));
@@ -331,7 +356,9 @@ impl Window {
         }
         let may_take = |span: &Span| {
             let is_idle = (command.now_ms - span.delivered_ms).max(0) >= claim.min_idle_ms;
-            span.holder.is_some_and(|holder| holder == key || !claim.only_own) && is_idle
+            // At the limit, the lock must end, so that the record comes alone or becomes a dead letter.
+            let is_spent = claim.is_delivery && span.due_ms.is_some() && is_at_limit(span, command);
+            span.holder.is_some_and(|holder| holder == key || !claim.only_own) && is_idle && !is_spent
         };
         let mut claimed = Vec::new();
         for id in &claim.ids {
@@ -351,7 +378,7 @@ impl Window {
             let counted = span.deliveries.saturating_add(claim.is_delivery.into());
             span.deliveries = claim.deliveries.unwrap_or(counted);
             if claim.is_delivery {
-                span.is_claimed_with_others = claim.ids.len() > 1;
+                span.has_delivery_left = claim.ids.len() > 1 || !is_at_limit(&span, command);
             }
             claimed.push(self.hold(span, command.now_ms.saturating_sub(claim.idle_ms).max(0), command));
         }
