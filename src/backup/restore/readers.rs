@@ -132,8 +132,16 @@ impl Mapping<'_> {
             account: self.account(saved.account),
             ..saved.clone()
         };
-        if let QueueKind::Share(home) = &mut queue.kind {
-            *home = self.home(&saved.group, *home, saved.topic)?;
+        match &mut queue.kind {
+            QueueKind::Share(home) => *home = self.home(&saved.group, *home, saved.topic)?,
+            QueueKind::Message { rules, .. } => {
+                // Dead letters stay in the database of their topic, which may be another one now.
+                if let Some(letters) = &mut rules.dead_letters {
+                    letters.path[0].clone_from(&topic.namespace_name);
+                    letters.path[1].clone_from(&topic.database_name);
+                    letters.name = letters.path.join(".");
+                }
+            }
         }
         Some(queue)
     }

@@ -80,6 +80,20 @@ fn requests(node: &Process) -> u64 {
 }
 
 #[test]
+fn a_queue_that_is_restored_into_another_database_has_its_dead_letters_there() {
+    let bucket = Folder::new();
+    let node = bucket.node();
+    node.script("DEFINE TOPIC dead; DEFINE GROUP 'g' ON TOPIC paid ACK DEADLINE 1h DELIVERIES 1 DEAD LETTER TO dead");
+    node.script("USE NAMESPACE main; DEFINE DATABASE other; BACKUP STORE");
+    node.script("RESTORE TOPIC paid AS main.other.paid");
+    assert_says(
+        &node,
+        "USE NAMESPACE main DATABASE other; INFO FOR QUEUES",
+        "main.other.dead",
+    );
+}
+
+#[test]
 fn a_dropped_topic_returns_with_its_bytes_times_id_and_positions() {
     let bucket = Folder::new();
     let mut node = bucket.node();
