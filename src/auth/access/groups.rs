@@ -4,6 +4,7 @@
 //! only for the group that the grantee would use.
 
 use super::{AccessRights, AccessTarget, Action};
+use crate::group_names::full_name;
 use crate::topic_names::TopicNames;
 use cluster::catalog::{ResourceKind, Role, Scope, Topic, User};
 
@@ -12,18 +13,17 @@ impl AccessRights<'_> {
     pub fn may_group(&self, action: Action, home: Scope, group: &str, names: &TopicNames) -> bool {
         let Some(user) = self.user else { return true };
         let view = self.view;
-        // A grant names a group as the clients of its user do.
-        let name_for = |scope| names.group_name(view, scope, home, group);
+        // An id means the group in the grantee's own home. Kafka's `*` must not reach the groups of other teams.
+        let is_own = |scope| names.group_home(view, scope) == home;
+        let in_full = || full_name(view, home, group);
         let is_granted = |operation| {
-            if names.group_home(view, user.scope) == home {
-                user.grants.allow(operation, ResourceKind::Group, group)
-            } else {
-                // Kafka's `*` must not reach the groups of other teams.
-                user.grants
-                    .allow_explicitly(operation, ResourceKind::Group, name_for(user.scope))
-            }
+            (is_own(user.scope) && user.grants.allow(operation, ResourceKind::Group, group))
+                || user.grants.allow_explicitly(operation, ResourceKind::Group, in_full())
         };
-        let is_closed_by = |scope| view.is_group_granted(scope, &name_for(scope), |_| true);
+        let is_closed_by = |scope| {
+            (is_own(scope) && view.is_group_granted(scope, group, |_| true))
+                || view.is_group_granted(scope, &in_full(), |_| true)
+        };
         view.is_within(home, user.scope)
             && (self.role_allows(action, home, is_closed_by) || action.operation().is_some_and(is_granted))
     }

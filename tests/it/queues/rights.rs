@@ -54,6 +54,18 @@ fn rights_are_checked_only_when_the_dead_letter_topic_is_chosen() {
 }
 
 #[test]
+fn a_grant_may_name_the_group_of_its_own_user_in_full() {
+    let node = with_users();
+    run(
+        &node,
+        "root",
+        "GRANT read ON jobs TO app; GRANT read ON GROUP '@main.main:g' TO app",
+    );
+    run(&node, "app", "READ FROM jobs FOR CONSUMER 'kafka:g'");
+    assert!(!run(&node, "viewer", "INFO FOR TOPIC jobs").contains("kafka:g"));
+}
+
+#[test]
 fn dead_letters_count_against_the_quota_of_their_database() {
     let node = with_users();
     let large = format!("CREATE jobs = {{ text: '{}' }}", "x".repeat(200_000));
