@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use storage::planted::Bug;
 use strum::VariantArray;
 
-/// Seeds tried before a bug counts as not noticed.
-const SEEDS: usize = 30;
+/// Seeds tried before a bug counts as not noticed. A late DeleteRecords does harm in only a few of a hundred.
+const SEEDS: usize = 200;
 
 /// Bugs that show only where a crash hits the right moment: not tried here, as in the few seeds tried they did not
 /// show. By hand: `--plant ForgottenVote --seeds 1000`.
