@@ -174,7 +174,7 @@ impl Queues {
         answers
     }
 
-    /// Decides what becomes of records, whoever holds them. Returns how many it has changed.
+    /// Acknowledges the records of any worker. Returns how many it has changed.
     pub async fn acknowledge(&self, target: QueuePartition, all: Acknowledgements) -> QueueResult<i64> {
         Ok(self.change(None, target, WindowChange::Acknowledge(all)).await?.count)
     }

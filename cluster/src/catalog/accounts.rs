@@ -163,7 +163,7 @@ impl CatalogState {
     }
 
     /// The account of a new queue: its creator's share in the database of its topic. So the queues of one database
-    /// can't stop those of another, whoever has created them.
+    /// can't stop those of another, even if one user has created both.
     pub(super) fn queue_account(&self, queue: &Queue) -> Account {
         self.topic_by_id(queue.topic).map_or(queue.account, |topic| Account {
             user: queue.account.user,
