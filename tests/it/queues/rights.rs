@@ -211,6 +211,16 @@ fn copies_in_dead_letters_do_not_borrow_the_rights_of_another_user() {
     assert_eq!(configure(&node, "app", COPIES, "true"), TopicAuthorizationFailed.code());
 }
 
+#[test]
+fn copies_in_dead_letters_need_the_right_to_read_topics_that_the_group_gets_later() {
+    let node = with_users();
+    run(&node, "root", "GRANT all ON dead TO app; GRANT all ON GROUP 'g' TO app");
+    assert_eq!(configure(&node, "app", LETTER_TOPIC, "dead"), 0);
+    assert_eq!(configure(&node, "app", COPIES, "true"), TopicAuthorizationFailed.code());
+    run(&node, "root", "ALTER USER app SET ROLE viewer");
+    assert_eq!(configure(&node, "app", COPIES, "true"), 0);
+}
+
 /// Rejects the first record of a topic, as a new member of the share group `g`.
 fn reject_first(node: &Process, name: &'static str) {
     const REJECTED: i8 = 3;

@@ -104,7 +104,8 @@ fn declared_home(access: &Access<'_>, address: &GroupAddress) -> Result<(ScopeNa
 }
 
 /// Checks a request that turns on copies of records, or sends them to another topic. The caller must be allowed to copy
-/// them itself: to write to the dead-letter topic, and to read the group's topics.
+/// them itself: to write to the dead-letter topic, and to read all topics of its database. The group may subscribe to
+/// any of them later, and records of other databases are never copied.
 fn check_copies(
     access: &Access<'_>,
     address: &GroupAddress,
@@ -134,15 +135,18 @@ fn check_copies(
     ) {
         return Err(access.refused(Action::Write, &chosen.name, ResponseError::TopicAuthorizationFailed));
     }
-    let queues = state.share_queues(address.home, &address.group);
-    for source in queues.filter_map(|queue| state.topic_by_id(queue.topic)) {
-        if !access.may(Action::Read, AccessTarget::Topic(source)) {
-            return Err(access.refused(
-                Action::Read,
-                &source.full_name(),
-                ResponseError::TopicAuthorizationFailed,
-            ));
-        }
+    // Only a role, or a grant on all topics of the database, covers the empty name.
+    let all = TopicPath {
+        namespace,
+        database,
+        topic: "",
+    };
+    if !access.may(Action::Read, AccessTarget::Path(all)) {
+        return Err(access.refused(
+            Action::Read,
+            &format!("{all}*"),
+            ResponseError::TopicAuthorizationFailed,
+        ));
     }
     Ok(())
 }
