@@ -145,7 +145,7 @@ async fn define(
             *start = position.offset;
         }
     }
-    Ok(CatalogCommand::DefineQueue(Box::new(Queue {
+    let define = CatalogCommand::DefineQueue(Box::new(Queue {
         id: Default::default(),
         topic: topic.id,
         group: group.into(),
@@ -153,7 +153,23 @@ async fn define(
         starts,
         stream_start: None,
         account: rights.access.account(),
-    })))
+    }));
+    if is_recreated_by_worker(rights.state, topic, group) {
+        rights.may_message_group(Action::Delete, topic, group)?;
+        let drop = CatalogCommand::drop_queues(rights.state.message_queues(topic.id, group));
+        return Ok(CatalogCommand::Batch(vec![drop, define]));
+    }
+    Ok(define)
+}
+
+/// Whether XGROUP CREATE has brought a dropped group back. Redis workers do that when they miss their group, usually at
+/// the end of the stream. DEFINE GROUP must replace such a group, or the jobs before its start would be skipped.
+fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> bool {
+    let mut queues = state.message_queues(topic.id, group).peekable();
+    // DEFINE GROUP and ALTER GROUP always set a rule.
+    state.was_message_group(topic.id, group)
+        && queues.peek().is_some()
+        && queues.all(|queue| state.queue_rules(queue) == QueueRules::default())
 }
 
 fn dead_letter_topic(name: &TopicName, source: &Topic, rights: &Rights<'_>) -> Result<DeadLetterTopic, ErrorKind> {

@@ -195,6 +195,27 @@ fn a_worker_that_polls_between_drop_and_define_skips_no_job() {
 }
 
 #[test]
+fn a_redis_worker_that_creates_its_group_between_drop_and_define_skips_no_job() {
+    let node = node_with(3, &[]);
+    let mut redis = Wire::connect(node.resp);
+    let create = format!("XGROUP CREATE {TOPIC} g $");
+    let define = format!("DEFINE GROUP 'g' ON TOPIC {TOPIC} ACK DEADLINE 1h IN FLIGHT 10");
+    let mut worker = Port::Redis.worker(&node, 0);
+    assert_eq!(redis.run(&create), "+OK");
+    assert_fails(&node, &define, "already");
+
+    node.script(&format!("DROP GROUP 'g' ON TOPIC {TOPIC}"));
+    assert_eq!(redis.run(&create), "+OK");
+    node.script(&define);
+    assert_eq!(worker.take(10, 1), [1, 2, 3]);
+    assert_fails(&node, &define, "already");
+
+    assert_eq!(redis.run(&format!("XGROUP DESTROY {TOPIC} g")), ":1");
+    assert_eq!(redis.run(&create), "+OK");
+    assert_eq!(worker.take(10, 1), NO_JOBS);
+}
+
+#[test]
 fn delayed_jobs_hold_up_others_only_in_an_ordered_queue() {
     for port in Port::OF_MESSAGE_GROUPS {
         for (in_flight, expected) in [(100, Vec::from_iter(101..=200)), (1, Vec::new())] {
