@@ -4,6 +4,7 @@ use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING};
 use crate::exec::queues::{MAX_PARTITIONS, may_know};
 use crate::exec::rights::Rights;
 use broker::Broker;
+use broker::queues::QueueStatus;
 use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -42,14 +43,14 @@ pub(super) async fn queue_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<
     queues
         .iter()
         .zip(before.into_iter().zip(after))
-        .filter_map(|((topic, queue), (before, after))| {
-            let (before, after) = before
-                .zip(after)
-                .filter(|(before, after)| before.archived == after.archived)?;
-            problem(state, topic, queue, before.unwritten.min(after.unwritten))
-        })
+        .filter_map(|((topic, queue), (before, after))| problem(state, topic, queue, stuck_letters(before?, after?)?))
         .take(MAX_GROUPS)
         .collect()
+}
+
+/// How many dead letters have waited from one status to the next. `None` if some were written.
+fn stuck_letters(before: QueueStatus, after: QueueStatus) -> Option<i64> {
+    (before.archived == after.archived).then_some(before.unwritten.min(after.unwritten))
 }
 
 fn fault(state: &CatalogState, queue: &Queue) -> Option<DeadLetterFault> {
@@ -68,4 +69,21 @@ fn problem(state: &CatalogState, topic: &Topic, queue: &Queue, unwritten: i64) -
     let verb = if is_stopped { "has stopped" } else { "will stop" };
     let what = format!("the {subject} on {} {verb}: {reason}", topic.full_name());
     Some(Problem::new(WARNING, &subject, what, advice))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letters_are_stuck_only_if_they_wait_throughout_and_none_is_written() {
+        let status = |unwritten, archived| QueueStatus {
+            unwritten,
+            archived,
+            ..QueueStatus::default()
+        };
+        assert_eq!(stuck_letters(status(1, 7), status(1, 8)), None);
+        assert_eq!(stuck_letters(status(0, 7), status(1, 7)), Some(0));
+        assert_eq!(stuck_letters(status(1, 7), status(2, 7)), Some(1));
+    }
 }
