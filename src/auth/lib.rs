@@ -14,6 +14,7 @@ mod attempts;
 mod audit;
 pub mod group_names;
 mod hasher;
+mod largest;
 mod password;
 mod principal;
 mod queue;

@@ -3,10 +3,14 @@
 //!
 //! A flood of wrong passwords must not lock out others:
 //! * Clients that signed in lately get three of four checks. If there are none, strangers get them all.
-//! * Addresses take turns, so a flood from one address delays other addresses by one check.
+//! * Among known clients, tenants take turns, and within a tenant its databases. The name of a stranger proves nothing,
+//!   and its place in the queue must not show whether that user exists.
+//! * Then addresses take turns, so a flood from one address delays other addresses by one check.
 //! * If many wait at one address, the newest goes first. So a client behind the same address has a chance, too, and the
 //!   clients that are served are still connected.
 
+use super::largest::keep_largest_group;
+use cluster::catalog::Account;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -15,12 +19,25 @@ const LIFO_THRESHOLD: usize = 16;
 /// One of this many checks is for strangers.
 const STRANGER_INTERVAL: u8 = 4;
 
+/// Turns go by tenant, then by database, then by address.
+const LEVELS: usize = 3;
+
+/// The clients that share a turn on one level.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Party {
+    Tenant(u64),
+    Database(Account),
+    Address(Option<IpAddr>),
+}
+
 /// The origin of a sign-in.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct SignInClient {
     /// The client's address. IPv6 addresses count by their /64, which belongs to one customer.
     pub address: Option<IpAddr>,
     pub name: Arc<str>,
+    /// The account of the user with that name.
+    account: Account,
 }
 
 impl SignInClient {
@@ -32,6 +49,14 @@ impl SignInClient {
         Self {
             address: address.map(network),
             name: name.into(),
+            account: Account::default(),
+        }
+    }
+
+    pub(super) fn charged_to(self, account: Account) -> Self {
+        Self {
+            account: account.for_transient(),
+            ..self
         }
     }
 }
@@ -59,9 +84,23 @@ struct Waiter<T> {
     ticket: u64,
     class: ClientClass,
     client: SignInClient,
-    /// The time of its arrival, or of the last check of its address since.
-    since: u64,
+    /// For each level: the time of its arrival, or of the last check of its party since.
+    since: [u64; LEVELS],
     value: T,
+}
+
+impl<T> Waiter<T> {
+    fn parties(&self) -> [Party; LEVELS] {
+        let account = match self.class {
+            ClientClass::Known => self.client.account,
+            ClientClass::Stranger => Account::default(),
+        };
+        [
+            Party::Tenant(account.tenant()),
+            Party::Database(account),
+            Party::Address(self.client.address),
+        ]
+    }
 }
 
 impl<T> Queue<T> {
@@ -77,7 +116,7 @@ impl<T> Queue<T> {
     }
 
     /// Adds a client. Returns its ticket. If the queue is full, also returns the value of the client dropped for it:
-    /// one of the address with the most clients, possibly the new one.
+    /// one of the party with the most clients, possibly the new one.
     pub(super) fn push(&mut self, class: ClientClass, client: SignInClient, value: T) -> (u64, Option<T>) {
         self.clock += 1;
         let ticket = self.clock;
@@ -85,7 +124,7 @@ impl<T> Queue<T> {
             ticket,
             class,
             client,
-            since: ticket,
+            since: [ticket; LEVELS],
             value,
         });
         let max = match class {
@@ -96,7 +135,7 @@ impl<T> Queue<T> {
         (ticket, dropped)
     }
 
-    /// Removes the next client, of the address that has waited longest since its last check.
+    /// Removes the next client, of the party that has waited longest since its last check.
     pub(super) fn pop(&mut self) -> Option<T> {
         self.checks = (self.checks + 1) % STRANGER_INTERVAL;
         let (first, second) = match self.checks {
@@ -104,16 +143,16 @@ impl<T> Queue<T> {
             _ => (ClientClass::Known, ClientClass::Stranger),
         };
         let class = if self.of(first).next().is_some() { first } else { second };
-        let address = self.of(class).min_by_key(|w| w.since)?.client.address;
         self.clock += 1;
-        let now = self.clock;
-        let mut tickets = Vec::new();
-        for waiter in &mut self.waiting {
-            if waiter.class == class && waiter.client.address == address {
-                waiter.since = now;
-                tickets.push(waiter.ticket);
+        let mut chosen: Vec<_> = self.waiting.iter_mut().filter(|w| w.class == class).collect();
+        for level in 0..LEVELS {
+            let party = chosen.iter().min_by_key(|w| w.since[level])?.parties()[level];
+            chosen.retain(|w| w.parties()[level] == party);
+            for waiter in &mut chosen {
+                waiter.since[level] = self.clock;
             }
         }
+        let tickets: Vec<_> = chosen.iter().map(|w| w.ticket).collect();
         let next = if tickets.len() > LIFO_THRESHOLD {
             tickets.into_iter().max()
         } else {
@@ -142,16 +181,14 @@ impl<T> Queue<T> {
         self.waiting.iter().filter(move |w| w.class == class)
     }
 
-    /// Drops the client that would be served last, of the address with the most clients.
+    /// Drops the client that would be served last, of the party with the most clients.
     fn drop_one(&mut self, class: ClientClass) -> Option<T> {
-        let mut addresses: Vec<_> = self.of(class).map(|w| w.client.address).collect();
-        addresses.sort_unstable();
-        let (longest, count) = addresses
-            .chunk_by(|a, b| a == b)
-            .map(|same| (same[0], same.len()))
-            .max_by_key(|(_, count)| *count)?;
-        let tickets = self.of(class).filter(|w| w.client.address == longest).map(|w| w.ticket);
-        let last = if count > LIFO_THRESHOLD {
+        let mut chosen: Vec<_> = self.of(class).collect();
+        for level in 0..LEVELS {
+            keep_largest_group(&mut chosen, |w| w.parties()[level]);
+        }
+        let tickets = chosen.iter().map(|w| w.ticket);
+        let last = if chosen.len() > LIFO_THRESHOLD {
             tickets.min()
         } else {
             tickets.max()
@@ -164,6 +201,7 @@ impl<T> Queue<T> {
 mod tests {
     use super::*;
     use ClientClass::{Known, Stranger};
+    use storage::ids::{DatabaseId, NamespaceId};
 
     fn client(address: u8, name: &str) -> SignInClient {
         SignInClient::new(Some(IpAddr::from([10, 0, 0, address])), name)
@@ -267,5 +305,32 @@ mod tests {
         assert_ne!(of("2001:db8:1:2::1"), of("2001:db8:1:3::1"));
         assert_eq!(of("::ffff:10.0.0.1"), of("10.0.0.1"));
         assert_ne!(of("10.0.0.2"), of("10.0.0.1"));
+    }
+
+    fn of_team(address: u8, namespace: u32, database: u32) -> SignInClient {
+        client(address, "app").charged_to(Account {
+            namespace: Some(NamespaceId(namespace)),
+            database: Some(DatabaseId(database)),
+            ..Account::default()
+        })
+    }
+
+    #[test]
+    fn a_team_with_many_addresses_takes_neither_the_turns_nor_the_places_of_others() {
+        let mut queue = Queue::new(100, 100);
+        for address in 0..100 {
+            queue.push(Known, of_team(address, 1, 1), "flood");
+        }
+        assert_eq!(queue.push(Known, of_team(0, 1, 2), "neighbour").1, Some("flood"));
+        assert_eq!(queue.push(Known, of_team(0, 2, 3), "other").1, Some("flood"));
+        assert_eq!([(); 3].map(|()| queue.pop().unwrap()), ["flood", "other", "neighbour"]);
+    }
+
+    #[test]
+    fn the_turn_of_a_stranger_does_not_show_whether_its_user_exists() {
+        let mut queue = Queue::new(100, 100);
+        flood(&mut queue, 5);
+        queue.push(Stranger, of_team(1, 1, 1), "app");
+        assert_eq!(before(&mut queue, "app"), 5);
     }
 }

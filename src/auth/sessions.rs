@@ -1,9 +1,11 @@
 //! Session tokens for signed-in users. They live in the memory of the node that issued them.
 
-use super::principal::Principal;
+use super::largest::keep_largest_group;
+use super::principal::{Principal, Subject};
 use super::sign_in::Auth;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cluster::catalog::Account;
 use rand::RngCore;
 use ring::digest::{SHA256, digest};
 use std::collections::HashMap;
@@ -14,6 +16,7 @@ use zeroize::Zeroizing;
 pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// Maximum number of sessions per user. A further one ends the oldest.
 const MAX_PER_USER: usize = 64;
+/// Maximum number of sessions on a node. A further one ends a session of the team that has most.
 const MAX_SESSIONS: usize = 100_000;
 /// Length of a token: 32 bytes in base64.
 const TOKEN_LENGTH: usize = 43;
@@ -36,6 +39,7 @@ pub(super) struct Sessions(HashMap<Digest, OpenSession>);
 
 struct OpenSession {
     principal: Principal,
+    account: Account,
     expires_ms: i64,
 }
 
@@ -54,11 +58,17 @@ impl Auth {
         let token = Zeroizing::new(URL_SAFE_NO_PAD.encode(*bytes));
         let now_ms = self.now_ms();
         let expires_ms = now_ms.saturating_add(SESSION_LIFETIME.as_millis() as i64);
+        let account = self.account(&Subject::User(principal.clone()));
         let mut sessions = self.sessions.lock();
         sessions.make_room(&principal, now_ms);
-        sessions
-            .0
-            .insert(digest_of(&token), OpenSession { principal, expires_ms });
+        sessions.0.insert(
+            digest_of(&token),
+            OpenSession {
+                principal,
+                account,
+                expires_ms,
+            },
+        );
         LoginSession { token, expires_ms }
     }
 
@@ -91,7 +101,10 @@ impl Sessions {
             self.end_oldest(own);
         }
         if self.0.len() >= MAX_SESSIONS {
-            self.end_oldest(|_| true);
+            let mut accounts: Vec<_> = self.0.values().map(|open| open.account.for_transient()).collect();
+            keep_largest_group(&mut accounts, |account| account.tenant());
+            keep_largest_group(&mut accounts, |account| *account);
+            self.end_oldest(|open| open.account.for_transient() == accounts[0]);
         }
     }
 
@@ -103,5 +116,46 @@ impl Sessions {
         {
             self.0.remove(&oldest);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::ids::{DatabaseId, NamespaceId, UserId};
+
+    /// A session of a user of its own. A lower number is older.
+    fn session(number: usize, namespace: u32, database: u32) -> OpenSession {
+        let id = UserId(number as u64);
+        OpenSession {
+            principal: Principal {
+                name: number.to_string().into(),
+                id,
+                credential: 0,
+            },
+            account: Account {
+                namespace: Some(NamespaceId(namespace)),
+                database: Some(DatabaseId(database)),
+                user: Some(id),
+                is_for_readers: false,
+            },
+            expires_ms: 1 + number as i64,
+        }
+    }
+
+    #[test]
+    fn a_full_node_ends_a_session_of_the_largest_database_in_the_largest_namespace() {
+        let mut sessions = Sessions::default();
+        for number in 0..MAX_SESSIONS {
+            let open = match number {
+                0..45_000 => session(number, 1, 1),
+                45_000..65_000 => session(number, 2, 2),
+                _ => session(number, 2, 3),
+            };
+            sessions.0.insert(digest_of(&open.principal.name), open);
+        }
+        sessions.make_room(&session(0, 1, 1).principal, 0);
+        assert_eq!(sessions.0.len(), MAX_SESSIONS - 1);
+        assert!(!sessions.0.contains_key(&digest_of("65000")));
     }
 }

@@ -200,7 +200,8 @@ impl Auth {
         password: &[u8],
         origin: &Origin,
     ) -> Result<Principal, SignInError> {
-        let client = SignInClient::new(origin.remote.map(|remote| remote.ip()), truncated(name));
+        let address = origin.remote.map(|remote| remote.ip());
+        let client = SignInClient::new(address, truncated(name)).charged_to(self.account_of(name));
         let result = self.check(name, password, &client, class).await;
         let (outcome, logged) = match &result {
             Ok(principal) if self.is_old(principal) => (OLD_PASSWORD, OLD_PASSWORD),
@@ -303,13 +304,21 @@ impl Auth {
     /// # Errors
     /// See [`HashError`].
     pub async fn hash(&self, password: &[u8]) -> Result<PasswordHash, HashError> {
+        self.hash_for(Account::default(), password).await
+    }
+
+    /// The same for a client. It uses a turn of the client's account.
+    ///
+    /// # Errors
+    /// See [`HashError`].
+    pub async fn hash_for(&self, account: Account, password: &[u8]) -> Result<PasswordHash, HashError> {
         if password.len() > MAX_PASSWORD {
             return Err(HashError::TooLong);
         }
         if password.contains(&0) {
             return Err(HashError::Nul);
         }
-        let (password, here) = (copy(password), SignInClient::new(None, ""));
+        let (password, here) = (copy(password), SignInClient::new(None, "").charged_to(account));
         let hash = self
             .hasher
             .run(ClientClass::Known, &here, move || password::hash(&password));
@@ -355,12 +364,16 @@ impl Auth {
         let Subject::User(user) = subject else {
             return Account::default();
         };
-        let view = self.view();
         Account {
             // A user that was just dropped must not get the room of a store without users.
             user: Some(user.id),
-            ..view.account(view.user(&user.name).map(|user| &**user))
+            ..self.account_of(&user.name)
         }
+    }
+
+    fn account_of(&self, name: &str) -> Account {
+        let view = self.view();
+        view.account(view.user(name).map(|user| &**user))
     }
 
     /// Whose quota of response memory a client uses.

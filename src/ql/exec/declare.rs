@@ -203,7 +203,7 @@ impl Rights<'_> {
                     return Err(ErrorKind::FirstUserNotOwner);
                 }
                 let hash = match credential {
-                    Credential::Password(password) => hash(broker, auth, &password).await?,
+                    Credential::Password(password) => self.hash(broker, auth, &password).await?,
                     Credential::Hash(hash) => {
                         parse_hash(hash.expose()).map_err(|error| ErrorKind::InvalidValue(error.to_string()))?
                     }
@@ -224,11 +224,11 @@ impl Rights<'_> {
                 },
                 AlterUserClause::Password(password) => CatalogCommand::AlterUser {
                     user: UserRef::from(self.own_user(&name)?),
-                    change: catalog::UserChange::Password(hash(broker, auth, &password).await?),
+                    change: catalog::UserChange::Password(self.hash(broker, auth, &password).await?),
                 },
                 AlterUserClause::AddPassword(password) => CatalogCommand::AlterUser {
                     user: UserRef::from(self.own_user(&name)?),
-                    change: catalog::UserChange::AddPassword(hash(broker, auth, &password).await?),
+                    change: catalog::UserChange::AddPassword(self.hash(broker, auth, &password).await?),
                 },
                 AlterUserClause::DiscardOldPassword => CatalogCommand::AlterUser {
                     user: UserRef::from(self.own_user(&name)?),
@@ -288,10 +288,12 @@ impl Rights<'_> {
         self.may(Action::Administer, AccessTarget::Store, "the store")?;
         Ok(CatalogCommand::Member(command))
     }
-}
 
-/// Hashes a password for a change. This is expensive, so it first checks that this member takes changes.
-async fn hash(broker: &Broker, auth: &Auth, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
-    check_writable(broker)?;
-    Ok(auth.hash(password.expose().as_bytes()).await?)
+    /// Hashes a password for a change. This is expensive, so it first checks that this member takes changes.
+    async fn hash(&self, broker: &Broker, auth: &Auth, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
+        check_writable(broker)?;
+        Ok(auth
+            .hash_for(self.access.account(), password.expose().as_bytes())
+            .await?)
+    }
 }
