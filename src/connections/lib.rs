@@ -14,6 +14,7 @@ mod disconnect;
 mod limits;
 mod listen;
 mod memory;
+mod memory_shares;
 mod port;
 mod proxy;
 pub mod rate_limited_log;

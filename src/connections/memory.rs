@@ -1,7 +1,8 @@
 //! Memory budgets for requests and responses. Permits are taken before the bytes.
 
 use super::limits::GRACE_PERIOD;
-use super::response_memory::ResponseMemory;
+use super::memory_shares::{HeldShares, ShareTable, Shares, share_bytes};
+use super::response_memory::{QuotaHolder, ResponseMemory};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,15 @@ impl MemoryBudget {
             arriving: Arc::new(BytePool::new(arriving)),
             memory: Arc::new(BytePool::new(bytes - arriving)),
             answers: Arc::new(ResponseMemory::new(bytes)),
+        }
+    }
+
+    /// The same memory, with the requests limited to the share of `holder`.
+    pub fn for_holder(&self, holder: QuotaHolder) -> Self {
+        Self {
+            arriving: Arc::new(self.arriving.for_holder(holder)),
+            memory: Arc::new(self.memory.for_holder(holder)),
+            answers: self.answers.clone(),
         }
     }
 
@@ -62,16 +72,20 @@ pub struct MemoryPressure {
 /// A byte budget that all connections share.
 ///
 /// Permits are taken as bytes arrive, so incomplete frames could block each other for ever. One frame at a time may
-/// therefore exceed the budget, up to the frame limit:
+/// therefore exceed the budget or its share, up to the frame limit:
 ///
 /// ```text
 ///   bytes held <= budget + largest frame
 /// ```
+#[derive(Clone)]
 pub struct BytePool {
     budget: usize,
     free: Arc<Semaphore>,
     beyond: Arc<Semaphore>,
-    waiting: Mutex<Waiters>,
+    waiting: Arc<Mutex<Waiters>>,
+    all_shares: Arc<ShareTable>,
+    /// See [`Self::for_holder`].
+    shares: Shares,
 }
 
 #[derive(Default)]
@@ -87,6 +101,7 @@ struct Waiters {
 pub struct BytePermit {
     bytes: usize,
     permits: Option<OwnedSemaphorePermit>,
+    shares: HeldShares,
     /// Held by the one that exceeds the budget. `permits` has fewer than `bytes` then.
     beyond: Option<OwnedSemaphorePermit>,
 }
@@ -98,7 +113,25 @@ impl BytePool {
             budget,
             free: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
             beyond: Arc::new(Semaphore::new(1)),
-            waiting: Mutex::default(),
+            waiting: Arc::default(),
+            all_shares: Arc::default(),
+            shares: Shares::default(),
+        }
+    }
+
+    /// The same pool, limited to the share of `holder`. A permit stays with the share from which it first took bytes.
+    pub fn for_holder(&self, holder: QuotaHolder) -> Self {
+        Self {
+            shares: self.all_shares.shares(holder, self.budget),
+            ..self.clone()
+        }
+    }
+
+    /// The share of `holder` as a pool of its own. Its permits take nothing of this pool.
+    pub(super) fn share_as_pool(&self, holder: QuotaHolder) -> Self {
+        Self {
+            free: self.all_shares.get(holder, self.budget),
+            ..Self::new(share_bytes(holder, self.budget))
         }
     }
 
@@ -126,15 +159,23 @@ impl BytePool {
     /// Takes `bytes` if they are free now.
     pub fn try_take(&self, bytes: usize) -> Option<BytePermit> {
         let count = u32::try_from(bytes).ok()?;
-        let Ok(permits) = self.free.clone().try_acquire_many_owned(count) else {
+        let Some((shares, permits)) = self.try_acquire(&self.shares, count) else {
             self.waiting.lock().refused = Some(Instant::now());
             return None;
         };
         Some(BytePermit {
             bytes,
             permits: Some(permits),
+            shares,
             beyond: None,
         })
+    }
+
+    fn try_acquire(&self, shares: &Shares, count: u32) -> Option<(HeldShares, OwnedSemaphorePermit)> {
+        Some((
+            shares.try_take(count)?,
+            self.free.clone().try_acquire_many_owned(count).ok()?,
+        ))
     }
 
     /// True if a task waits for bytes, or `try_take` failed within the grace period.
@@ -151,16 +192,24 @@ impl BytePool {
     /// Adds `bytes` to `held`. Waits while too many are in use.
     pub async fn grow(&self, held: &mut BytePermit, bytes: usize) {
         let count = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let earlier = held.shares.source();
+        let shares = earlier.as_ref().unwrap_or(&self.shares);
         if held.beyond.is_some() {
             // It needs no more permits.
-        } else if let Ok(more) = self.free.clone().try_acquire_many_owned(count) {
-            held.add(more);
+        } else if let Some((of_shares, more)) = self.try_acquire(shares, count) {
+            held.add(of_shares, more);
         } else {
             let _waiting = Waiting::new(&self.waiting);
+            let within = async {
+                (
+                    shares.take(count).await,
+                    self.free.clone().acquire_many_owned(count).await,
+                )
+            };
             // The semaphores are never closed. If they were, the limit would be lost, not the service.
             tokio::select! {
                 biased;
-                Ok(more) = self.free.clone().acquire_many_owned(count) => held.add(more),
+                (of_shares, Ok(more)) = Box::pin(within) => held.add(of_shares, more),
                 beyond = self.beyond.clone().acquire_owned() => held.beyond = beyond.ok(),
             }
         }
@@ -193,7 +242,7 @@ impl BytePermit {
     /// Combines two permits of one pool.
     pub fn absorb(mut self, other: Self) -> Self {
         if let Some(more) = other.permits {
-            self.add(more);
+            self.add(other.shares, more);
         }
         self.bytes += other.bytes;
         self.beyond = self.beyond.or(other.beyond);
@@ -208,6 +257,7 @@ impl BytePermit {
     /// Returns what exceeds `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         self.bytes = self.bytes.min(bytes);
+        self.shares.shrink_to(bytes);
         let within = self.permits.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         if within >= bytes {
             self.beyond = None;
@@ -215,7 +265,8 @@ impl BytePermit {
         }
     }
 
-    fn add(&mut self, more: OwnedSemaphorePermit) {
+    fn add(&mut self, of_shares: HeldShares, more: OwnedSemaphorePermit) {
+        self.shares.absorb(of_shares);
         match &mut self.permits {
             Some(permits) => permits.merge(more),
             none => *none = Some(more),

@@ -91,6 +91,11 @@ impl ResponseMemory {
         self.all.large.try_take(bytes)
     }
 
+    /// The memory for records that Kafka clients of `holder` fetch. They count against the quota of its other answers.
+    pub fn for_fetches(&self, holder: QuotaHolder) -> BytePool {
+        self.all.large.for_holder(holder)
+    }
+
     /// True if a response waits for memory, or had to be shortened within the last two seconds.
     pub fn is_contended(&self) -> bool {
         let quotas = self.quotas.lock();
@@ -111,7 +116,10 @@ impl ResponseMemory {
         let mut quotas = self.quotas.lock();
         let own = quotas.get(&holder).and_then(Weak::upgrade).unwrap_or_else(|| {
             quotas.retain(|_, quota| quota.strong_count() > 0);
-            let own = Pools::new(chain[0].small.budget() / 4 * 3, chain[0].large.budget() / 4 * 3);
+            let own = Arc::new(Pools {
+                small: self.all.small.share_as_pool(holder),
+                large: self.all.large.share_as_pool(holder),
+            });
             quotas.insert(holder, Arc::downgrade(&own));
             own
         });

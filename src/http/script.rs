@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use cluster::catalog::identifier::is_word;
 use cluster::lease::Origin;
 use connections::BytePermit;
-use connections::{AnswerMemory, MAX_ANSWER_MEMORY};
+use connections::{AnswerMemory, MAX_ANSWER_MEMORY, QuotaHolder};
 use http_body_util::BodyExt;
 use metrics::InProgress;
 use ql::{Code, Error, ErrorKind, Parameters};
@@ -76,7 +76,8 @@ pub(super) async fn receive(
             return Err(refusal);
         }
     };
-    let read = read_body(client, &mut body).await;
+    let holder = shared.auth.quota_holder(&caller.subject, client.remote.ip());
+    let read = read_body(client, holder, &mut body).await;
     client.activity.set_frame_length(0);
     client.activity.frame_paused();
     // The rest of a late body is not waited for.
@@ -134,7 +135,7 @@ pub(super) fn answer_memory(shared: &HttpContext, client: &HttpClient, caller: &
 
 /// Reads the body. Takes memory for the bytes received, not for the length announced. The port closes the connection if
 /// the body stalls, and sooner if others wait for its memory.
-async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, BytePermit), Response> {
+async fn read_body(client: &HttpClient, holder: QuotaHolder, body: &mut Body) -> Result<(Bytes, BytePermit), Response> {
     let no_memory = |_| response::refusal(Code::Unavailable, "no memory for the script in time; try again later");
     let deadline = time::Instant::now() + BODY_TIMEOUT;
     let (mut part, mut held) = (BytePermit::default(), BytePermit::default());
@@ -156,7 +157,8 @@ async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, ByteP
         if length > capacity {
             let more = length.max(capacity * 2).min(MAX_BODY);
             client.activity.frame_paused();
-            let grown = timeout_at(deadline, client.budget.arriving.grow(&mut part, more - capacity)).await;
+            let arriving = client.budget.arriving.for_holder(holder);
+            let grown = timeout_at(deadline, arriving.grow(&mut part, more - capacity)).await;
             grown.map_err(no_memory)?;
             client.activity.set_frame_length(more);
             capacity = more;
@@ -166,7 +168,8 @@ async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, ByteP
     client.activity.frame_paused();
     // A small script never waits behind the requests of other ports.
     if script.len() > SMALL_BODY_BYTES {
-        let whole = client.budget.memory.grow(&mut held, script.len());
+        let memory = client.budget.memory.for_holder(holder);
+        let whole = memory.grow(&mut held, script.len());
         timeout_at(deadline, whole).await.map_err(no_memory)?;
     }
     Ok((script.freeze(), held))
@@ -304,7 +307,7 @@ mod tests {
     async fn status(budget: &MemoryBudget, mut body: Body) -> StatusCode {
         let address = ([127, 0, 0, 1], 1).into();
         let client = HttpClient::new(address, budget.clone(), Arc::new(ConnectionActivity::new(true)));
-        match read_body(&client, &mut body).await {
+        match read_body(&client, QuotaHolder::Address(client.remote.ip()), &mut body).await {
             Ok(_) => StatusCode::OK,
             Err(refusal) => refusal.status(),
         }

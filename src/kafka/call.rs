@@ -197,6 +197,12 @@ impl KafkaCall {
         self.catalog().view()
     }
 
+    /// The caller's share of the memory for fetched records.
+    pub fn fetch_memory(&self) -> BytePool {
+        let holder = self.shared.auth.quota_holder(&self.subject, self.peer.remote.ip());
+        self.shared.answers.for_fetches(holder)
+    }
+
     /// Decides whether the connection may send this request now, and as which user.
     pub fn admit(&self) -> Result<Admission, RequestError> {
         let access_rights = auth::access_rights(&self.view(), &self.peer.sign_in.subject()).map(drop);

@@ -26,7 +26,7 @@ use auth::Subject;
 use bytes::{Bytes, BytesMut};
 use cluster::lease::Origin;
 use connections::{AnswerMemory, HeldRequest};
-use connections::{BytePermit, ConnectionActivity, ReceiveBuffer};
+use connections::{BytePermit, BytePool, ConnectionActivity, ReceiveBuffer};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use kafka_protocol::messages::ApiKey;
@@ -82,7 +82,7 @@ struct Request {
 enum Arrival {
     Request(Box<Request>),
     /// A request that was answered without running it.
-    Answered(KafkaResponse, Option<RequestResources>),
+    Answered(KafkaResponse, Option<Box<RequestResources>>),
 }
 
 enum Slot {
@@ -142,6 +142,12 @@ where
     }
 }
 
+/// The client's share of the memory for incomplete requests, and of that for complete ones.
+fn request_memory(shared: &KafkaContext, peer: &KafkaPeer) -> [BytePool; 2] {
+    let holder = shared.auth.quota_holder(&peer.sign_in.subject(), peer.remote.ip());
+    [shared.arriving.for_holder(holder), shared.memory.for_holder(holder)]
+}
+
 /// Reads requests and queues them until the stream ends.
 async fn read<R: AsyncRead + Unpin>(
     source: &mut R,
@@ -154,15 +160,13 @@ async fn read<R: AsyncRead + Unpin>(
     let mut frames = FrameReader::new(shared.buffers.clone());
     let budget = u32::try_from(shared.config.pipeline_bytes.max(1)).unwrap_or(u32::MAX);
     let ahead = Arc::new(Semaphore::new(budget as usize));
+    let [mut arriving, mut memory] = request_memory(shared, peer);
     loop {
         if !activity.is_admitted() && shared.is_authenticated(peer) {
             activity.admit();
         }
         let limit = shared.frame_limit(peer);
-        let frame = match frames
-            .next(source, limit, &shared.arriving, &shared.memory, activity)
-            .await
-        {
+        let frame = match frames.next(source, limit, &arriving, &memory, activity).await {
             Ok(frame) => frame,
             Err(error) => return error,
         };
@@ -216,6 +220,7 @@ async fn read<R: AsyncRead + Unpin>(
         if let Some(done) = done {
             // Nothing is ever sent on the channel; it only closes.
             let _ = done.await;
+            [arriving, memory] = request_memory(shared, peer);
             // Clients give up after a failed sign-in, but they connect again after a close.
             if let Err(full) = activity.share.charge_to(shared.auth.account(&peer.sign_in.subject())) {
                 activity.request_arrived();
@@ -282,7 +287,7 @@ fn decode_header(
         return match api.key {
             ApiKey::ApiVersions => {
                 let answer = dispatch::unsupported_api_versions(api, head.correlation)?;
-                Ok(Arrival::Answered(KafkaResponse::Whole(answer), Some(hold)))
+                Ok(Arrival::Answered(KafkaResponse::Whole(answer), Some(Box::new(hold))))
             }
             _ => Err(not_served),
         };
@@ -330,7 +335,9 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                 }
                 arrival = self.arrivals.recv(), if more => match arrival {
                     Some(Arrival::Request(request)) => self.waiting = Some(request),
-                    Some(Arrival::Answered(answer, hold)) => self.pending.push_back((Slot::Ready(Some(answer)), hold)),
+                    Some(Arrival::Answered(answer, hold)) => {
+                        self.pending.push_back((Slot::Ready(Some(answer)), hold.map(|hold| *hold)));
+                    }
                     None => open = false,
                 },
                 else => return Ok(()),

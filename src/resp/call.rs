@@ -67,6 +67,8 @@ pub(crate) struct RespPeer {
     pub logged: RepeatFilter,
     /// Memory for its responses.
     quota: Mutex<ResponseQuota>,
+    /// Memory for its requests.
+    budget: Mutex<Arc<MemoryBudget>>,
     /// The client has sent its last byte and may have disconnected. Reads that can end early then do.
     pub has_ended: AtomicBool,
     subject: Mutex<Subject>,
@@ -78,6 +80,7 @@ impl RespPeer {
             remote,
             logged: RepeatFilter::default(),
             quota: Mutex::new(shared.quota(&Subject::Anonymous, remote)),
+            budget: Mutex::new(Arc::new(shared.budget.clone())),
             shared,
             has_ended: AtomicBool::new(false),
             subject: Mutex::new(Subject::Anonymous),
@@ -105,7 +108,13 @@ impl RespPeer {
     /// Changes the user.
     pub fn set_subject(&self, subject: Subject) {
         *self.quota.lock() = self.shared.quota(&subject, self.remote);
+        let holder = self.shared.auth.quota_holder(&subject, self.remote.ip());
+        *self.budget.lock() = Arc::new(self.shared.budget.for_holder(holder));
         *self.subject.lock() = subject;
+    }
+
+    pub fn budget(&self) -> Arc<MemoryBudget> {
+        self.budget.lock().clone()
     }
 
     pub fn quota(&self) -> ResponseQuota {

@@ -221,8 +221,8 @@ impl RespConnection<'_> {
         if self.buffer.len() >= self.buffer_size {
             let more = self.buffer_size * 2;
             self.activity.frame_paused();
-            let arriving = &self.shared.budget.arriving;
-            arriving.grow(&mut self.part, more - self.buffer_size).await;
+            let budget = self.peer.budget();
+            budget.arriving.grow(&mut self.part, more - self.buffer_size).await;
             self.activity.set_frame_length(more);
             self.buffer_size = more;
         }
@@ -275,7 +275,7 @@ impl RespConnection<'_> {
             }
         }
         let mut held = BytePermit::default();
-        self.while_answering(shared.budget.memory.grow(&mut held, weight))
+        self.while_answering(peer.budget().memory.grow(&mut held, weight))
             .await?;
         if request.is_append() {
             let answer = self.while_answering(dispatch::begin(peer, &request)).await?;

@@ -57,7 +57,7 @@ impl Transaction {
         // If EXEC will fail, the command is not stored.
         if !self.is_refused {
             let more = bytes.saturating_sub(READ_AHEAD_BYTES) - self.bytes.saturating_sub(READ_AHEAD_BYTES);
-            peer.shared.budget.arriving.grow(&mut self.held, more).await;
+            peer.budget().arriving.grow(&mut self.held, more).await;
             self.bytes = bytes;
             self.commands.push(request);
         }

@@ -243,7 +243,7 @@ impl Fetcher<'_> {
         which: impl Fn(usize) -> bool,
         pass: FetchPass,
     ) -> (FetchPass, BytePermit) {
-        let memory = &self.call.shared.answers;
+        let memory = self.call.fetch_memory();
         if let Some(held) = memory.try_take(pass.in_memory()) {
             return (pass, held);
         }

@@ -3,7 +3,7 @@
 use super::SCARCE_MEMORY_LIMIT;
 use crate::call::KafkaCall;
 use broker::{AccessError, FetchFrom, Fetched, RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
-use connections::{BytePermit, ResponseMemory};
+use connections::{BytePermit, BytePool};
 use futures::future::select_all;
 use std::time::Duration;
 use storage::ids::{NodeId, PartitionId};
@@ -83,7 +83,7 @@ impl RemoteLeader {
                 }
             }
             let may_exceed_memory = request.max_bytes <= SCARCE_MEMORY_LIMIT;
-            if self.first_pass(&call.shared.answers, may_exceed_memory).await {
+            if self.first_pass(&call.fetch_memory(), may_exceed_memory).await {
                 return self;
             }
             request.max_bytes = SCARCE_MEMORY_LIMIT;
@@ -91,7 +91,7 @@ impl RemoteLeader {
     }
 
     /// Receives the first pass, or the end of the stream. False if there is no memory for it.
-    async fn first_pass(&mut self, memory: &ResponseMemory, may_exceed_memory: bool) -> bool {
+    async fn first_pass(&mut self, memory: &BytePool, may_exceed_memory: bool) -> bool {
         let first = timeout(FIRST_RESPONSE_TIMEOUT, next(&mut self.responses)).await;
         let mut message = first.unwrap_or(Err(LeaderLost));
         if let Ok(Some(RemoteFetchPart::Begins(bytes))) = message {
@@ -107,7 +107,7 @@ impl RemoteLeader {
         true
     }
 
-    pub fn receive(&mut self, memory: &ResponseMemory, message: LeaderMessage) {
+    pub fn receive(&mut self, memory: &BytePool, message: LeaderMessage) {
         match message {
             Ok(Some(RemoteFetchPart::Pass(answers))) => self.take(answers),
             Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_wait_holds_no_response_memory() {
-        let memory = ResponseMemory::new(1600);
+        let memory = BytePool::new(1500);
         let mut leader = leader();
         leader.receive(&memory, pass(0));
         for _ in 0..2 {
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_fetch_ends_its_wait_without_response_memory() {
-        let memory = ResponseMemory::new(1600);
+        let memory = BytePool::new(1500);
         let mut leader = leader();
         leader.receive(&memory, pass(0));
         assert_eq!((leader.received_bytes, leader.bytes_at_leader), (0, 0));

@@ -117,7 +117,9 @@ impl Round {
             let mut must_reread = self.local.bytes > 0;
             tokio::select! {
                 _ = OptionFuture::from(self.appends.as_mut().map(|appends| appends.changed())) => must_reread = true,
-                (at, message) = next_of_any(&mut self.leaders) => self.leaders[at].receive(&shared.answers, message),
+                (at, message) = next_of_any(&mut self.leaders) => {
+                    self.leaders[at].receive(&fetcher.call.fetch_memory(), message);
+                }
                 _ = self.routes.changed(), if !self.leaders.is_empty() => self.mark_moved(&led_by(fetcher)),
                 // A topic may be gone, or the right to read it.
                 Ok(()) = self.rights.changed() => {

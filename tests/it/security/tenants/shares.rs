@@ -167,3 +167,26 @@ fn a_team_that_never_acknowledges_stops_no_queue_of_another() {
         assert!(reply.contains("value"), "{index}: {reply}");
     }
 }
+
+#[test]
+fn incomplete_requests_of_a_database_take_only_its_share_of_the_memory() {
+    const FRAME_BYTES: u32 = 64 << 10;
+    // Nine sixteenths of the 4 MiB for incomplete requests. One more frame may exceed the limits.
+    const FRAMES: u32 = 36;
+    let store = teams(&["--max-inflight-bytes", "16777216"]);
+    let mut wires: Vec<_> = (0..=FRAMES as usize).map(|n| store.wire(GREEDY[n % 2])).collect();
+    for wire in &mut wires {
+        wire.raw(&FRAME_BYTES.to_be_bytes());
+    }
+    let basic = BASE64_STANDARD.encode(format!("root:{PASSWORD}"));
+    let request = format!("GET /metrics HTTP/1.0\r\nHost: localhost\r\nAuthorization: Basic {basic}\r\n\r\n");
+    let used = || -> u32 {
+        let (_, metrics) = harness::process::http(store.node.http, &request).unwrap();
+        let series = r#"tessaridb_memory_used_bytes{budget="arriving_requests"} "#;
+        let value = metrics.lines().find_map(|line| line.strip_prefix(series));
+        value.expect(&metrics).parse().unwrap()
+    };
+    until("the share is used up", || used() >= FRAMES * FRAME_BYTES);
+    assert_served(&mut store.wire("neighbour"), "shop.other.t");
+    assert_eq!(used(), FRAMES * FRAME_BYTES);
+}

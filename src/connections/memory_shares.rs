@@ -1,0 +1,152 @@
+//! Divides a pool of memory: a tenant gets three quarters of it, and one of its databases three quarters of that.
+//!
+//! Each share is a semaphore, so a request waits for its own share without holding up the requests of others.
+
+use super::response_memory::QuotaHolder;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The shares of one pool. An entry lives as long as its share is in use.
+#[derive(Default)]
+pub(super) struct ShareTable(Mutex<HashMap<QuotaHolder, Weak<Semaphore>>>);
+
+/// The shares that limit a client: that of its database, and that of its tenant.
+#[derive(Clone, Default)]
+pub(super) struct Shares([Option<Arc<Semaphore>>; 2]);
+
+/// The bytes that a permit holds of its [`Shares`].
+#[derive(Default)]
+pub(super) struct HeldShares([Option<OwnedSemaphorePermit>; 2]);
+
+/// The size of a share in a pool of `budget` bytes.
+pub(super) fn share_bytes(holder: QuotaHolder, budget: usize) -> usize {
+    let of_tenant = budget.min(Semaphore::MAX_PERMITS) / 4 * 3;
+    match holder {
+        QuotaHolder::Database(..) => of_tenant / 4 * 3,
+        QuotaHolder::Tenant(_) | QuotaHolder::Address(_) => of_tenant,
+    }
+}
+
+impl ShareTable {
+    /// The free bytes of one share.
+    pub fn get(&self, holder: QuotaHolder, budget: usize) -> Arc<Semaphore> {
+        let mut shares = self.0.lock();
+        shares.get(&holder).and_then(Weak::upgrade).unwrap_or_else(|| {
+            shares.retain(|_, share| share.strong_count() > 0);
+            let share = Arc::new(Semaphore::new(share_bytes(holder, budget)));
+            shares.insert(holder, Arc::downgrade(&share));
+            share
+        })
+    }
+
+    /// Clients without a user have no shares.
+    pub fn shares(&self, holder: QuotaHolder, budget: usize) -> Shares {
+        let holders = match holder {
+            QuotaHolder::Database(tenant, _) => [Some(holder), Some(QuotaHolder::Tenant(tenant))],
+            QuotaHolder::Tenant(_) => [None, Some(holder)],
+            QuotaHolder::Address(_) => [None, None],
+        };
+        Shares(holders.map(|holder| Some(self.get(holder?, budget))))
+    }
+}
+
+impl Shares {
+    pub fn try_take(&self, bytes: u32) -> Option<HeldShares> {
+        let mut held = HeldShares::default();
+        for (share, permit) in self.0.iter().zip(&mut held.0) {
+            if let Some(share) = share {
+                *permit = Some(share.clone().try_acquire_many_owned(bytes).ok()?);
+            }
+        }
+        Some(held)
+    }
+
+    /// Waits for the database's share first, so that its backlog takes nothing of its neighbours.
+    pub async fn take(&self, bytes: u32) -> HeldShares {
+        let mut held = HeldShares::default();
+        for (share, permit) in self.0.iter().zip(&mut held.0) {
+            if let Some(share) = share {
+                *permit = share.clone().acquire_many_owned(bytes).await.ok();
+            }
+        }
+        held
+    }
+}
+
+impl HeldShares {
+    /// Where the bytes are from; `None` if it holds none.
+    pub fn source(&self) -> Option<Shares> {
+        let shares = self.0.each_ref().map(|held| Some(held.as_ref()?.semaphore().clone()));
+        shares.iter().any(Option::is_some).then_some(Shares(shares))
+    }
+
+    pub fn absorb(&mut self, other: Self) {
+        for pair in self.0.iter_mut().zip(other.0) {
+            match pair {
+                (Some(own), Some(more)) if Arc::ptr_eq(own.semaphore(), more.semaphore()) => own.merge(more),
+                // The shares differ if the user was dropped during its request.
+                (Some(_), _) => {}
+                (none, more) => *none = more,
+            }
+        }
+    }
+
+    pub fn shrink_to(&mut self, bytes: usize) {
+        for held in self.0.iter_mut().flatten() {
+            drop(held.split(held.num_permits().saturating_sub(bytes)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::QuotaHolder::{Database, Tenant};
+    use crate::{BytePermit, BytePool, ResponseMemory, ResponsePermit};
+    use futures::FutureExt;
+
+    async fn take(pool: &BytePool, bytes: usize) -> BytePermit {
+        let mut held = BytePermit::default();
+        pool.grow(&mut held, bytes).await;
+        held
+    }
+
+    #[test]
+    fn the_waiting_requests_of_a_database_hold_up_no_other() {
+        let pool = BytePool::new(1600);
+        let greedy = pool.for_holder(Database(1, 1));
+        let within = take(&greedy, 900).now_or_never().unwrap();
+        let _beyond = take(&greedy, 700).now_or_never().unwrap();
+        let mut waiting = Box::pin(take(&greedy, 500));
+        assert!((&mut waiting).now_or_never().is_none());
+        let _neighbour = take(&pool.for_holder(Database(1, 2)), 300).now_or_never().unwrap();
+        assert!(take(&pool.for_holder(Database(1, 3)), 1).now_or_never().is_none());
+        let _other = take(&pool.for_holder(Tenant(2)), 400).now_or_never().unwrap();
+        drop(within);
+        assert!(waiting.now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_permit_grows_and_shrinks_in_its_first_share() {
+        let pool = BytePool::new(1600);
+        let first = pool.for_holder(Database(1, 1));
+        let mut held = first.try_take(100).unwrap();
+        pool.for_holder(Tenant(2)).grow(&mut held, 800).now_or_never().unwrap();
+        assert!(first.try_take(1).is_none());
+        held.shrink_to(100);
+        assert!(first.try_take(800).is_some());
+    }
+
+    #[test]
+    fn fetches_and_other_answers_of_a_database_have_one_share() {
+        const MIB: usize = 1 << 20;
+        let memory = ResponseMemory::new(16 * MIB);
+        let mut answer = ResponsePermit::default();
+        let quota = memory.quota(Database(1, 1));
+        quota.grow(&mut answer, 4 * MIB, 4 * MIB).now_or_never().unwrap();
+        let fetch_all = |holder| Vec::from_iter(std::iter::from_fn(|| memory.for_fetches(holder).try_take(MIB)));
+        let held = [Database(1, 1), Database(1, 2), Tenant(2)].map(fetch_all);
+        assert_eq!(held.map(|permits| permits.len()), [4, 3, 4]);
+    }
+}
