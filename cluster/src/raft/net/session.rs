@@ -7,7 +7,7 @@ use crate::peer::proto::{AppendRequest, AppendResponse, entry::Body};
 use crate::peer::{PeerChannel, PeerError};
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::base::BoxStream;
-use openraft::errors::RPCError;
+use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use std::collections::VecDeque;
 use std::future::ready;
@@ -40,6 +40,9 @@ struct Session<S> {
     answers: Streaming<AppendResponse>,
     /// Size of each unanswered request.
     in_flight: VecDeque<usize>,
+    /// Most unanswered requests: one until the first answer. Only an answer ends openraft's backoff, so a second
+    /// request that was taken earlier would be delayed by up to a second, and all others behind it.
+    max_in_flight: usize,
     /// Time of the last answer, or of the first request after a pause.
     last_answer: Instant,
 }
@@ -77,6 +80,7 @@ where
             out,
             answers: opened.into_inner(),
             in_flight,
+            max_in_flight: 1,
             last_answer: Instant::now(),
         };
         let answers = stream::try_unfold(session, |mut session| async move {
@@ -103,13 +107,14 @@ where
             out,
             answers,
             in_flight,
+            max_in_flight,
             last_answer,
         } = self;
         loop {
             if input.is_none() && in_flight.is_empty() {
                 return Ok(None);
             }
-            let has_room = in_flight.len() < MAX_IN_FLIGHT && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
+            let has_room = in_flight.len() < *max_in_flight && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
             // Cancel-safe: a permit is returned, and the input keeps its position.
             let request = async {
                 let input = input.as_mut()?;
@@ -124,6 +129,7 @@ where
                     let answer = answer.map_err(unreachable)?.ok_or_else(ended)?;
                     let result = convert::appended_from(answer).map_err(invalid_message)?;
                     in_flight.pop_front();
+                    *max_in_flight = MAX_IN_FLIGHT;
                     *last_answer = Instant::now();
                     if let Ok(Some(last)) = &result {
                         *held = last.index.max(*held);
@@ -144,7 +150,8 @@ where
                 // The floor never changes once the range has stopped.
                 Ok(_) = floor.wait_for(|floor| *held < *floor) => {
                     let why = "it lags further behind than the log reaches; it needs a snapshot";
-                    return Err(unreachable(PeerError::Unreachable(why.into())));
+                    // `Unreachable` would start the backoff, during which the follower falls behind again.
+                    return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());
                 }
                 () = sleep_until(*last_answer + ANSWER_TIMEOUT), if !in_flight.is_empty() => return Err(silent(ANSWER_TIMEOUT)),
             }
@@ -170,20 +177,49 @@ fn size(request: &AppendRequest) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer::Class;
+    use crate::raft::HostConfig;
+    use crate::raft::tests::cluster::RaftCluster;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
     use storage::ids::NodeId;
+
+    fn request() -> AppendEntriesRequest<Types> {
+        AppendEntriesRequest {
+            vote: crate::raft::Vote::new_committed(1, NodeId(1)),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        }
+    }
+
+    /// Regression test: after one snapshot, a follower got one request a second, and so needed the next snapshot.
+    #[tokio::test]
+    async fn a_follower_that_answers_does_not_wait_for_the_backoff() {
+        let cluster = RaftCluster::formed(2, HostConfig::default(), None).await;
+        let peers = cluster.host(1).inner.peers.clone().unwrap();
+        let client = RaftClient::new(peers.channel(NodeId(2), Class::Replication).unwrap());
+        let taken = Arc::new(AtomicUsize::new(0));
+        let counter = taken.clone();
+        let input = stream::repeat_with(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+            request()
+        });
+        let (raise_floor, floor) = watch::channel(0);
+        let mut answers = open(Ok(client), RangeId(1), floor, input.take(2).chain(stream::pending()));
+        assert!(matches!(answers.next().await, Some(Ok(_))));
+        assert_eq!(taken.load(Ordering::Relaxed), 1);
+        raise_floor.send_replace(u64::MAX);
+        let end = answers.try_collect::<Vec<_>>().await;
+        assert!(matches!(end, Err(RPCError::Network(_))), "{end:?}");
+    }
 
     #[tokio::test]
     async fn an_unreachable_peer_is_reported_after_the_first_request_was_made() {
         let (made, mut is_made) = mpsc::channel(1);
-        let request = AppendEntriesRequest {
-            vote: super::super::super::Vote::new_committed(1, NodeId(1)),
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
-        };
         let input = Box::pin(stream::once(async move {
             made.send(()).await.expect("the test waits");
-            request
+            request()
         }));
         let no_address = unreachable(PeerError::NoAddress(NodeId(2)));
         let (_floor, floor) = watch::channel(0);
