@@ -443,19 +443,21 @@ async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::
         Start::CreateWith(nodes) => Some(nodes),
         Start::Restart | Start::Join => None,
     };
+    let mut is_candidate = false;
     if let Some(founders) = founders
         && !raft.is_initialized().await?
     {
         match raft.initialize(founders).await {
+            Ok(()) => is_candidate = true,
             // Another founder was faster: this node already has its entry or its vote.
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(error.into()),
         }
     }
     let alone = raft
         .with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([me]))
         .await?;
-    if alone {
+    if alone && !is_candidate {
         let pre_vote = false;
         raft.trigger().elect(pre_vote).await?;
     }
