@@ -230,6 +230,15 @@ impl StateMachine {
     }
 }
 
+impl Drop for StateMachine {
+    /// openraft does not watch the task that applies entries. After a panic there, all commands would wait for ever.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.state.fail("a range's state machine panicked");
+        }
+    }
+}
+
 impl RaftStateMachine<Types> for StateMachine {
     /// Log positions and state. Record data is transferred separately.
     type SnapshotData = Bytes;

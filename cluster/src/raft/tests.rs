@@ -1,168 +1,22 @@
-//! Ranges with one voter on files that crash, and openraft's own test suite for the store.
+//! Ranges with one voter on files that crash.
 
 pub(crate) mod cluster;
+mod journal;
+mod log_store;
 mod replicated;
 
-use super::store::{self, LogStore};
+pub(crate) use journal::MachineHistory;
+
 use super::*;
 use cluster::until;
-use futures::{Stream, StreamExt};
-use openraft::alias::SnapshotOf;
+use journal::{NEWER, Saved};
 use openraft::raft::AppendEntriesRequest;
-use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
-use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, StorageError};
-use parking_lot::Mutex;
-use std::io;
+use openraft::{EntryPayload, Snapshot};
 use std::path::Path;
 use std::sync::Arc;
 use storage::fs::{Disk, FileSystem, MemoryFs};
 use storage::ids::{NodeId, RangeId};
-use storage::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion};
-use storage::wal::{self, Wal, WalConfig};
-
-/// The durable state of a [`Journal`].
-#[derive(Default)]
-pub(crate) struct Saved {
-    marker: Option<Vec<u8>>,
-    commands: Vec<Vec<u8>>,
-    fail: bool,
-    /// Number of snapshots installed from other members.
-    pub installed: usize,
-    /// Whether an installation waits for a member that serves the snapshot's commands, as if they were records.
-    pub fetches: bool,
-    /// Whether it serves the commands that it has applied.
-    pub serves: bool,
-    /// Number of chunks that other members have requested.
-    pub requested_chunks: usize,
-    /// Whether it can read commands that begin with [`NEWER`].
-    upgraded: bool,
-    /// The next snapshot lasts until another task of the runtime has run.
-    snapshot_blocks: bool,
-}
-
-/// Prefix of a newer version's commands.
-const NEWER: &[u8] = b"newer";
-
-/// A machine that keeps every command in order. It answers with their number.
-struct Journal {
-    commands: Vec<Vec<u8>>,
-    seen: Arc<Mutex<Vec<Vec<u8>>>>,
-    saved: Arc<Mutex<Saved>>,
-}
-
-#[derive(Clone, Default)]
-pub(crate) struct MachineHistory {
-    pub seen: Arc<Mutex<Vec<Vec<u8>>>>,
-    pub saved: Arc<Mutex<Saved>>,
-}
-
-impl MachineHistory {
-    /// Checks that commands 0 to `count` (exclusive) were applied once and in order.
-    fn check(&self, count: usize) {
-        let seen = self.seen.lock();
-        let wrong = seen.iter().enumerate().find(|(n, command)| **command != whole(*n));
-        assert_eq!(wrong.map(|(n, command)| (n, &command[..8])), None);
-        assert_eq!(seen.len(), count);
-    }
-
-    pub fn machine(&self) -> Box<dyn Machine> {
-        let commands = self.saved.lock().commands.clone();
-        *self.seen.lock() = commands.clone();
-        Box::new(Journal {
-            commands,
-            seen: self.seen.clone(),
-            saved: self.saved.clone(),
-        })
-    }
-}
-
-/// A chunk names a number of commands.
-impl BulkSource for MachineHistory {
-    fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
-        self.saved.lock().requested_chunks += 1;
-        let applied = self.seen.lock().len();
-        if self.saved.lock().serves && applied >= serde_json::from_slice(chunk)? {
-            Ok(Bytes::new())
-        } else {
-            Err(io::ErrorKind::NotFound.into())
-        }
-    }
-}
-
-impl Machine for Journal {
-    fn apply(&mut self, _at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
-        assert_ne!(&command.head[..], b"panic");
-        if command.head.starts_with(NEWER) && !self.saved.lock().upgraded {
-            return Err(NewerVersion("a test's".into()));
-        }
-        let mut whole = command.head.to_vec();
-        command.parts.iter().for_each(|part| whole.extend_from_slice(part));
-        self.commands.push(whole);
-        Ok(Bytes::from(self.commands.len().to_string()))
-    }
-
-    fn deletes(&self, command: &Payload) -> bool {
-        command.head == "delete"
-    }
-
-    fn applied(&mut self) {
-        let mut seen = self.seen.lock();
-        let known = seen.len();
-        seen.extend_from_slice(&self.commands[known..]);
-    }
-
-    fn recovered(&self) -> Option<Vec<u8>> {
-        self.saved.lock().marker.clone()
-    }
-
-    fn snapshot(&mut self) -> io::Result<Bytes> {
-        if std::mem::take(&mut self.saved.lock().snapshot_blocks) {
-            let (sender, ran) = std::sync::mpsc::channel();
-            tokio::spawn(async move { sender.send(()) });
-            ran.recv_timeout(std::time::Duration::from_secs(30))
-                .map_err(io::Error::other)?;
-        }
-        Ok(serde_json::to_vec(&self.commands)?.into())
-    }
-
-    fn install(
-        &mut self,
-        snapshot: Bytes,
-        marker: Vec<u8>,
-        mut fetch: Box<dyn BulkFetcher>,
-    ) -> io::Result<CheckpointJob> {
-        self.commands = serde_json::from_slice(&snapshot)?;
-        *self.seen.lock() = self.commands.clone();
-        self.saved.lock().installed += 1;
-        let (count, fetches) = (self.commands.len(), self.saved.lock().fetches);
-        let checkpoint = self.checkpoint(marker);
-        Ok(Box::new(move || {
-            if fetches {
-                while fetch.fetch(count.to_string().into())?.is_none() {}
-            }
-            checkpoint()
-        }))
-    }
-
-    fn bulk(&self) -> Option<Arc<dyn BulkSource>> {
-        let (seen, saved) = (self.seen.clone(), self.saved.clone());
-        Some(Arc::new(MachineHistory { seen, saved }))
-    }
-
-    fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
-        let (commands, saved) = (self.commands.clone(), self.saved.clone());
-        Box::new(move || {
-            let mut saved = saved.lock();
-            if saved.fail {
-                return Err(std::io::Error::other("no sync today"));
-            }
-            saved.marker = Some(marker);
-            saved.commands = commands;
-            Ok(())
-        })
-    }
-}
+use storage::wal::{self, WalConfig};
 
 fn how(round: usize) -> Start {
     match round {
@@ -591,115 +445,13 @@ async fn a_range_whose_checkpoint_is_ahead_of_its_log_goes_on_alone() {
     history.check(held + 10);
 }
 
-/// Regression test: after a power failure, truncated entries reappeared behind a snapshot, and the range did not start.
+/// Regression test: a failed assertion ended only the task that applies entries, and the node waited for ever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_truncation_is_durable_when_it_returns() {
-    let files = MemoryFs::new(11);
-    // Only the log's own writes sync.
-    let config = WalConfig {
-        spare_segments: 0,
-        ..small().wal
-    };
-    let wal = Wal::open(files.for_process(), Path::new("/wal"), config).unwrap();
-    let group = wal.group(RangeId(1));
-    let id = |index| wal::LogId { term: 1, index };
-    let entry = |index| wal::Entry {
-        id: id(index),
-        body: wal::Body::Blank,
-    };
-    let entries = (0..5).map(entry).collect();
-    store::durable(|done| group.append(entries, done)).await.unwrap();
-    let mut store = LogStore::new(group, Arc::default());
-    store.truncate_after(Some(to_raft(id(3)))).await.unwrap();
-    files.power_off_at_sync(0);
-    store.truncate_after(Some(to_raft(id(2)))).await.unwrap_err();
-}
-
-/// A state machine that applies nothing and accepts any snapshot. It serves to test the store.
-#[derive(Clone, Default)]
-struct Blind(Arc<Mutex<Sight>>);
-
-#[derive(Default)]
-struct Sight {
-    applied: Option<LogId>,
-    membership: StoredMembership,
-    snapshot: Option<SnapshotMeta>,
-}
-
-impl RaftSnapshotBuilder<Types> for Blind {
-    type SnapshotData = Bytes;
-
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
-        let mut sight = self.0.lock();
-        let meta = SnapshotMeta {
-            last_log_id: sight.applied,
-            last_membership: sight.membership.clone(),
-        };
-        sight.snapshot = Some(meta.clone());
-        Ok(Snapshot {
-            meta,
-            snapshot: Bytes::new(),
-        })
-    }
-}
-
-impl RaftStateMachine<Types> for Blind {
-    type SnapshotData = Bytes;
-    type SnapshotBuilder = Self;
-
-    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let sight = self.0.lock();
-        Ok((sight.applied, sight.membership.clone()))
-    }
-
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
-    where
-        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
-    {
-        while let Some(item) = entries.next().await {
-            let (entry, _) = item?;
-            let mut sight = self.0.lock();
-            sight.applied = Some(entry.log_id);
-            if let EntryPayload::Membership(membership) = entry.payload {
-                sight.membership = StoredMembership::new(Some(entry.log_id), membership);
-            }
-        }
-        Ok(())
-    }
-
-    async fn get_snapshot_builder(&mut self) -> Self {
-        self.clone()
-    }
-
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, _snapshot: Bytes) -> io::Result<()> {
-        *self.0.lock() = Sight {
-            applied: meta.last_log_id,
-            membership: meta.last_membership.clone(),
-            snapshot: Some(meta.clone()),
-        };
-        Ok(())
-    }
-
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
-        Ok(self.0.lock().snapshot.clone().map(|meta| Snapshot {
-            meta,
-            snapshot: Bytes::new(),
-        }))
-    }
-}
-
-struct Builder;
-
-impl StoreBuilder<Types, LogStore, Blind, (tempfile::TempDir, Wal)> for Builder {
-    async fn build(&self) -> Result<((tempfile::TempDir, Wal), LogStore, Blind), StorageError<Types>> {
-        let dir = tempfile::tempdir().unwrap();
-        let wal = Wal::open(Arc::new(Disk), dir.path(), small().wal).unwrap();
-        let store = LogStore::new(wal.group(RangeId(1)), Arc::default());
-        Ok(((dir, wal), store, Blind::default()))
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openraft_accepts_the_store() {
-    Suite::test_all(Builder).await.unwrap();
+async fn any_panic_while_entries_are_applied_ends_all_writes() {
+    let host = open(&MemoryFs::new(13), small()).await;
+    let machine = MachineHistory::default().machine();
+    let range = host.start(RangeId(1), machine, Start::Bootstrap).await.unwrap();
+    let _answer = range.submit(Payload::head("panic before apply")).await.unwrap();
+    until("the node has failed", || host.fatal().borrow().is_some()).await;
+    assert!(host.failed().await.contains("panicked"));
 }

@@ -1,0 +1,152 @@
+//! A state machine for tests, which keeps its commands.
+
+use super::whole;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use storage::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
+
+/// The durable state of a [`Journal`].
+#[derive(Default)]
+pub(crate) struct Saved {
+    pub marker: Option<Vec<u8>>,
+    pub commands: Vec<Vec<u8>>,
+    pub fail: bool,
+    /// Number of snapshots installed from other members.
+    pub installed: usize,
+    /// Whether an installation waits for a member that serves the snapshot's commands, as if they were records.
+    pub fetches: bool,
+    /// Whether it serves the commands that it has applied.
+    pub serves: bool,
+    /// Number of chunks that other members have requested.
+    pub requested_chunks: usize,
+    /// Whether it can read commands that begin with [`NEWER`].
+    pub upgraded: bool,
+    /// The next snapshot lasts until another task of the runtime has run.
+    pub snapshot_blocks: bool,
+}
+
+/// Prefix of a newer version's commands.
+pub(super) const NEWER: &[u8] = b"newer";
+
+/// A machine that keeps every command in order. It answers with their number.
+struct Journal {
+    commands: Vec<Vec<u8>>,
+    seen: Arc<Mutex<Vec<Vec<u8>>>>,
+    saved: Arc<Mutex<Saved>>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct MachineHistory {
+    pub seen: Arc<Mutex<Vec<Vec<u8>>>>,
+    pub saved: Arc<Mutex<Saved>>,
+}
+
+impl MachineHistory {
+    /// Checks that commands 0 to `count` (exclusive) were applied once and in order.
+    pub fn check(&self, count: usize) {
+        let seen = self.seen.lock();
+        let wrong = seen.iter().enumerate().find(|(n, command)| **command != whole(*n));
+        assert_eq!(wrong.map(|(n, command)| (n, &command[..8])), None);
+        assert_eq!(seen.len(), count);
+    }
+
+    pub fn machine(&self) -> Box<dyn Machine> {
+        let commands = self.saved.lock().commands.clone();
+        *self.seen.lock() = commands.clone();
+        Box::new(Journal {
+            commands,
+            seen: self.seen.clone(),
+            saved: self.saved.clone(),
+        })
+    }
+}
+
+/// A chunk names a number of commands.
+impl BulkSource for MachineHistory {
+    fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
+        self.saved.lock().requested_chunks += 1;
+        let applied = self.seen.lock().len();
+        if self.saved.lock().serves && applied >= serde_json::from_slice(chunk)? {
+            Ok(Bytes::new())
+        } else {
+            Err(io::ErrorKind::NotFound.into())
+        }
+    }
+}
+
+impl Machine for Journal {
+    fn apply(&mut self, _at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
+        assert_ne!(&command.head[..], b"panic");
+        if command.head.starts_with(NEWER) && !self.saved.lock().upgraded {
+            return Err(NewerVersion("a test's".into()));
+        }
+        let mut whole = command.head.to_vec();
+        command.parts.iter().for_each(|part| whole.extend_from_slice(part));
+        self.commands.push(whole);
+        Ok(Bytes::from(self.commands.len().to_string()))
+    }
+
+    fn deletes(&self, command: &Payload) -> bool {
+        assert_ne!(command.head, "panic before apply");
+        command.head == "delete"
+    }
+
+    fn applied(&mut self) {
+        let mut seen = self.seen.lock();
+        let known = seen.len();
+        seen.extend_from_slice(&self.commands[known..]);
+    }
+
+    fn recovered(&self) -> Option<Vec<u8>> {
+        self.saved.lock().marker.clone()
+    }
+
+    fn snapshot(&mut self) -> io::Result<Bytes> {
+        if std::mem::take(&mut self.saved.lock().snapshot_blocks) {
+            let (sender, ran) = std::sync::mpsc::channel();
+            tokio::spawn(async move { sender.send(()) });
+            ran.recv_timeout(std::time::Duration::from_secs(30))
+                .map_err(io::Error::other)?;
+        }
+        Ok(serde_json::to_vec(&self.commands)?.into())
+    }
+
+    fn install(
+        &mut self,
+        snapshot: Bytes,
+        marker: Vec<u8>,
+        mut fetch: Box<dyn BulkFetcher>,
+    ) -> io::Result<CheckpointJob> {
+        self.commands = serde_json::from_slice(&snapshot)?;
+        *self.seen.lock() = self.commands.clone();
+        self.saved.lock().installed += 1;
+        let (count, fetches) = (self.commands.len(), self.saved.lock().fetches);
+        let checkpoint = self.checkpoint(marker);
+        Ok(Box::new(move || {
+            if fetches {
+                while fetch.fetch(count.to_string().into())?.is_none() {}
+            }
+            checkpoint()
+        }))
+    }
+
+    fn bulk(&self) -> Option<Arc<dyn BulkSource>> {
+        let (seen, saved) = (self.seen.clone(), self.saved.clone());
+        Some(Arc::new(MachineHistory { seen, saved }))
+    }
+
+    fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
+        let (commands, saved) = (self.commands.clone(), self.saved.clone());
+        Box::new(move || {
+            let mut saved = saved.lock();
+            if saved.fail {
+                return Err(std::io::Error::other("no sync today"));
+            }
+            saved.marker = Some(marker);
+            saved.commands = commands;
+            Ok(())
+        })
+    }
+}

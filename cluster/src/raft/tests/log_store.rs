@@ -1,0 +1,125 @@
+//! The log store alone, also under openraft's own test suite.
+
+use super::super::store::{self, LogStore};
+use super::*;
+use futures::{Stream, StreamExt};
+use openraft::alias::SnapshotOf;
+use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{RaftSnapshotBuilder, StorageError};
+use parking_lot::Mutex;
+use std::io;
+use storage::wal::Wal;
+
+/// Regression test: after a power failure, truncated entries reappeared behind a snapshot, and the range did not start.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_truncation_is_durable_when_it_returns() {
+    let files = MemoryFs::new(11);
+    // Only the log's own writes sync.
+    let config = WalConfig {
+        spare_segments: 0,
+        ..small().wal
+    };
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), config).unwrap();
+    let group = wal.group(RangeId(1));
+    let id = |index| wal::LogId { term: 1, index };
+    let entry = |index| wal::Entry {
+        id: id(index),
+        body: wal::Body::Blank,
+    };
+    let entries = (0..5).map(entry).collect();
+    store::durable(|done| group.append(entries, done)).await.unwrap();
+    let mut store = LogStore::new(group, Arc::default());
+    store.truncate_after(Some(to_raft(id(3)))).await.unwrap();
+    files.power_off_at_sync(0);
+    store.truncate_after(Some(to_raft(id(2)))).await.unwrap_err();
+}
+
+/// A state machine that applies nothing and accepts any snapshot. It serves to test the store.
+#[derive(Clone, Default)]
+struct Blind(Arc<Mutex<Sight>>);
+
+#[derive(Default)]
+struct Sight {
+    applied: Option<LogId>,
+    membership: StoredMembership,
+    snapshot: Option<SnapshotMeta>,
+}
+
+impl RaftSnapshotBuilder<Types> for Blind {
+    type SnapshotData = Bytes;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
+        let mut sight = self.0.lock();
+        let meta = SnapshotMeta {
+            last_log_id: sight.applied,
+            last_membership: sight.membership.clone(),
+        };
+        sight.snapshot = Some(meta.clone());
+        Ok(Snapshot {
+            meta,
+            snapshot: Bytes::new(),
+        })
+    }
+}
+
+impl RaftStateMachine<Types> for Blind {
+    type SnapshotData = Bytes;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let sight = self.0.lock();
+        Ok((sight.applied, sight.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
+    {
+        while let Some(item) = entries.next().await {
+            let (entry, _) = item?;
+            let mut sight = self.0.lock();
+            sight.applied = Some(entry.log_id);
+            if let EntryPayload::Membership(membership) = entry.payload {
+                sight.membership = StoredMembership::new(Some(entry.log_id), membership);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, _snapshot: Bytes) -> io::Result<()> {
+        *self.0.lock() = Sight {
+            applied: meta.last_log_id,
+            membership: meta.last_membership.clone(),
+            snapshot: Some(meta.clone()),
+        };
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
+        Ok(self.0.lock().snapshot.clone().map(|meta| Snapshot {
+            meta,
+            snapshot: Bytes::new(),
+        }))
+    }
+}
+
+struct Builder;
+
+impl StoreBuilder<Types, LogStore, Blind, (tempfile::TempDir, Wal)> for Builder {
+    async fn build(&self) -> Result<((tempfile::TempDir, Wal), LogStore, Blind), StorageError<Types>> {
+        let dir = tempfile::tempdir().unwrap();
+        let wal = Wal::open(Arc::new(Disk), dir.path(), small().wal).unwrap();
+        let store = LogStore::new(wal.group(RangeId(1)), Arc::default());
+        Ok(((dir, wal), store, Blind::default()))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn openraft_accepts_the_store() {
+    Suite::test_all(Builder).await.unwrap();
+}
