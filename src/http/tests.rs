@@ -336,17 +336,28 @@ async fn announced_bodies_take_no_memory() {
 #[tokio::test]
 async fn stalled_bodies_are_closed_while_others_wait_for_memory() {
     // A quarter of it is for incomplete requests.
-    let node = start_within(&MemoryBudget::new(16 << 20)).await;
-    let mut stalled = Vec::new();
+    let budget = MemoryBudget::new(16 << 20);
+    let node = start_within(&budget).await;
+    let mut stalled = tokio::task::JoinSet::new();
     for _ in 0..3 {
         let mut stream = TcpStream::connect(node.address).await.unwrap();
         let head = format!("POST /script HTTP/1.1\r\nHost: h\r\nContent-Length: {MAX_BODY}\r\n\r\n");
         stream.write_all(head.as_bytes()).await.unwrap();
-        let begun = vec![b' '; 3 << 20];
-        // The node reads the later ones only in part.
-        let _ = tokio::time::timeout(Duration::from_millis(500), stream.write_all(&begun)).await;
-        stalled.push(stream);
+        stalled.spawn(async move {
+            // The node may close the connection before it has read everything.
+            let _ = stream.write_all(&vec![b' '; 3 << 20]).await;
+            stream
+        });
     }
+    // Otherwise the large body could take the memory first, and no connection would have to be closed.
+    let contended = async {
+        while !budget.arriving.is_contended() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), contended)
+        .await
+        .expect("in time");
     let large = post(&" ".repeat(MAX_BODY), "");
     let answered = tokio::time::timeout(Duration::from_secs(30), answer(node.address, &large));
     assert_eq!(answered.await.expect("in time").0, 200);
