@@ -5,6 +5,7 @@ use super::ranges::{Ranges, not_leader};
 use super::{AppendBatch, AppendError, Appended, StorageUse};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use cluster::peer::proto::TopicOwner;
 use cluster::raft::ProposeError;
 use metrics::{BrokerMetrics, InProgress, Timer};
 use record::{Restamped, TimestampType, restamp_time};
@@ -51,7 +52,7 @@ struct AnswerSlot {
 }
 
 impl RangeAppend {
-    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_copies: u32) {
+    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_copies: u32, owner: Option<TopicOwner>) {
         self.slots.push(AnswerSlot {
             index,
             log_append_time: batch.log_append_time,
@@ -67,6 +68,7 @@ impl RangeAppend {
             has_separate_header: restamped.is_some(),
             resumes: batch.resumes,
             min_copies,
+            owner,
         });
         match restamped {
             Some(Restamped { head, rest }) => self.parts.extend([Bytes::copy_from_slice(&head), rest]),
@@ -177,7 +179,11 @@ impl Appender {
                     groups.len() - 1
                 }
             };
-            groups[at].push(index as u32, batch, append_ms, min_copies);
+            let owner = topic.map(|topic| TopicOwner {
+                namespace: topic.namespace.0,
+                database: topic.database.0,
+            });
+            groups[at].push(index as u32, batch, append_ms, min_copies, owner);
         }
         groups
     }

@@ -23,7 +23,7 @@
 //! Producers expire in the order of their last write, so the cost of an append does not depend on the size of the
 //! table. The machine bounds the number of producers over all tables of its range, and evicts the least recent ones.
 
-use cluster::peer::proto::{ProducerBatch, ProducerRow, producer_row};
+use cluster::peer::proto::{ProducerBatch, ProducerRow, TopicOwner, producer_row};
 use partition_log::Offset;
 use prost::{DecodeError, Message};
 use smallvec::SmallVec;
@@ -96,12 +96,13 @@ pub(super) struct ProducerTable {
     by_last_write: BTreeSet<(i64, i64)>,
     /// The largest forgotten id plus one; 0 if none was forgotten.
     forgotten: i64,
+    pub(super) owner: Option<TopicOwner>,
 }
 
 /// Ignores `by_last_write`, which is derived from the producers.
 impl PartialEq for ProducerTable {
     fn eq(&self, other: &Self) -> bool {
-        (&self.producers, self.forgotten) == (&other.producers, other.forgotten)
+        (&self.producers, self.forgotten, self.owner) == (&other.producers, other.forgotten, other.owner)
     }
 }
 
@@ -230,12 +231,20 @@ impl ProducerTable {
             window: producer.window.to_vec(),
         };
         let producers = self.producers.iter().map(|(id, producer)| (*id, encode(producer)));
-        let (producers, forgotten) = (producers.collect(), self.forgotten);
-        ProducerRow { producers, forgotten }.encode_to_vec()
+        let row = ProducerRow {
+            producers: producers.collect(),
+            forgotten: self.forgotten,
+            owner: self.owner,
+        };
+        row.encode_to_vec()
     }
 
     pub(super) fn decode(row: &[u8]) -> Result<Self, DecodeError> {
-        let ProducerRow { producers, forgotten } = ProducerRow::decode(row)?;
+        let ProducerRow {
+            producers,
+            forgotten,
+            owner,
+        } = ProducerRow::decode(row)?;
         let decode = |producer: producer_row::Producer| Producer {
             epoch: producer.epoch as i16,
             from_zero: producer.from_zero,
@@ -246,6 +255,7 @@ impl ProducerTable {
             by_last_write: producers.iter().map(|(id, producer)| (producer.last_ms, *id)).collect(),
             producers: producers.into_iter().map(|(id, row)| (id, decode(row))).collect(),
             forgotten,
+            owner,
         })
     }
 }

@@ -4,9 +4,11 @@ use super::{Partition, PartitionMachine};
 use crate::command::{Append, AppendItem, BatchVerdict};
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use bytes::{Bytes, BytesMut};
+use cluster::peer::proto::TopicOwner;
 use metrics::BrokerMetrics;
 use partition_log::{ClientTraffic, Offset, StampedBatch};
 use record::{BatchHeader, HEADER_LEN, TimestampType, restamp_header};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::PartitionId;
 use storage::machine::{EntryPosition, Payload, StoredParts};
@@ -42,7 +44,7 @@ impl PartitionMachine {
             }
             match self.verdict_without_storing(&batch, &context) {
                 Some(verdict) => verdict,
-                None => self.store(batch, &mut context),
+                None => self.store(batch, item.owner, &mut context),
             }
         });
         let verdicts = verdicts.collect();
@@ -88,7 +90,12 @@ impl PartitionMachine {
         )
     }
 
-    fn store(&mut self, mut batch: IncomingBatch, context: &mut AppendContext<'_>) -> BatchVerdict {
+    fn store(
+        &mut self,
+        mut batch: IncomingBatch,
+        owner: Option<TopicOwner>,
+        context: &mut AppendContext<'_>,
+    ) -> BatchVerdict {
         let id = batch.id;
         let partition = self
             .partitions
@@ -101,6 +108,7 @@ impl PartitionMachine {
         }
         partition.end += batch.header.offset_count();
         if let Some(claim) = batch.claim {
+            partition.producers.owner = owner.or(partition.producers.owner);
             let before = partition.producers.len();
             partition
                 .producers
@@ -128,20 +136,39 @@ impl PartitionMachine {
         }
     }
 
-    /// Evicts producers until at most `most` remain. The partition with the most producers loses the least recent half.
-    /// So a flood of producers evicts its own entries, and evictions are rare enough to cost little per append.
+    /// Evicts producers until at most `most` remain. In the namespace with the most producers, and there in the database
+    /// with the most, the large partitions lose their least recent half. So a flood of producers evicts its own entries,
+    /// and evictions are rare enough to cost little per append.
     fn bound_producers(&mut self, most: usize) {
         while self.producers > most {
-            let largest = self
-                .partitions
-                .iter_mut()
-                .max_by_key(|(id, p)| (p.producers.len(), **id));
-            let Some((id, partition)) = largest else { return };
-            let before = partition.producers.len();
-            partition.producers.shrink(before / 2);
-            self.unsaved.partitions.entry(*id).or_default().has_producers = true;
-            self.producers -= before - partition.producers.len();
+            let partitions = self.partitions.iter_mut();
+            let mut tables: Vec<_> = partitions
+                .map(|(id, partition)| (*id, &mut partition.producers))
+                .collect();
+            keep_largest_owner(&mut tables, |owner| owner.namespace);
+            keep_largest_owner(&mut tables, |owner| owner.database);
+            let Some(largest) = tables.iter().map(|(_, table)| table.len()).max() else {
+                return;
+            };
+            tables.retain(|(_, table)| table.len() > largest / 2);
+            for (id, table) in tables {
+                let before = table.len();
+                table.shrink(before / 2);
+                self.unsaved.partitions.entry(id).or_default().has_producers = true;
+                self.producers -= before - table.len();
+            }
         }
+    }
+}
+
+/// Keeps the tables of the owner that has the most producers. The result does not depend on their order.
+fn keep_largest_owner(tables: &mut Vec<(PartitionId, &mut ProducerTable)>, id_of: fn(TopicOwner) -> u32) {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for (_, table) in tables.iter() {
+        *counts.entry(table.owner.map(id_of)).or_default() += table.len();
+    }
+    if let Some((largest, _)) = counts.into_iter().max_by_key(|(_, count)| *count) {
+        tables.retain(|(_, table)| table.owner.map(id_of) == largest);
     }
 }
 

@@ -62,6 +62,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             has_separate_header,
             resumes,
             min_copies: 0,
+            owner: None,
         });
     prop_oneof![
         (any::<(i64, i64, u32)>(), vec(item, 0..20)).prop_map(

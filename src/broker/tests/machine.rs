@@ -13,6 +13,7 @@ use crate::reads::wakeups::Wakeups;
 use crate::snapshot::BatchSource;
 use crate::{Position, ReaderChange, log_checkpoints};
 use bytes::Bytes;
+use cluster::peer::proto::TopicOwner;
 use cluster::raft::Leadership;
 use metrics::BrokerMetrics;
 use partition_log::{LogConfig, Logs};
@@ -68,6 +69,11 @@ pub(super) fn append_bounded(append_ms: i64, max_producers: u32, batches: Vec<(P
         has_separate_header: false,
         resumes: false,
         min_copies: 0,
+        // Each topic has a database of its own, and ten share a namespace.
+        owner: Some(TopicOwner {
+            namespace: partition.topic.0 as u32 / 10,
+            database: partition.topic.0 as u32,
+        }),
     });
     let command = RangeCommand::Append(Append {
         append_ms,

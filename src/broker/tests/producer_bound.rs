@@ -54,6 +54,24 @@ fn a_flood_of_producers_is_bounded_and_costs_other_partitions_nothing() {
     );
 }
 
+#[test]
+fn a_flood_over_many_partitions_or_databases_evicts_no_producer_of_another_team() {
+    let floods: [fn(i64) -> PartitionId; 2] = [|n| partition(2, n as u32 % 50), |n| partition(10 + n as u64 % 10, 0)];
+    for flooded in floods {
+        let mut node = node();
+        let quiet = partition(1, 0);
+        write(&mut node, 1, (0..500).map(|producer| (quiet, producer, 0)));
+        write(
+            &mut node,
+            2,
+            (1000..5000).map(|producer| (flooded(producer), producer, 0)),
+        );
+        let counts = remembered(&mut node);
+        assert!(counts.values().sum::<usize>() <= MAX_PRODUCERS as usize, "{counts:?}");
+        assert_eq!(counts[&quiet], 500);
+    }
+}
+
 /// On the second day each append expires one producer. With a scan of the whole table per append this takes hours.
 #[test]
 fn an_append_costs_the_same_however_many_producers_expire() {

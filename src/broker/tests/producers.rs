@@ -31,6 +31,7 @@ impl Partition {
     /// A partition that has forgotten the largest producer id: any producer may have written before.
     fn with_forgotten_producers(log_end: i64) -> Self {
         let row = ProducerRow {
+            owner: None,
             forgotten: i64::MAX,
             ..ProducerRow::default()
         };

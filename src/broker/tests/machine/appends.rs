@@ -57,6 +57,7 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
             has_separate_header: true,
             resumes: false,
             min_copies: 0,
+            owner: None,
         }],
     });
     let command = Payload::new(
