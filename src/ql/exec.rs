@@ -64,7 +64,7 @@ use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
 use implied_database::ImpliedDatabase;
 
-use connections::SharedLimit;
+use connections::{AnswerMemory, NoMemory, SharedLimit};
 use members::MemberDirectory;
 use queues::QueuePlan;
 use read::MessageReader;
@@ -79,6 +79,8 @@ pub const ANSWER_BYTES: usize = 16 * 1024 * 1024;
 
 /// Approximate memory of an object in an answer, with what it takes to build it.
 const OBJECT_BYTES: usize = 1024;
+/// A script that needs more memory than this for its statements is refused if the memory is not free.
+const MAX_AWAITED_SCRIPT_MEMORY: usize = 4 << 20;
 /// Maximum number of partitions for which all READs with WAIT wait. Each takes some 200 bytes, here and on its leader.
 const MAX_WAITING_PARTITIONS: usize = 500_000;
 
@@ -106,14 +108,32 @@ pub trait Scripts: Send + Sync + 'static {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_>;
 }
 
+/// Parses a script, and reserves the memory of its statements. It waits until other answers are sent or their slow
+/// readers are closed.
+async fn parse_within(
+    answer: &AnswerMemory,
+    script: &Bytes,
+    parameters: &Parameters,
+) -> Result<Vec<LocatedStatement>, Error> {
+    let (statements, memory) = parse_measured(script, parameters)?;
+    match answer.try_reserve(memory) {
+        Ok(()) => Ok(statements),
+        Err(NoMemory::Busy) if memory <= MAX_AWAITED_SCRIPT_MEMORY => {
+            // Nothing would account for the statements during the wait.
+            drop(statements);
+            answer.reserve(memory).await.map_err(ErrorKind::from)?;
+            Ok(parse_measured(script, parameters)?.0)
+        }
+        Err(error) => Err(ErrorKind::from(error).into()),
+    }
+}
+
 impl Scripts for Engine {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
         Box::pin(async move {
             let view = self.broker.catalog().view();
             let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
-            let (statements, memory) = parse_measured(&script, &parameters)?;
-            // Waiting for it would keep the memory of the request, which all tenants share.
-            caller.answer.try_reserve(memory).map_err(ErrorKind::from)?;
+            let statements = parse_within(&caller.answer, &script, &parameters).boxed().await?;
             drop((script, parameters));
             let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
             let mut run = ScriptRun {

@@ -22,8 +22,10 @@ use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, Topic};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::raft::{HostConfig, HostError, RangeHost, Start};
 use cluster::routes::Routes;
+use connections::{AnswerMemory, QuotaHolder, ResponseMemory};
 use consumer_groups::{Coordinator, GroupConfig};
 use differential::batch::Codec as Compression;
+use futures::FutureExt;
 use partition_log::{LogConfig, Logs};
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::path::Path;
@@ -293,4 +295,19 @@ fn timeless(text: &str) -> String {
         text = out;
     }
     text
+}
+
+/// Regression test: while 500 workers reserved their answers, their producer's INSERT was refused.
+#[tokio::test]
+async fn a_script_waits_for_the_memory_that_other_answers_hold() {
+    let memory = Arc::new(ResponseMemory::new(16 << 20));
+    let [within, beyond, own] = [(); 3].map(|()| AnswerMemory::new(&memory, QuotaHolder::Tenant(1)));
+    within.try_reserve(11 << 20).unwrap();
+    beyond.try_reserve(12 << 20).unwrap();
+    let script = Bytes::from("CREATE jobs = { n: 1 };".repeat(1000));
+    let parameters = Parameters::default();
+    let mut parsed = std::pin::pin!(super::parse_within(&own, &script, &parameters));
+    assert!(parsed.as_mut().now_or_never().is_none());
+    drop(within);
+    assert_eq!(parsed.await.unwrap().len(), 1000);
 }
