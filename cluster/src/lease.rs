@@ -98,6 +98,11 @@ impl Leases {
         self.duration
     }
 
+    /// The longest time from giving up a forwarded change until its receiver surely refuses it.
+    pub fn longest_fence(&self) -> Duration {
+        validity(self.duration)
+    }
+
     /// The members that have let their lease from this node expire.
     pub(crate) fn silent(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.silent.subscribe()

@@ -117,7 +117,7 @@ impl Ranges {
     }
 
     /// The term in which this node leads a partition; `None` if it does not.
-    pub(super) fn led_term(&self, topic: &Topic, index: u32) -> Option<u64> {
+    pub fn led_term(&self, topic: &Topic, index: u32) -> Option<u64> {
         let (id, held) = (PartitionId { topic: topic.id, index }, self.held.load());
         let term_in = |range: RangeId| {
             let held = held.get(&range)?;
@@ -199,6 +199,11 @@ impl Ranges {
             .get(index as usize)
             .filter(|_| self.led_term(topic, index).is_none())?;
         self.remote_range_leader(self.current(PartitionId { topic: topic.id, index }).unwrap_or(known))
+    }
+
+    /// The longest time from giving up a forwarded command until its leader surely refuses it.
+    pub fn longest_fence(&self) -> Duration {
+        self.forward.leases().longest_fence()
     }
 
     fn remote_range_leader(&self, range: RangeId) -> Option<NodeId> {

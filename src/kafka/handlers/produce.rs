@@ -66,10 +66,11 @@ pub(crate) async fn submit(
     request: ProduceRequest,
 ) -> Result<BoxFuture<'static, KafkaResponse>, RequestError> {
     let acks = request.acks;
-    let wait = Duration::from_millis(request.timeout_ms.max(0) as u64).max(MIN_WAIT);
+    let timeout_ms = request.timeout_ms;
     let state = call.view();
     let mut response = ProduceResponse::default().with_throttle_time_ms(throttle::millis(call.throttle));
     let received = resolve(&call, &state, request, &mut response);
+    let wait = result_wait(timeout_ms, fence_time(&call, &received));
     barrier::after(&call).await?;
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
@@ -97,6 +98,24 @@ pub(crate) async fn submit(
         }
     };
     Ok(answer.boxed())
+}
+
+/// How long the response may have to wait for a fence, once the batches are given up.
+fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
+    let ranges = &call.broker().ranges;
+    let mut targets = batches.iter().map(|batch| &batch.target);
+    if targets.all(|target| ranges.led_term(&target.topic, target.partition.index).is_some()) {
+        Duration::ZERO
+    } else {
+        ranges.longest_fence()
+    }
+}
+
+/// How long to wait for the result. Java's producer continues at another member after `timeout_ms`, without a response.
+/// A forwarded batch must be fenced by then. The result gets at least half of the time, however long the lease is.
+fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
+    let timeout = Duration::from_millis(timeout_ms.max(0) as u64);
+    (timeout - fence.min(timeout / 2)).max(MIN_WAIT)
 }
 
 /// With acks=0 there is no response. Kafka closes the connection after an error, so that the client refreshes its
@@ -168,4 +187,19 @@ fn resolve(
         );
     }
     received
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: a batch that was stuck between two members was stored behind its producer's next one.
+    #[test]
+    fn a_forwarded_batch_is_fenced_before_its_producer_gives_up() {
+        let wait = |timeout_ms| result_wait(timeout_ms, Duration::from_millis(1500)).as_millis();
+        assert_eq!(
+            [30_000, 3000, 2400, 500, -1].map(wait),
+            [28_500, 1500, 1200, 1000, 1000]
+        );
+    }
 }
