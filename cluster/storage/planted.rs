@@ -77,6 +77,20 @@ pub enum Bug {
     SkipsFence,
     /// A round of the backup reads the positions after the records.
     ReadsPositionsLast,
+    /// A round of the backup reads the starts of the logs after their ends.
+    ReadsStartsLast,
+    /// A dropped topic is deleted before the backup has saved it.
+    DropsUnsaved,
+    /// An upload that can't be finished loses its runs, and leaves its objects in the bucket.
+    DiscardsProgress,
+    /// A partial round saves no positions.
+    PartialSavesNoPositions,
+    /// No point expires while the rounds are partial.
+    PartialNeverExpires,
+    /// A manifest that is lost or damaged is not read from its mirror.
+    TrustsManifests,
+    /// A restored topic does not adopt the objects that it was restored from.
+    SkipsAdoption,
     /// A queue takes a record whose lock has expired for finished.
     SkipsExpired,
     /// The child of a split begins without the progress of its queues.
