@@ -20,5 +20,6 @@ pub mod process;
 pub mod program;
 pub mod registry;
 pub mod seaweedfs;
+pub mod slow_bucket;
 pub mod wait;
 pub mod wire;
