@@ -100,7 +100,7 @@ impl KeyTable {
 impl PartitionLogState {
     pub(super) fn compacted_end(&self) -> Offset {
         let mut end = Offset(0);
-        for (number, segment) in self.segments.iter().enumerate() {
+        for (number, segment) in self.segments.iter().enumerate().skip(self.held_segments()) {
             end = segment.marks.compacted_end.max(end);
             // Later segments may be compacted further, if a repair has brought old records back into this one.
             if end < self.segment_end(number) {
@@ -112,15 +112,18 @@ impl PartitionLogState {
 
     fn candidates(&self, rules: &Compaction) -> Vec<Candidate> {
         let closed = self.segments.iter().take_while(|segment| segment.closed);
-        let candidates = closed.enumerate().map(|(n, segment)| Candidate {
-            id: segment.id(),
-            end: self.segment_end(n),
-            bytes: segment.data_len(),
-            has_removable_tombstone: segment
-                .marks
-                .tombstone
-                .is_some_and(|first| rules.removes(first, self.log_end)),
-        });
+        let candidates = closed
+            .enumerate()
+            .skip(self.held_segments())
+            .map(|(n, segment)| Candidate {
+                id: segment.id(),
+                end: self.segment_end(n),
+                bytes: segment.data_len(),
+                has_removable_tombstone: segment
+                    .marks
+                    .tombstone
+                    .is_some_and(|first| rules.removes(first, self.log_end)),
+            });
         candidates
             .take_while(|segment| segment.end <= self.checkpoint_end.min(rules.up_to))
             .collect()

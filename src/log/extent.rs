@@ -133,7 +133,7 @@ impl PartitionLog {
     /// The offset below which the partition needs no extents. Compaction copies the batches that it keeps.
     pub(super) fn first_needed_extent(&self) -> super::Offset {
         let state = self.state.lock();
-        let mut needed = state.log_start;
+        let mut needed = state.stored_start();
         for segment in &state.segments {
             // A missing segment may have references, too.
             match segment.rewrite.filter(|_| segment.base <= needed) {

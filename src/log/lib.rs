@@ -21,6 +21,7 @@ mod epochs;
 mod extent;
 mod files;
 mod format;
+mod hold;
 mod index;
 mod logs;
 mod partition;
@@ -45,6 +46,7 @@ mod tests;
 
 pub use append_clock::AppendClock;
 pub use compaction::Compaction;
+pub use hold::LogHold;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
 pub use piece::{DiskAccess, Piece, ReadLimit, Slice};

@@ -56,6 +56,10 @@ pub struct PartitionLog {
 pub(super) struct PartitionLogState {
     pub log_start: Offset,
     pub log_end: Offset,
+    /// The starts of the [holds](super::LogHold), in ascending order.
+    pub holds: Vec<Offset>,
+    /// Set while trimmed records are stored for holds: the first offset that they can read.
+    pub held_start: Option<Offset>,
     /// The log end of the last durable checkpoint. Recovery keeps everything below it.
     pub checkpoint_end: Offset,
     /// How often compaction has replaced segments.
@@ -85,6 +89,19 @@ pub(super) struct Cursor {
 }
 
 impl PartitionLogState {
+    /// Hides the records below `to`. [`PartitionLog::remove_below`] must follow.
+    fn raise_start(&mut self, to: Offset) {
+        self.held_start = Some(self.stored_start());
+        self.log_start = to;
+        self.epochs.trim(to);
+        // Later appends must not keep a held segment alive.
+        if to == self.log_end
+            && let Some(last) = self.segments.back_mut()
+        {
+            last.close(to);
+        }
+    }
+
     /// Index of the segment that contains `offset`, or would contain it.
     pub fn segment_of(&self, offset: Offset) -> Option<usize> {
         self.segments.partition_point(|s| s.base <= offset).checked_sub(1)
@@ -219,12 +236,13 @@ impl PartitionLog {
 
     /// Raises the log start to `to`, at most to the log end, and never lowers it. Deletes segments below it in the
     /// background; readers that hold pieces are not affected. The active segment is deleted too if all its records are
-    /// below.
+    /// below. A [hold](super::LogHold) delays the deletion.
     pub fn trim(self: &Arc<Self>, to: Offset) {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         let to = to.min(state.log_end);
         if to > state.log_start {
-            self.remove_below(to, state);
+            state.raise_start(to);
+            self.remove_below(state.start_for(state.holds.first().copied()), state);
         }
     }
 
@@ -232,6 +250,7 @@ impl PartitionLog {
     pub fn skip_to(self: &Arc<Self>, offset: Offset) {
         if offset > self.log_end() {
             self.trim(Offset::MAX);
+            self.delete_held();
             let state = &mut *self.state.lock();
             state.log_start = offset;
             state.log_end = offset;
@@ -243,18 +262,21 @@ impl PartitionLog {
     pub(super) fn drop_all(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.dropped = true;
-        self.remove_below(state.log_end, state);
+        let end = state.log_end;
+        state.raise_start(end);
+        self.remove_below(end, state);
     }
 
-    fn remove_below(self: &Arc<Self>, to: Offset, mut guard: MutexGuard<'_, PartitionLogState>) {
+    /// Deletes the files of the trimmed records below `to`.
+    pub(super) fn remove_below(self: &Arc<Self>, to: Offset, mut guard: MutexGuard<'_, PartitionLogState>) {
         let state = &mut *guard;
-        let (last, offsets) = (state.dropped, state.log_start..=state.log_end);
-        assert!(offsets.contains(&to), "the new log start {to} is not in {offsets:?}");
-        if to > state.log_start {
+        let last = state.dropped;
+        let offsets = state.stored_start()..=state.log_start;
+        assert!(offsets.contains(&to), "the new stored start {to} is not in {offsets:?}");
+        if to > state.stored_start() {
             self.shared.deletions.fetch_add(1, Relaxed);
         }
-        state.log_start = to;
-        state.epochs.trim(to);
+        state.held_start = (to < state.log_start).then_some(to);
         let mut segments = Vec::new();
         while !state.segments.is_empty() && state.segment_end(0) <= to {
             if let Some(segment) = state.segments.pop_front() {
@@ -308,7 +330,7 @@ impl PartitionLog {
     /// Id, end offset and bytes of each segment.
     pub(super) fn segments(&self) -> Vec<(SegmentId, Offset, u64)> {
         let state = self.state.lock();
-        let segments = state.segments.iter().enumerate();
+        let segments = state.segments.iter().enumerate().skip(state.held_segments());
         segments
             .map(|(n, segment)| (segment.id(), state.segment_end(n), segment.data_len()))
             .collect()
@@ -347,7 +369,8 @@ impl PartitionLog {
     /// finished.
     pub fn checkpoint(&self) -> LogCheckpoint {
         let state = self.state.lock();
-        let last = state.segments.back();
+        // Recovery deletes the segments that are stored only for holds.
+        let last = state.segments.range(state.held_segments()..).next_back();
         let with_extents = state.segments.iter().filter(|s| s.extent_bytes > 0);
         LogCheckpoint {
             log_start: state.log_start,

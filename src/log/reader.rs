@@ -63,7 +63,12 @@ impl PartitionLogState {
             is_closed: segment.closed,
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
             pending: segment.pending.clone(),
-            epochs: self.epochs.clone(),
+            // The list lacks the epochs of trimmed records.
+            epochs: if at < self.log_start {
+                Epochs::default()
+            } else {
+                self.epochs.clone()
+            },
         })
     }
 }
@@ -94,17 +99,30 @@ impl PartitionLog {
 
     /// Like [`Self::read`]. With [`DiskAccess::Avoid`] it returns what is in memory, or `None` if that is nothing.
     pub fn read_within(&self, from: Offset, limit: ReadLimit, disk: DiskAccess) -> Result<Option<Slice>, ReadError> {
-        let read = self.between_rewrites(|| self.read_segments(from, limit, disk));
+        self.read_for(None, from, limit, disk)
+    }
+
+    /// `hold`: the start of the reader's [hold](super::LogHold).
+    pub(super) fn read_for(
+        &self,
+        hold: Option<Offset>,
+        from: Offset,
+        limit: ReadLimit,
+        disk: DiskAccess,
+    ) -> Result<Option<Slice>, ReadError> {
+        let read = self.between_rewrites(|| self.read_segments(hold, from, limit, disk));
         {
             // A trim may have come before the read held the files. Their extents may be holes by now.
             let state = self.state.lock();
             let is_empty = matches!(&read, Ok(Some(slice)) if slice.bytes == 0);
-            if from < state.log_start && !is_empty {
-                return Err(out_of_range(&state, from));
+            if from < state.start_for(hold) && !is_empty {
+                return Err(out_of_range(&state, hold, from));
             }
         }
         read.map_err(|(offset, error)| {
-            if let ReadError::Storage { .. } = error {
+            if let ReadError::Storage { .. } = error
+                && offset >= self.log_start()
+            {
                 self.note_damage(offset, &error);
             }
             error
@@ -114,6 +132,7 @@ impl PartitionLog {
     /// An error has the offset at which the read failed. That is behind `from` if fillers lie between.
     fn read_segments(
         &self,
+        hold: Option<Offset>,
         from: Offset,
         limit: ReadLimit,
         disk: DiskAccess,
@@ -125,11 +144,12 @@ impl PartitionLog {
         loop {
             let view = {
                 let state = &mut *self.state.lock();
-                if slice.bytes == 0 && !state.dropped && !(state.log_start..=state.log_end).contains(&from) {
-                    return Err((from, out_of_range(state, from)));
+                let start = state.start_for(hold);
+                if slice.bytes == 0 && !state.dropped && !(start..=state.log_end).contains(&from) {
+                    return Err((from, out_of_range(state, hold, from)));
                 }
                 let full = slice.bytes >= limit.max_bytes && !(limit.first_whole && slice.bytes == 0);
-                if full || !(state.log_start..state.log_end).contains(&slice.next) {
+                if full || !(start..state.log_end).contains(&slice.next) {
                     return Ok(Some(slice));
                 }
                 if state.tail.first().is_some_and(|first| first <= slice.next) {
@@ -327,10 +347,10 @@ impl PartitionLog {
     }
 }
 
-fn out_of_range(state: &PartitionLogState, requested: Offset) -> ReadError {
+fn out_of_range(state: &PartitionLogState, hold: Option<Offset>, requested: Offset) -> ReadError {
     ReadError::OutOfRange {
         requested,
-        log_start: state.log_start,
+        log_start: state.start_for(hold),
         log_end: state.log_end,
     }
 }

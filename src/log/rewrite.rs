@@ -168,6 +168,10 @@ impl SegmentDraft {
         state.segments.insert(from, std::mem::take(&mut self.segment));
         state.size = state.size - before + after;
         state.rewrites += 1;
+        // The new segment may lack the trimmed records.
+        if self.first.base < state.log_start && state.held_start.is_some() {
+            state.held_start = Some(state.log_start);
+        }
         // Under the lock, so that the old files are deleted before a trim deletes the new one.
         self.log.shared.remove(Removal {
             log: self.log.clone(),

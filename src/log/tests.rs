@@ -4,6 +4,7 @@ mod compaction;
 mod damage;
 mod extents;
 mod faults;
+mod holds;
 mod model;
 mod repair;
 mod small;

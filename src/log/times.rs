@@ -27,7 +27,8 @@ impl<'a> AppendTimes<'a> {
     /// The append time of the batch with `offset`. If that was deleted, of the first batch of the log.
     pub fn at(&mut self, offset: Offset) -> i64 {
         if offset >= self.known.1 {
-            let found = self.log.append_time(offset.max(self.log.log_start()));
+            let first = self.log.state.lock().stored_start();
+            let found = self.log.append_time(offset.max(first));
             self.known = found.unwrap_or((UNKNOWN_TIME, offset));
         }
         self.known.0
@@ -113,10 +114,13 @@ impl PartitionLog {
     /// Append time of the batch that contains `offset`; [`UNKNOWN_TIME`] if a damaged index lost it. `None` outside of the
     /// log.
     pub fn append_ms(&self, offset: Offset) -> Option<i64> {
+        if offset < self.log_start() {
+            return None;
+        }
         self.append_time(offset).map(|(append_ms, _)| append_ms)
     }
 
-    /// The same, with an offset up to which all batches have this append time.
+    /// The same for held records, too, with an offset up to which all batches have this append time.
     fn append_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         self.between_rewrites(|| self.indexed_time(offset))
     }
@@ -127,7 +131,7 @@ impl PartitionLog {
         let unknown = (UNKNOWN_TIME, offset + 1);
         let view = {
             let state = self.state.lock();
-            if !(state.log_start..state.log_end).contains(&offset) {
+            if !(state.stored_start()..state.log_end).contains(&offset) {
                 return None;
             }
             state.view(offset)

@@ -6,7 +6,7 @@ use super::epochs::Epochs;
 use super::partition::PartitionLog;
 use super::scan::check_crc;
 use super::times::AppendTimes;
-use super::{Offset, ReadError, Slice, StampedBatch};
+use super::{DiskAccess, Offset, ReadError, ReadLimit, Slice, StampedBatch};
 use bytes::Bytes;
 use prost::Message;
 use record::{BatchHeader, split_batches};
@@ -69,7 +69,20 @@ impl PartitionLog {
     ///
     /// `NotFound` if the log does not reach `to` yet; otherwise I/O errors.
     pub fn read_chunk(&self, from: Offset, to: Offset, max_bytes: usize) -> io::Result<Bytes> {
-        let (mut log_start, log_end) = self.bounds();
+        self.read_chunk_for(None, from, to, max_bytes)
+    }
+
+    /// `hold`: the start of the reader's [hold](super::LogHold).
+    pub(super) fn read_chunk_for(
+        &self,
+        hold: Option<Offset>,
+        from: Offset,
+        to: Offset,
+        max_bytes: usize,
+    ) -> io::Result<Bytes> {
+        let mut log_start = self.state.lock().start_for(hold);
+        let log_end = self.log_end();
+        let limit = ReadLimit::at_least_one(max_bytes);
         if log_end < to {
             let why = format!(
                 "partition {} ends at offset {log_end}, before the requested end {to}",
@@ -81,10 +94,10 @@ impl PartitionLog {
             if from.max(log_start) >= to {
                 break Slice::default();
             }
-            match self.read(from.max(log_start), max_bytes) {
+            match self.read_for(hold, from.max(log_start), limit, DiskAccess::Wait) {
                 // A trim removed the first batches meanwhile.
                 Err(ReadError::OutOfRange { log_start: now, .. }) => log_start = now,
-                read => break read.map_err(io::Error::other)?,
+                read => break read.map_err(io::Error::other)?.unwrap_or_default(),
             }
         };
         let (mut batches, mut times, mut at) = (Vec::new(), AppendTimes::new(self), from.max(log_start));

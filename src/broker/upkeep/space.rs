@@ -49,6 +49,7 @@ impl SpaceWatch {
     async fn delete_ahead(&self) {
         let (catalog, mut followed) = (self.catalog.view(), Vec::new());
         for log in self.logs.all().into_iter().filter(|log| log.size() > 0) {
+            log.delete_held();
             let id = log.id();
             match catalog.topic_by_id(id.topic) {
                 Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Unconfirmed))),

@@ -1,0 +1,90 @@
+//! Keeps trimmed records on the disk while the backup reads them.
+//!
+//! ```text
+//!   stored start <= log start <= log end
+//! ```
+//!
+//! A trim raises the log start at once, so clients notice no hold. Only the deletion of the files waits. Holds are in
+//! no checkpoint, and end with the process.
+
+use super::Offset;
+use super::partition::{PartitionLog, PartitionLogState};
+use bytes::Bytes;
+use std::io;
+use std::sync::Arc;
+
+/// Keeps the records of a log readable until it is dropped, even if they are trimmed meanwhile.
+///
+/// The trimmed records go earlier if the disk is full, the partition is dropped, or their segment is rewritten.
+pub struct LogHold {
+    log: Arc<PartitionLog>,
+    start: Offset,
+}
+
+impl PartitionLogState {
+    /// The first offset that the files still have.
+    pub fn stored_start(&self) -> Offset {
+        self.held_start.unwrap_or(self.log_start)
+    }
+
+    /// The first offset that a reader may get. `hold`: the start of its hold.
+    pub fn start_for(&self, hold: Option<Offset>) -> Offset {
+        hold.map_or(self.log_start, |start| start.max(self.stored_start()))
+    }
+
+    /// The number of segments that are stored only for holds. They are the first ones.
+    pub fn held_segments(&self) -> usize {
+        (0..self.segments.len())
+            .take_while(|at| self.segment_end(*at) <= self.log_start)
+            .count()
+    }
+}
+
+impl PartitionLog {
+    /// Holds the records from the present log start on.
+    pub fn hold(self: &Arc<Self>) -> LogHold {
+        let mut state = self.state.lock();
+        let start = state.log_start;
+        state.holds.push(start);
+        LogHold {
+            log: self.clone(),
+            start,
+        }
+    }
+
+    /// Deletes the trimmed records that holds have kept so far.
+    pub fn delete_held(self: &Arc<Self>) {
+        let state = self.state.lock();
+        if state.held_start.is_some() {
+            self.remove_below(state.log_start, state);
+        }
+    }
+}
+
+impl LogHold {
+    /// The log start when the hold was taken.
+    pub fn start(&self) -> Offset {
+        self.start
+    }
+
+    /// Like [`PartitionLog::read_chunk`], with the first offset that is still held in place of the log start.
+    ///
+    /// # Errors
+    /// As for that function.
+    pub fn read_chunk(&self, from: Offset, to: Offset, max_bytes: usize) -> io::Result<Bytes> {
+        self.log.read_chunk_for(Some(self.start), from, to, max_bytes)
+    }
+}
+
+impl Drop for LogHold {
+    fn drop(&mut self) {
+        let mut state = self.log.state.lock();
+        if let Some(at) = state.holds.iter().position(|start| *start == self.start) {
+            state.holds.remove(at);
+        }
+        if state.held_start.is_some() {
+            self.log
+                .remove_below(state.start_for(state.holds.first().copied()), state);
+        }
+    }
+}
