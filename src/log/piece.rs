@@ -1,6 +1,6 @@
 //! Results of a read: references to stored bytes.
 
-use super::Offset;
+use super::{Offset, StampedBatch, UNKNOWN_TIME};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
@@ -101,6 +101,20 @@ pub struct Slice {
 }
 
 impl Slice {
+    /// If a read from `from` on has found only a gap, adds an empty batch with its offsets. Clients advance by batches,
+    /// so they would never pass a gap at the end of a log.
+    pub fn cover_gap(&mut self, from: Offset, limit: ReadLimit) {
+        if self.bytes == 0
+            && let Some(filler) = StampedBatch::fillers(from..self.next, UNKNOWN_TIME).next()
+        {
+            self.next = from;
+            if self.admits(filler.len(), limit) {
+                self.next = filler.last_offset + 1;
+                self.push(Piece::Memory(filler.head));
+            }
+        }
+    }
+
     /// Whether a batch of `size` bytes may be added.
     pub(super) fn admits(&self, size: usize, limit: ReadLimit) -> bool {
         let fits = self.bytes.saturating_add(size) <= limit.max_bytes || limit.first_whole && self.bytes == 0;

@@ -36,7 +36,7 @@ impl StreamPartition {
     }
 
     /// The offset at which the last `count` entries of `range` begin; its start if it has fewer.
-    async fn start_of_last(
+    pub(crate) async fn start_of_last(
         &self,
         call: &RespCall<'_>,
         range: Range<Offset>,

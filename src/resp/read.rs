@@ -155,17 +155,18 @@ pub(crate) async fn xinfo(
     let stream = StreamPartition::new(&Key::parse(raw), topic)?;
     let (last_id, now) = stream.id_before(call, Offset::MAX).await?;
     let (start, end) = (now.log_start, now.high_watermark);
-    let entry_at = |offset: Offset| EntryRange {
-        from: offset.max(Offset(0)),
+    let one = EntryRange {
+        from: start,
         to: end,
         min_id: id::MIN,
         count: 1,
         bytes: call.answer_bytes(),
         first_whole: true,
     };
-    let first = stream.read_entries(call, entry_at(start), 0, permit).await?;
+    let first = stream.read_entries(call, one, 0, permit).await?;
+    let from = stream.start_of_last(call, start..end, 1).await?;
     let last = stream
-        .read_entries(call, entry_at(end - 1), first.size(), permit)
+        .read_entries(call, EntryRange { from, ..one }, first.size(), permit)
         .await?;
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
     let facts = [

@@ -223,7 +223,10 @@ impl StreamCursor<'_> {
             // The topic was declared after the command arrived, so all its entries are new.
             (None, Start::New | Start::Last) if !first => Offset(0),
             (None, Start::New) => stream.offsets(call).await?.high_watermark,
-            (None, Start::Last) => stream.offsets(call).await?.high_watermark - 1,
+            (None, Start::Last) => {
+                let now = stream.offsets(call).await?;
+                stream.start_of_last(call, now.log_start..now.high_watermark, 1).await?
+            }
         };
         self.at = Some((stream, next.max(Offset(0))));
         Ok(())

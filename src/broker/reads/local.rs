@@ -141,7 +141,8 @@ impl LocalReader {
             None if from == Offset(0) => Some(Slice::default()),
             None => return Err(offsets.out_of_range(from)),
         };
-        let Some(slice) = slice else { return Ok(None) };
+        let Some(mut slice) = slice else { return Ok(None) };
+        slice.cover_gap(from, limit);
         if slice.bytes > 0 {
             offsets.high_watermark = offsets.high_watermark.max(slice.next);
             offsets.log_end = offsets.log_end.max(slice.next);

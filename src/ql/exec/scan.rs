@@ -251,7 +251,11 @@ impl Scan {
         let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(unreadable)?;
         let header = *records.header();
         // A partition keeps its order, even if a clock was set back.
-        let edge = self.partitions[place].edge.max(self.ranked(append_ms));
+        let mut edge = self.partitions[place].edge;
+        // An empty batch stands for a gap, and may have no time.
+        if header.record_count > 0 {
+            edge = edge.max(self.ranked(append_ms));
+        }
         self.partitions[place].edge = edge;
         let partition = self.partitions[place].partition;
         if self.newest && self.filter.is_none() {
