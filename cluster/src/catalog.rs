@@ -54,6 +54,6 @@ pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
 pub use sign_ins::{Guess, KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES, WrongPasswords};
-pub use state::{CatalogState, MAX_DECLARED_BYTES, MAX_PARTITIONS, MAX_REPLICAS, SavedCatalog};
+pub use state::{CatalogState, KeptTopic, MAX_DECLARED_BYTES, MAX_PARTITIONS, MAX_REPLICAS, SavedCatalog};
 
 pub(crate) use state::Candidate;

@@ -46,7 +46,7 @@ pub struct ChangedReaders {
 
 /// A range that this node leads. It has all that was acknowledged before [`ArchiveAccess::lead`] was called.
 pub struct LedRange {
-    held: Arc<LocalRange>,
+    pub(super) held: Arc<LocalRange>,
     /// The term of the lead.
     pub term: u64,
 }

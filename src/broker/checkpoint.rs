@@ -7,7 +7,7 @@
 //!   producers        range u32 | topic u64 | index u32        ProducerRow
 //!   positions        range u32 | database u32 | reader       ReaderRow
 //!   windows          range u32 | topic u64 | index u32 | queue u64   WindowRow of queues/window.rs
-//!   dropped_topics   range u32 | topic u64                    nothing
+//!   dropped_topics   range u32 | topic u64                    nothing; u8 1 while the topic is only closed
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
 //!   splits           range u32                                SplitRow
 //!   given_up         range u32                                u8: 0 removal in progress, 1 removed once
@@ -40,6 +40,8 @@ const DROPPED: &str = "dropped_topics";
 const APPLIED_ENDS: &str = "applied_ends";
 const SPLITS: &str = "splits";
 const GIVEN_UP: &str = "given_up";
+/// The value in [`DROPPED`] of a topic that is kept for the backup.
+const CLOSED: [u8; 1] = [1];
 const SNAPSHOT_VERSION: u32 = 1;
 
 /// The tables with a range's state, without its marker.
@@ -53,6 +55,7 @@ pub(super) struct RangeState {
     pub(super) positions: Positions,
     pub(super) windows: WindowTable,
     pub(super) dropped: BTreeSet<TopicId>,
+    pub(super) closed: BTreeSet<TopicId>,
     /// The offset of the next append, for the partitions whose logs were fetched beyond it.
     pub(super) applied_ends: BTreeMap<PartitionId, Offset>,
     pub(super) splits: SplitRow,
@@ -93,6 +96,7 @@ impl RangeState {
                 self.windows.insert(target, Window::decode(value)?);
             }
             SPLITS => self.splits = SplitRow::decode(value)?,
+            DROPPED if value == CLOSED => drop(self.closed.insert(TopicId(row.try_get_u64()?))),
             _ => drop(self.dropped.insert(TopicId(row.try_get_u64()?))),
         }
         Ok(())
@@ -269,6 +273,11 @@ impl CheckpointRows {
         } else {
             self.changes.push(Change::delete(APPLIED_ENDS, self.partition_key(id)));
         }
+    }
+
+    pub(super) fn close_topic(&mut self, topic: TopicId) {
+        self.changes
+            .push(Change::put(DROPPED, self.key(&[&topic.0.to_be_bytes()]), CLOSED));
     }
 
     pub(super) fn drop_topic(&mut self, topic: TopicId) {

@@ -17,7 +17,7 @@ use storage::ids::{NamespaceId, UserId};
 pub(super) use proto::{Append, AppendItem, PositionVerdict, RestoreBatches};
 
 /// The newest version of commands. A command has the oldest version that can express it.
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,6 +37,8 @@ pub(super) enum RangeCommand {
     },
     /// Removes the topic's partitions and positions from the range, for good.
     DropTopic(TopicId),
+    /// Refuses all further changes of a dropped topic, and keeps its partitions and positions for the backup.
+    CloseTopic(TopicId),
     /// Gives partitions to a new range with these voters.
     SplitOff {
         child: RangeId,
@@ -75,6 +77,7 @@ impl RangeCommand {
             Self::SplitOff { .. } | Self::ReleaseChild(_) => 3,
             Self::Restore(_) => 4,
             Self::Window(_) => 5,
+            Self::CloseTopic(_) => 6,
             _ => 1,
         };
         let kind = Some(match self {
@@ -96,6 +99,7 @@ impl RangeCommand {
                 term,
             }),
             Self::DropTopic(topic) => Kind::DropTopic(topic.0),
+            Self::CloseTopic(topic) => Kind::CloseTopic(topic.0),
             Self::SplitOff {
                 child,
                 voters,
@@ -136,6 +140,7 @@ impl RangeCommand {
                     term: change.term,
                 },
                 Kind::DropTopic(topic) => Self::DropTopic(TopicId(topic)),
+                Kind::CloseTopic(topic) => Self::CloseTopic(TopicId(topic)),
                 Kind::SplitOff(split) => Self::SplitOff {
                     child: RangeId(split.child),
                     voters: split

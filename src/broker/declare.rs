@@ -14,9 +14,9 @@ use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
 use cluster::peer::proto::{self, peer_answer::Part, peer_request::Request};
 use cluster::routes::Routes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use storage::machine::LogIndex;
@@ -24,8 +24,6 @@ use tokio::time::timeout;
 
 /// Lists the members heard of recently, maybe with this node: they should know a declaration before it is answered.
 pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
-
-type DropHook = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// How long to wait for the other members and for elections. An election takes a second.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -66,7 +64,6 @@ pub struct Declarations {
     routes: Routes,
     forward: Forward,
     live: LiveMembers,
-    before_drop: OnceLock<DropHook>,
 }
 
 impl Declarations {
@@ -77,13 +74,7 @@ impl Declarations {
             routes: parts.routes.clone(),
             forward: parts.forward.clone(),
             live: parts.live_members.clone(),
-            before_drop: OnceLock::new(),
         }
-    }
-
-    /// Lets each drop of a topic wait for `hook`, which must end within seconds. Only the first call counts.
-    pub fn before_drop(&self, hook: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) {
-        self.before_drop.get_or_init(|| Box::new(hook));
     }
 
     /// Proposes a declaration. Answers once every live member has applied it and knows a leader for each partition of
@@ -105,11 +96,6 @@ impl Declarations {
         &self,
         command: CatalogCommand,
     ) -> Result<(CatalogReply, DeclarationTarget), CatalogFailure> {
-        if command.drops_topic()
-            && let Some(hook) = self.before_drop.get()
-        {
-            hook().await;
-        }
         let (index, reply) = self.catalog.propose_at(self.with_avoided(command)).await?;
         let topics = topics(&reply);
         Ok((reply, DeclarationTarget { index, topics }))

@@ -48,6 +48,7 @@ impl Deleter {
 
     /// Drops a topic: first the catalog row, then its data and positions in each range. If a range can't be reached,
     /// its leader removes them later, also after a crash. Answers once no live member knows the topic any more.
+    /// While the backup is on, the data stays until it is saved.
     ///
     /// `by`: the drop is refused if this user's rights have changed. `None`: no rights are checked.
     pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {

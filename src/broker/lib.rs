@@ -28,6 +28,7 @@ mod declare;
 mod deleter;
 pub mod entry_ids;
 mod hosting;
+mod kept;
 mod machine;
 mod positions;
 mod producer_ids;
@@ -81,6 +82,7 @@ pub use cluster::peer::proto::{AppendClockRow, GroupMetadata, Position, StoredBa
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
 pub use deleter::Deleter;
 pub use hosting::Hosting;
+pub use kept::FinalPositions;
 pub use machine::PartitionMachine;
 pub use partition_log::{DiskAccess, ReadLimit};
 pub use positions::store::PositionStore;
@@ -368,7 +370,7 @@ impl Broker {
             stop: stop.clone(),
             was_dropped: Arc::new({
                 let catalog = catalog.clone();
-                move |topic| catalog.view().was_dropped(topic)
+                move |topic| catalog.view().is_deleted(topic)
             }),
             transfer_step_bytes: parts.config.transfer_step_bytes,
         };

@@ -70,9 +70,15 @@ pub(super) struct RangeView {
     pub(super) topics: Mutex<BTreeSet<TopicId>>,
     /// Tombstones of dropped topics. Their ids are never reused, so appends to them are always refused.
     pub(super) dropped: Mutex<BTreeSet<TopicId>>,
+    /// Dropped topics that are kept for the backup. They take no changes. Lock it after all others.
+    pub(super) closed: Mutex<BTreeSet<TopicId>>,
 }
 
 impl RangeView {
+    pub(super) fn is_closed(&self, topic: TopicId) -> bool {
+        self.closed.lock().contains(&topic)
+    }
+
     /// Whether this node leads the range in this term. Only then the machine counts the appends of the term. So the sum
     /// over all members contains each append once, and a restart does not count it again.
     fn leads(&self, term: u64) -> bool {
@@ -95,7 +101,7 @@ pub(super) struct MachineParts {
     pub(super) metrics: Arc<BrokerMetrics>,
     /// Cancelled when the node stops. Ends waits for a full disk.
     pub(super) stop: CancellationToken,
-    /// Whether the catalog lists a topic as dropped. Not for `apply`: members learn it at different times.
+    /// Whether the catalog lists a topic as deleted. Not for `apply`: members learn it at different times.
     pub(super) was_dropped: Arc<dyn Fn(TopicId) -> bool + Send + Sync>,
     /// See [`BrokerConfig::transfer_step_bytes`](super::BrokerConfig::transfer_step_bytes).
     pub(super) transfer_step_bytes: usize,
@@ -173,6 +179,7 @@ struct UnsavedChanges {
     partitions: BTreeMap<PartitionId, PartitionChange>,
     dropped_partitions: Vec<PartitionId>,
     dropped_topics: Vec<TopicId>,
+    closed_topics: BTreeSet<TopicId>,
 }
 
 impl PartitionMachine {
@@ -219,6 +226,7 @@ impl PartitionMachine {
         *self.view.windows.lock() = state.windows;
         *self.view.journal.lock() = ReaderJournal::default();
         *self.view.dropped.lock() = state.dropped;
+        *self.view.closed.lock() = state.closed;
         logs
     }
 
@@ -228,6 +236,7 @@ impl PartitionMachine {
 
     fn trim(&mut self, trims: &[(PartitionId, Offset)]) -> Vec<Option<Offset>> {
         let trim = |(id, to): &(PartitionId, Offset)| match self.partitions.get(id) {
+            _ if self.view.is_closed(id.topic) => None,
             Some(partition) => {
                 // During a replay the log may be ahead. Records that came after this command must stay.
                 partition.log.trim(partition.end.min(*to));
@@ -240,11 +249,21 @@ impl PartitionMachine {
         trims.iter().map(trim).collect()
     }
 
+    fn close_topic(&mut self, topic: TopicId) {
+        if !self.view.dropped.lock().contains(&topic) && self.view.closed.lock().insert(topic) {
+            self.unsaved.closed_topics.insert(topic);
+            self.to_wake
+                .extend(self.partitions.keys().filter(|id| id.topic == topic));
+        }
+    }
+
     fn drop_topic(&mut self, topic: TopicId) {
         if !self.view.dropped.lock().insert(topic) {
             return;
         }
         self.unsaved.dropped_topics.push(topic);
+        self.unsaved.closed_topics.remove(&topic);
+        self.view.closed.lock().remove(&topic);
         // The files are deleted after the next checkpoint is durable. Until then, a replay needs them.
         let before = self.unsaved.dropped_partitions.len();
         for (id, partition) in self.partitions.extract_if(|id, _| id.topic == topic) {
@@ -277,11 +296,12 @@ impl Machine for PartitionMachine {
                 ..
             }) => {
                 let (dropped, mut positions) = (self.view.dropped.lock(), self.view.positions.lock());
-                let is_dropped = |topic| dropped.contains(&topic);
+                let is_dropped = |topic| dropped.contains(&topic) || self.view.is_closed(topic);
                 answer.positions = Some(positions.change(database, &reader, changes, max_bytes, is_dropped));
                 self.view.journal.lock().note(database, reader);
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
+            Some(RangeCommand::CloseTopic(topic)) => self.close_topic(topic),
             Some(RangeCommand::SplitOff {
                 child,
                 voters,
@@ -341,8 +361,15 @@ impl Machine for PartitionMachine {
             .iter()
             .map(|topic| hash([topic.0, 0, 0, 0]))
             .sum();
+        let closed: u64 = self
+            .view
+            .closed
+            .lock()
+            .iter()
+            .map(|topic| hash([topic.0, 1, 0, 0]))
+            .sum();
         let windows = self.view.windows.lock().digest();
-        Some(partitions.sum::<u64>() + dropped + windows + self.view.positions.lock().digest())
+        Some(partitions.sum::<u64>() + dropped + closed + windows + self.view.positions.lock().digest())
     }
 
     fn recovered(&self) -> Option<Vec<u8>> {
@@ -360,6 +387,9 @@ impl Machine for PartitionMachine {
             .lock()
             .iter()
             .for_each(|topic| rows.drop_topic(*topic));
+        for topic in self.view.closed.lock().iter() {
+            rows.close_topic(*topic);
+        }
         for (target, window) in self.view.windows.lock().iter() {
             rows.window(target, Some(window));
         }
@@ -402,6 +432,7 @@ impl Machine for PartitionMachine {
             }
         }
         taken.dropped_partitions.iter().for_each(|id| rows.drop_partition(*id));
+        taken.closed_topics.iter().for_each(|topic| rows.close_topic(*topic));
         taken.dropped_topics.iter().for_each(|topic| rows.drop_topic(*topic));
         {
             let mut positions = self.view.positions.lock();

@@ -213,7 +213,7 @@ impl Ranges {
 
     /// The topic of a partition, and its range on this node.
     pub(super) fn holder_of(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
-        let topic = self.catalog.view().topic_by_id(id.topic)?.clone();
+        let topic = self.catalog.view().stored_topic(id.topic)?.clone();
         let held = self.get(*topic.partitions.get(id.index as usize)?)?;
         Some((topic, held))
     }
@@ -292,9 +292,14 @@ impl Ranges {
         Ok(log_starts)
     }
 
-    /// Removes a dropped topic's data and positions from a range.
+    /// Removes a dropped topic's data and positions from a range. Only closes the topic while the backup needs it.
     pub(super) async fn drop_in_range(&self, range: RangeId, topic: TopicId) {
-        if let Err(error) = self.delete(range, RangeCommand::DropTopic(topic)).await {
+        let command = if self.catalog.view().is_deleted(topic) {
+            RangeCommand::DropTopic(topic)
+        } else {
+            RangeCommand::CloseTopic(topic)
+        };
+        if let Err(error) = self.delete(range, command).await {
             tracing::info!(%range, %topic, %error, "can't remove the dropped topic from a range yet, will retry");
         }
     }

@@ -2,8 +2,10 @@
 
 use super::command::CatalogCommand;
 use super::queues::Queue;
-use super::state::{CatalogState, SavedCatalog};
+use super::state::{CatalogState, KeptTopic, SavedCatalog};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::TopicId;
 use uuid::Uuid;
@@ -94,6 +96,8 @@ pub enum BackupCommand {
     },
     /// Ends a restore, and drops its topics.
     AbortRestore { id: Uuid, why: String },
+    /// Lets the ranges delete these [kept topics](KeptTopic).
+    Release(BTreeSet<TopicId>),
 }
 
 impl From<BackupCommand> for CatalogCommand {
@@ -107,6 +111,8 @@ pub(super) struct BackupState {
     pub(super) is_on: bool,
     pub(super) schedule: BackupSchedule,
     pub(super) restores: Vec<Arc<Restore>>,
+    #[serde(default)]
+    pub(super) kept: OrdMap<TopicId, Arc<KeptTopic>>,
 }
 
 impl CatalogState {

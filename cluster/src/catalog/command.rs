@@ -308,16 +308,6 @@ impl CatalogCommand {
         Self::DropQueues(queues.into_iter().map(|queue| (queue.topic, queue.id)).collect())
     }
 
-    /// Whether it drops a topic.
-    pub fn drops_topic(&self) -> bool {
-        match self {
-            Self::DropTopic { .. } => true,
-            Self::OnBehalfOf { command, .. } => command.drops_topic(),
-            Self::Batch(commands) => commands.iter().any(Self::drops_topic),
-            _ => false,
-        }
-    }
-
     /// Decodes a command from the log.
     ///
     /// # Errors

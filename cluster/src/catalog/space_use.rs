@@ -44,7 +44,7 @@ impl CatalogCommand {
             Self::Backup(command) => match **command {
                 BackupCommand::Schedule(_) => SpaceUse::Upkeep,
                 BackupCommand::BeginRestore { .. } | BackupCommand::FinishRestore { .. } => SpaceUse::Growth,
-                BackupCommand::AbortRestore { .. } => SpaceUse::Deletion,
+                BackupCommand::AbortRestore { .. } | BackupCommand::Release(_) => SpaceUse::Deletion,
             },
             Self::AlterTopic { changes, .. } => topic_space_use(changes),
             Self::OnBehalfOf { command, .. }

@@ -25,6 +25,7 @@ mod content;
 mod dropped;
 mod groups;
 mod invariants;
+mod kept;
 mod members;
 mod pool;
 mod queues;
@@ -38,6 +39,7 @@ mod splits;
 mod topics;
 
 pub use charges::MAX_DECLARED_BYTES;
+pub use kept::KeptTopic;
 pub use pool::MAX_REPLICAS;
 pub(crate) use racks::Candidate;
 pub(super) use rows::Rows;

@@ -56,7 +56,8 @@ impl PartitionMachine {
     /// records.
     fn verdict_without_storing(&self, batch: &IncomingBatch, context: &AppendContext<'_>) -> Option<BatchVerdict> {
         let known = self.partitions.get(&batch.id);
-        if known.is_none() && self.view.dropped.lock().contains(&batch.id.topic) {
+        let is_dropped = known.is_none() && self.view.dropped.lock().contains(&batch.id.topic);
+        if is_dropped || self.view.is_closed(batch.id.topic) {
             return Some(BatchVerdict::Gone);
         }
         if known.is_none() && self.has_given_away(batch.id) {

@@ -10,7 +10,9 @@ use storage::machine::{Payload, SpaceNeed, SpaceUse};
 pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
     let need = |purpose| SpaceNeed::of(command, purpose);
     match RangeCommand::decode(&command.head) {
-        Some(RangeCommand::TrimLogStart(_) | RangeCommand::DropTopic(_)) => need(SpaceUse::Deletion),
+        Some(RangeCommand::TrimLogStart(_) | RangeCommand::DropTopic(_) | RangeCommand::CloseTopic(_)) => {
+            need(SpaceUse::Deletion)
+        }
         Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_)) => need(SpaceUse::Upkeep),
         Some(RangeCommand::Append(_) | RangeCommand::Restore(_)) | None => need(SpaceUse::Records),
         Some(RangeCommand::Window(window)) if window.change.kind == Some(WindowChange::Delete(())) => {

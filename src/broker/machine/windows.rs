@@ -11,7 +11,7 @@ impl PartitionMachine {
     /// Returns the encoded answer.
     pub(super) fn change_window(&mut self, at: EntryPosition, command: &WindowCommand) -> Bytes {
         let id = command.target.partition();
-        let result = if self.view.dropped.lock().contains(&id.topic) {
+        let result = if self.view.dropped.lock().contains(&id.topic) || self.view.is_closed(id.topic) {
             Err(QueueError::Dropped)
         } else if command.term != at.term || self.has_given_away(id) {
             Err(QueueError::NotLeader)

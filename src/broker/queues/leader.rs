@@ -199,7 +199,7 @@ impl QueueLeader {
                     .windows
                     .lock()
                     .iter()
-                    .filter(|(_, window)| matches(window))
+                    .filter(|(target, window)| matches(window) && !held.view.is_closed(target.partition().topic))
                     .map(|(target, _)| target),
             );
         }
@@ -239,8 +239,13 @@ impl QueueLeader {
             let term = held.leadership().term;
             held.view.windows.lock().note_lead(term);
             for (target, window) in held.view.windows.lock().iter() {
+                let topic = target.partition().topic;
+                // The backup still reads these windows. They are deleted with their topic.
+                if catalog.kept_topic(topic).is_some() || held.view.is_closed(topic) {
+                    continue;
+                }
                 next_due_ms = next_due_ms.into_iter().chain(window.spans.next_due_ms()).min();
-                if catalog.was_queue_dropped(target.partition().topic, target.queue()) {
+                if catalog.was_queue_dropped(topic, target.queue()) {
                     let change = WindowChange::Delete(()).into();
                     commands.push((
                         held.clone(),

@@ -242,10 +242,7 @@ fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> Window
             .sum::<i64>()
     };
     WindowSummary {
-        start: spans
-            .within(stored.start..first_new)
-            .next()
-            .map_or(first_new, |span| span.start),
+        start: window.first_unfinished(stored.start),
         next: window.next,
         waiting: (stored.end - first_new).max(0) + records(RecordState::Available) + records(RecordState::Delayed),
         held: spans.count(RecordState::Held),

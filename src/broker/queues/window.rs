@@ -68,6 +68,15 @@ impl Window {
         (self.account, WINDOW_BYTES + self.spans.bytes())
     }
 
+    /// The offset of the first unfinished record that is still stored, or else of the next new one.
+    pub(crate) fn first_unfinished(&self, log_start: i64) -> i64 {
+        let first_new = self.next.max(log_start);
+        self.spans
+            .within(log_start..first_new)
+            .next()
+            .map_or(first_new, |span| span.start)
+    }
+
     /// The most bytes by which a command makes it grow.
     pub(super) fn growth(&self, command: &WindowCommand) -> u64 {
         let records = match &command.change.kind {

@@ -86,6 +86,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             }
         }),
         any::<u64>().prop_map(|topic| RangeCommand::DropTopic(TopicId(topic))),
+        any::<u64>().prop_map(|topic| RangeCommand::CloseTopic(TopicId(topic))),
     ]
 }
 

@@ -55,8 +55,9 @@ impl Retention {
         for (range, held) in self.ranges.led_here() {
             let mut topics = held.view.topics.lock().clone();
             topics.extend(held.view.positions.lock().topics());
+            topics.extend(held.view.closed.lock().iter());
             // Dropped topics that still have data in the range.
-            for topic in topics.into_iter().filter(|topic| catalog.was_dropped(*topic)) {
+            for topic in topics.into_iter().filter(|topic| catalog.is_deleted(*topic)) {
                 self.ranges.drop_in_range(range, topic).await;
             }
             let abandoned = abandoned_readers(&catalog, &held.view.positions.lock());
@@ -107,12 +108,13 @@ impl Retention {
     }
 }
 
-/// Some of the groups whose homes were dropped.
+/// Some of the groups whose homes were dropped. Those with positions that the backup still needs stay.
 fn abandoned_readers(catalog: &CatalogState, positions: &Positions) -> Vec<(DatabaseId, String)> {
     let ended = positions.databases().filter(|database| catalog.has_ended(*database));
     let readers = ended.flat_map(|database| {
         positions
             .readers(database)
+            .filter(|(_, reader)| reader.positions.keys().all(|id| catalog.kept_topic(id.topic).is_none()))
             .map(move |(name, _)| (database, name.clone()))
     });
     readers.take(MAX_DELETED_READERS).collect()

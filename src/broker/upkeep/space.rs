@@ -3,14 +3,16 @@
 //! Deletions reach a copy through its range's log, and its files go after the next checkpoint. But a follower with a
 //! full disk takes no records, so it never gets to the deletions behind them. It therefore deletes what is known to be
 //! deleted for good: the topics that its catalog lists as dropped, and the records below its leaders' log starts.
+//! It also gives up the deleted records and dropped topics that wait for the backup.
 
-use crate::{OffsetQuery, PartitionQuery, Queries, Ranges};
+use crate::{ArchiveAccess, OffsetQuery, PartitionQuery, Queries, Ranges};
 use cluster::catalog::Catalog;
 use partition_log::{Logs, Offset};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::next_tick;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 /// Longest pause between two looks at the disk.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -38,11 +40,33 @@ impl SpaceWatch {
                 known = view;
             }
             if self.ranges.is_disk_full() {
+                self.release_kept().await;
                 self.delete_ahead().await;
             }
             if let Ok(Err(_)) = timeout_at(next_tick(interval.min(INTERVAL)), changed.changed()).await {
                 return;
             }
+        }
+    }
+
+    /// Releases the kept topics that take space on this disk. The next look repeats what fails.
+    async fn release_kept(&self) {
+        let catalog = self.catalog.view();
+        let mut topics = BTreeSet::new();
+        for log in self.logs.all() {
+            if log.size() > 0
+                && let Some(kept) = catalog.kept_topic(log.id().topic)
+                && topics.insert(kept.topic.id)
+            {
+                let topic = kept.topic.full_name();
+                tracing::warn!(topic, "the disk is full: deleting a dropped topic before it is saved");
+            }
+        }
+        if !topics.is_empty() {
+            let archive = ArchiveAccess {
+                ranges: self.ranges.clone(),
+            };
+            let _ = timeout(INTERVAL, archive.release(topics)).await;
         }
     }
 
@@ -53,7 +77,7 @@ impl SpaceWatch {
             let id = log.id();
             match catalog.topic_by_id(id.topic) {
                 Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Unconfirmed))),
-                None if catalog.was_dropped(id.topic) => log.trim(Offset::MAX),
+                None if catalog.is_deleted(id.topic) => log.trim(Offset::MAX),
                 None => {}
             }
         }

@@ -68,6 +68,7 @@ impl CatalogState {
             .map(|scope| self.container_charge(scope))
             .collect();
         all.extend(self.topics_by_id.values().map(|topic| self.topic_charge(topic)));
+        all.extend(self.kept_topics().map(|kept| kept.charge));
         all.extend(self.users().map(|user| self.user_charge(user)));
         all.extend(self.group_settings.iter().map(|row| self.row_charge(row.0.0, &row)));
         all.into_iter().for_each(|charge| self.charges.add(charge));

@@ -22,7 +22,11 @@ impl CatalogState {
             BackupCommand::Schedule(schedule) => {
                 self.backup.is_on = schedule.is_some();
                 self.backup.schedule = schedule.unwrap_or(self.backup.schedule);
+                if schedule.is_none() {
+                    self.release_kept(|_| true);
+                }
             }
+            BackupCommand::Release(topics) => self.release_kept(|kept| topics.contains(&kept.topic.id)),
             BackupCommand::BeginRestore { spec, saved } => self.begin_restore(spec, &saved)?,
             BackupCommand::FinishRestore {
                 id,

@@ -25,7 +25,8 @@ impl CatalogState {
                 "range {range} has changed, and is not split"
             )));
         }
-        let of_range = self.topics_by_id.values().flat_map(|topic| {
+        let kept = self.kept_topics().map(|kept| &kept.topic);
+        let of_range = self.topics_by_id.values().chain(kept).flat_map(|topic| {
             let indexes = (0..).zip(&topic.partitions).filter(|(_, of)| **of == range);
             indexes.map(|(index, _)| PartitionId { topic: topic.id, index })
         });
@@ -55,7 +56,7 @@ impl CatalogState {
         let mut count = 0;
         for partitions in split.partitions.chunk_by(|one, next| one.topic == next.topic) {
             // The topic may have been dropped meanwhile.
-            let Some(topic) = self.topic_by_id(partitions[0].topic) else {
+            let Some(topic) = self.stored_topic(partitions[0].topic) else {
                 continue;
             };
             let mut topic = Topic::clone(topic);
@@ -63,7 +64,7 @@ impl CatalogState {
                 .iter()
                 .for_each(|id| topic.partitions[id.index as usize] = child);
             count += partitions.len() as u32;
-            self.put_topic(topic);
+            self.put_stored_topic(topic);
         }
         self.change_range(child, |row| row.partitions = count);
         self.change_range(range, |row| {

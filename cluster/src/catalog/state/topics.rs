@@ -145,14 +145,12 @@ impl CatalogState {
 
     pub(super) fn drop_topic(&mut self, id: TopicId) -> Result<CatalogReply, CatalogError> {
         let topic = self.find_topic(id)?.clone();
+        self.keep_or_unplace(&topic);
         self.drop_queues_of(id);
         self.topics_by_id.remove(&id);
         self.topics_by_uuid.remove(&topic.uuid);
         self.topics.remove(&(topic.database, topic.name.clone()));
         self.charges.remove(self.topic_charge(&topic));
-        for range in &topic.partitions {
-            self.change_range(*range, |r| r.partitions = r.partitions.saturating_sub(1));
-        }
         if !topic.is_restoring {
             self.dropped.remember(&topic);
         }

@@ -85,3 +85,22 @@ fn a_drop_that_is_not_checkpointed_can_be_replayed() {
     node.run(&RangeCommand::DropTopic(TopicId(1)));
     assert_eq!(node.append(1, vec![(id, batch(None, 2))]), [BatchVerdict::Gone]);
 }
+
+#[test]
+fn a_closed_topic_takes_no_changes_and_keeps_its_records_until_it_is_dropped() {
+    let mut node = node();
+    let id = partition(1, 0);
+    node.append(1, vec![(id, batch(None, 3))]);
+    node.run(&RangeCommand::CloseTopic(id.topic));
+    node.checkpoint(b"one").unwrap();
+    let mut node = node.crash();
+    let late = vec![(id, batch(None, 1)), (partition(1, 9), batch(None, 1))];
+    assert_eq!(node.append(1, late), [BatchVerdict::Gone; 2]);
+    node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(1))]));
+    assert_eq!(node.logs.partition(id).bounds(), (Offset(0), Offset(3)));
+    node.run(&RangeCommand::DropTopic(id.topic));
+    node.run(&RangeCommand::CloseTopic(id.topic));
+    node.checkpoint(b"two").unwrap();
+    let node = node.crash();
+    assert!(node.logs.get(id).is_none() && !node.machine.view().is_closed(id.topic));
+}

@@ -5,15 +5,15 @@ use crate::command_check;
 use cluster::raft::ProposeError;
 use storage::ids::SYSTEM_RANGE;
 
-/// A command of version 6, of a kind with the number 15.
-const NEW_KIND: &[u8] = &[8, 6, 122, 0];
+/// A command of version 7, of a kind with the number 15.
+const NEW_KIND: &[u8] = &[8, 7, 122, 0];
 
 /// Regression: a member of an older version skipped unknown commands, and assigned other offsets than the rest from
 /// then on.
 #[test]
 fn a_command_of_a_newer_version_is_an_error() {
     let mut node = node();
-    for head in [&[8, 6, 18, 0][..], &[8, 6, 40, 1], NEW_KIND] {
+    for head in [&[8, 7, 18, 0][..], &[8, 7, 40, 1], NEW_KIND] {
         let newer = node.machine.apply(
             EntryPosition {
                 index: LogIndex(1),

@@ -1,0 +1,141 @@
+//! Dropped topics whose logs are kept until the backup has saved them.
+//!
+//! Such a topic has no name any more, and no request finds it. But its partitions still count in their ranges, so those
+//! are moved and split as before, and not retired. Its tenant pays for its rows until it is released.
+
+use super::CatalogState;
+use super::charges::row_bytes;
+use crate::catalog::accounts::Charge;
+use crate::catalog::group_settings::GroupSettings;
+use crate::catalog::model::{Database, Namespace, Scope, Topic};
+use crate::catalog::queues::Queue;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage::ids::{RangeId, TopicId};
+use storage::planted::{self, Bug};
+
+/// A dropped topic that waits for the backup. It has the rows that may be dropped before it is saved.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KeptTopic {
+    /// Its last row. Splits still change its ranges.
+    pub topic: Arc<Topic>,
+    /// Its namespace.
+    pub namespace: Arc<Namespace>,
+    /// Its database.
+    pub database: Arc<Database>,
+    /// Its queues.
+    pub queues: Vec<Arc<Queue>>,
+    /// The settings of its share groups.
+    pub group_settings: Vec<((Scope, String), GroupSettings)>,
+    /// The coordinator ranges of its namespace and of the store.
+    coordinators: BTreeSet<RangeId>,
+    pub(super) charge: Charge,
+}
+
+impl KeptTopic {
+    /// The ranges with its records, and with the positions of its namespace's and the store's groups.
+    pub fn ranges(&self) -> BTreeSet<RangeId> {
+        self.topic
+            .partitions
+            .iter()
+            .chain(&self.coordinators)
+            .copied()
+            .collect()
+    }
+}
+
+impl CatalogState {
+    /// The dropped topics that wait for the backup, the oldest first.
+    pub fn kept_topics(&self) -> impl Iterator<Item = &Arc<KeptTopic>> {
+        self.backup.kept.values()
+    }
+
+    /// One of them.
+    pub fn kept_topic(&self, id: TopicId) -> Option<&Arc<KeptTopic>> {
+        self.backup.kept.get(&id)
+    }
+
+    /// A topic that is declared or kept.
+    pub fn stored_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.topic_by_id(id)
+            .or_else(|| self.kept_topic(id).map(|kept| &kept.topic))
+    }
+
+    /// Whether a topic was dropped and is not kept, so that its logs may be deleted.
+    pub fn is_deleted(&self, id: TopicId) -> bool {
+        self.was_dropped(id) && self.kept_topic(id).is_none()
+    }
+
+    /// Keeps a topic that is being dropped, if the backup can save it. Otherwise takes it out of its ranges.
+    pub(super) fn keep_or_unplace(&mut self, topic: &Arc<Topic>) {
+        let Some(kept) = self.row_to_keep(topic) else {
+            self.unplace(topic);
+            return;
+        };
+        // The namespace may be dropped next, and its coordinator range would be retired with the positions.
+        for range in &kept.coordinators {
+            self.change_range(*range, |row| row.coordinated_namespaces += 1);
+        }
+        self.charges.add(kept.charge);
+        self.backup.kept.insert(topic.id, Arc::new(kept));
+    }
+
+    fn row_to_keep(&self, topic: &Arc<Topic>) -> Option<KeptTopic> {
+        if !self.backup.is_on || topic.is_restoring || planted::has(Bug::DropsUnsaved) {
+            return None;
+        }
+        let queues: Vec<_> = self.queues_of(topic.id).cloned().collect();
+        let groups = queues
+            .iter()
+            .filter_map(|queue| Some((queue.share_home()?, queue.group.to_string())));
+        let group_settings: Vec<_> = groups
+            .filter_map(|key| self.group_settings.get(&key).cloned().map(|settings| (key, settings)))
+            .collect();
+        let (account, bytes) = self.topic_charge(topic);
+        let homes = self.scopes_around(Scope::Database(topic.database));
+        let kept = KeptTopic {
+            topic: topic.clone(),
+            namespace: self.namespace_by_id(topic.namespace)?.clone(),
+            database: self.database_by_id(topic.database)?.clone(),
+            coordinators: homes
+                .filter_map(|home| self.coordinator_range(home.storage_id()))
+                .collect(),
+            charge: (account, bytes + row_bytes(&(&queues, &group_settings))),
+            group_settings,
+            queues,
+        };
+        let is_intact = |range| self.range(range).is_some_and(|row| !row.lost);
+        kept.ranges().into_iter().all(is_intact).then_some(kept)
+    }
+
+    /// Gives up the kept topics that match.
+    pub(super) fn release_kept(&mut self, matches: impl Fn(&KeptTopic) -> bool) {
+        let released: Vec<_> = self.kept_topics().filter(|kept| matches(kept)).cloned().collect();
+        for kept in released {
+            self.backup.kept.remove(&kept.topic.id);
+            self.charges.remove(kept.charge);
+            self.unplace(&kept.topic);
+            for range in &kept.coordinators {
+                self.change_range(*range, |row| {
+                    row.coordinated_namespaces = row.coordinated_namespaces.saturating_sub(1)
+                });
+            }
+        }
+    }
+
+    /// Replaces the row of a topic that is declared or kept.
+    pub(super) fn put_stored_topic(&mut self, topic: Topic) {
+        if let Some(kept) = self.backup.kept.get_mut(&topic.id) {
+            Arc::make_mut(kept).topic = Arc::new(topic);
+        } else {
+            self.put_topic(topic);
+        }
+    }
+
+    fn unplace(&mut self, topic: &Topic) {
+        for range in &topic.partitions {
+            self.change_range(*range, |row| row.partitions = row.partitions.saturating_sub(1));
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Dropped topics that are kept for the backup.
+//!
+//! ```text
+//!   catalog   DropTopic: hidden ------------------------> Release
+//!   ranges        CloseTopic: no more changes --> saved       DropTopic: deleted
+//! ```
+//!
+//! A member with an outdated catalog still submits records after the drop. So a topic is final only once it is closed.
+
+use crate::command::RangeCommand;
+use crate::queues::QueuePartition;
+use crate::{ArchiveAccess, LedRange, StoredReader};
+use cluster::catalog::{BackupCommand, CatalogFailure};
+use cluster::raft::ProposeError;
+use futures::future::{join_all, try_join_all};
+use std::collections::BTreeSet;
+use storage::ids::{DatabaseId, TopicId};
+use storage::machine::Payload;
+
+/// The positions that a range has in closed topics.
+#[derive(Default)]
+pub struct FinalPositions {
+    /// Each has only its positions in these topics.
+    pub readers: Vec<(DatabaseId, String, StoredReader)>,
+    /// The first unfinished offset of each window.
+    pub queue_starts: Vec<(QueuePartition, i64)>,
+}
+
+impl LedRange {
+    /// Closes kept topics in this range, unless they are closed already. The caller must limit the time.
+    ///
+    /// # Errors
+    /// As for any command.
+    pub async fn close_topics(&self, topics: &BTreeSet<TopicId>) -> Result<(), ProposeError> {
+        let mut submitted = Vec::new();
+        for topic in topics {
+            if !self.held.view.is_closed(*topic) {
+                let command = Payload::head(RangeCommand::CloseTopic(*topic).encode());
+                submitted.push(self.held.range.submit(command).await?);
+            }
+        }
+        try_join_all(submitted).await.map(drop)
+    }
+
+    /// The positions in kept topics. `None` if one of the topics was deleted meanwhile.
+    pub fn final_positions(&self, topics: &BTreeSet<TopicId>) -> Option<FinalPositions> {
+        let view = &self.held.view;
+        let mut found = FinalPositions::default();
+        let positions = view.positions.lock();
+        for database in positions.databases() {
+            for (name, reader) in positions.readers(database) {
+                if let Some(reader) = reader.only_in(topics) {
+                    found.readers.push((database, name.clone(), reader));
+                }
+            }
+        }
+        drop(positions);
+        let logs = view.logs.lock().clone();
+        for (target, window) in view.windows.lock().iter() {
+            if topics.contains(&target.partition().topic) {
+                let log_start = logs.get(&target.partition()).map_or(0, |log| log.log_start().0);
+                found.queue_starts.push((target, window.first_unfinished(log_start)));
+            }
+        }
+        view.dropped.lock().is_disjoint(topics).then_some(found)
+    }
+}
+
+impl StoredReader {
+    /// The reader with only its account and its positions in these topics. `None` if it has no such position.
+    pub fn only_in(&self, topics: &BTreeSet<TopicId>) -> Option<Self> {
+        let positions = self.positions.iter().filter(|(id, _)| topics.contains(&id.topic));
+        let reader = Self {
+            positions: positions.map(|(id, position)| (*id, position.clone())).collect(),
+            account: self.account,
+            ..Self::default()
+        };
+        (!reader.is_empty()).then_some(reader)
+    }
+}
+
+impl ArchiveAccess {
+    /// Deletes kept topics for good. If a range can't be reached, its leader deletes them later.
+    ///
+    /// # Errors
+    /// The catalog's.
+    pub async fn release(&self, topics: BTreeSet<TopicId>) -> Result<(), CatalogFailure> {
+        let catalog = self.ranges.catalog.view();
+        let mut drops = Vec::new();
+        for kept in topics.iter().filter_map(|id| catalog.kept_topic(*id)) {
+            for range in kept.ranges() {
+                drops.push(self.ranges.drop_in_range(range, kept.topic.id));
+            }
+        }
+        self.ranges
+            .catalog
+            .propose(BackupCommand::Release(topics).into())
+            .await?;
+        join_all(drops).await;
+        Ok(())
+    }
+}
