@@ -1,16 +1,19 @@
-//! A bucket in memory. While it is faulty, a request may fail, hang, arrive late, or succeed without an answer.
+//! A bucket in memory, and the faults that befall it. [`access`] carries the requests of a node.
 
-use backup::{ObjectStorage, StoredObject, WriteMode};
+mod access;
+
+use crate::plan::backups::BucketLink;
+use access::NodeAccess;
+use backup::ObjectStorage;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
-use rand::seq::{IteratorRandom, SliceRandom};
+use rand::seq::IteratorRandom;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
-use tokio::time::sleep;
+
+/// The newest point most likely depends on this many of the last manifests.
+const RECENT_MANIFESTS: usize = 3;
 
 /// Clones are the same bucket.
 #[derive(Clone, Default)]
@@ -20,10 +23,20 @@ type LateRequest = Box<dyn FnOnce(&mut Objects) + Send>;
 
 #[derive(Default)]
 pub struct BucketState {
+    /// Each node has such a link of its own.
+    pub link: BucketLink,
+    /// Whether a request may fail, hang, arrive late, or succeed without a response.
     pub is_faulty: bool,
     pub is_away: bool,
+    /// The bucket refuses all requests of this node.
+    pub refused_node: Option<usize>,
+    pub refuses_manifests: bool,
+    /// Whether each object with records is stored, but its write fails.
+    pub loses_responses: bool,
     /// A node that sees an empty bucket.
     pub differs_for: Option<usize>,
+    /// Whether an object with records may have been lost or damaged.
+    pub may_lack_records: bool,
     /// The next write of a manifest hangs this long.
     pub freeze: Option<Duration>,
     /// The node whose write hangs.
@@ -46,20 +59,53 @@ impl SimulatedBucket {
     }
 
     pub fn for_node(&self, node: usize) -> Arc<dyn ObjectStorage> {
-        Arc::new(NodeAccess {
-            bucket: self.clone(),
-            node,
-        })
+        Arc::new(NodeAccess::new(self.clone(), node))
     }
 
-    /// Loses, cuts or flips an object, and returns its name. Some manifest must stay to tell whose the bucket is.
-    pub fn damage(&self) -> Option<String> {
-        let stored = &mut self.state().objects.stored;
-        stored.keys().filter_map(|name| manifest_number(name)).nth(1)?;
-        let name = stored.keys().choose(&mut rand::rng())?.clone();
+    /// A fast and healthy bucket with the objects that this one has now.
+    pub fn snapshot(&self) -> Self {
+        let state = self.state();
+        let copy = Self::default();
+        copy.state().objects.stored.clone_from(&state.objects.stored);
+        copy.state().may_lack_records = state.may_lack_records;
+        copy
+    }
+
+    /// The size of all objects.
+    pub fn bytes(&self) -> usize {
+        self.state().objects.stored.values().map(Bytes::len).sum()
+    }
+
+    /// The names of the manifests, the oldest first.
+    pub fn manifests(&self) -> Vec<String> {
+        let state = self.state();
+        let names = state.objects.stored.keys();
+        names.filter(|name| manifest_number(name).is_some()).cloned().collect()
+    }
+
+    /// Loses, cuts or flips any object, and returns its name.
+    pub fn damage_any(&self) -> Option<String> {
+        let name = self.state().objects.stored.keys().choose(&mut rand::rng())?.clone();
+        self.damage(name)
+    }
+
+    /// The same for one of the last manifests.
+    pub fn damage_manifest(&self) -> Option<String> {
+        let recent = self.manifests().into_iter().rev().take(RECENT_MANIFESTS);
+        self.damage(recent.choose(&mut rand::rng())?)
+    }
+
+    fn damage(&self, name: String) -> Option<String> {
+        // Some manifest must stay to tell whose the bucket is.
+        let newest = self.manifests().into_iter().skip(1).next_back()?;
+        let mut state = self.state();
+        state.may_lack_records |= has_records(&name);
+        let stored = &mut state.objects.stored;
         let mut bytes = stored.remove(&name)?.to_vec();
         let at = rand::random_range(0..bytes.len());
         match rand::random_range(0..3) {
+            // The newest manifest may not have its mirror yet. A restore would rightly report its damage.
+            _ if name == newest => return Some(name),
             0 => return Some(name),
             1 => bytes.truncate(at),
             _ => bytes[at] ^= 1,
@@ -73,102 +119,6 @@ fn manifest_number(name: &str) -> Option<i64> {
     name.strip_prefix("manifest/")?.parse().ok()
 }
 
-#[derive(Clone)]
-struct NodeAccess {
-    bucket: SimulatedBucket,
-    node: usize,
-}
-
-impl fmt::Debug for NodeAccess {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the bucket of node {}", self.node)
-    }
-}
-
-impl NodeAccess {
-    async fn request<T>(self, effect: impl FnOnce(&mut Objects) -> T + Send + 'static) -> io::Result<T> {
-        let is_faulty = self.bucket.state().is_faulty;
-        let happens = |one_in| is_faulty && rand::random_ratio(1, one_in);
-        let delay = |most| Duration::from_millis(rand::random_range(1..most));
-        sleep(delay(if happens(100) { 2_000 } else { 20 })).await;
-        let state = &mut *self.bucket.state();
-        for (_, late) in state.late.extract_if(.., |(due, _)| *due <= Instant::now()) {
-            late(&mut state.objects);
-        }
-        if state.is_away || happens(80) {
-            return Err(io::Error::other("refused"));
-        }
-        if state.differs_for == Some(self.node) {
-            return Ok(effect(&mut Objects::default()));
-        }
-        if happens(80) {
-            state
-                .late
-                .push((Instant::now() + delay(6_000), Box::new(|objects| drop(effect(objects)))));
-            return Err(io::Error::other("timed out"));
-        }
-        let result = effect(&mut state.objects);
-        if happens(80) {
-            Err(io::Error::other("the answer was lost"))
-        } else {
-            Ok(result)
-        }
-    }
-}
-
-impl ObjectStorage for NodeAccess {
-    fn put(&self, name: String, parts: Vec<Bytes>, mode: WriteMode) -> BoxFuture<'static, io::Result<bool>> {
-        let Self { bucket, node } = self.clone();
-        let manifest = manifest_number(&name);
-        let write = self.clone().request(move |objects| {
-            let is_written = mode == WriteMode::Overwrite || !objects.stored.contains_key(&name);
-            let was_deleted = objects.deleted.contains(&name);
-            if is_written {
-                objects.stored.insert(name, parts.concat().into());
-            }
-            (is_written, was_deleted)
-        });
-        Box::pin(async move {
-            if let Some(time) = manifest.and_then(|_| bucket.state().freeze.take()) {
-                bucket.state().frozen = Some(node);
-                sleep(time).await;
-            }
-            let (is_written, was_deleted) = write.await?;
-            if is_written
-                && was_deleted
-                && let Some(number) = manifest
-            {
-                bucket.state().revived = Some((node, number));
-            }
-            Ok(is_written)
-        })
-    }
-
-    fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>> {
-        Box::pin(self.clone().request(move |objects| {
-            let object = objects.stored.get(&name)?;
-            let range = range.unwrap_or(0..u64::MAX);
-            let [from, to] = [range.start, range.end].map(|at| object.len().min(at as usize));
-            Some(object.slice(from..to))
-        }))
-    }
-
-    fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
-        Box::pin(self.clone().request(move |objects| {
-            let inside = objects.stored.iter().filter(|(name, _)| name.starts_with(folder));
-            let mut list = Vec::from_iter(inside.map(|(name, object)| StoredObject {
-                name: name.clone(),
-                bytes: object.len() as u64,
-            }));
-            list.shuffle(&mut rand::rng());
-            list
-        }))
-    }
-
-    fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>> {
-        Box::pin(self.clone().request(move |objects| {
-            objects.stored.remove(&name);
-            objects.deleted.insert(name);
-        }))
-    }
+fn has_records(name: &str) -> bool {
+    name.starts_with("data/")
 }

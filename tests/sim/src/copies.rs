@@ -58,6 +58,9 @@ pub fn unsettled(world: &World, plan: &Plan) -> Option<String> {
         return Some("a node is not open".into());
     }
     let view = world.open(0)?.broker.catalog().view();
+    if let Some(kept) = view.kept_topics().next() {
+        return Some(format!("the dropped topic {} is not released", kept.topic.name));
+    }
     let is_scratch = |replication: Option<u8>| replication.is_some() && view.namespace("scratch").is_none();
     if let Some(row) = view
         .ranges()

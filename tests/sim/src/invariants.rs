@@ -5,6 +5,7 @@ mod catalog;
 pub mod compaction;
 mod identity;
 mod leaders;
+pub mod ledger;
 mod liveness;
 mod majority;
 mod offsets;
@@ -17,6 +18,7 @@ pub mod registers;
 mod replicas;
 pub mod restores;
 pub mod scrubbed;
+pub mod stores;
 pub mod watermarks;
 
 pub use liveness::{FORMING, HEALING, NAME as LIVENESS};
@@ -32,6 +34,7 @@ pub struct Invariants {
     pub coverage: Coverage,
     pub identity: identity::Identity,
     pub leaders: leaders::Leaders,
+    pub ledger: ledger::Ledger,
     pub majority: majority::Majority,
     pub offsets: offsets::Offsets,
     pub owners: owners::Owners,

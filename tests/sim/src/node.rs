@@ -6,7 +6,7 @@ use crate::plan::{Access, Plan};
 use auth::{Auth, AuthConfig};
 use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, ScrubConfig};
-use cluster::catalog::ReportedAddresses;
+use cluster::catalog::{ReportedAddresses, Topic};
 use cluster::lease::Tenures;
 use cluster::peer::{Serving, Transport};
 use cluster::raft::{HostConfig, RangeHost};
@@ -52,6 +52,16 @@ pub struct Node {
 }
 
 impl Node {
+    /// The topic with this short name, if the node serves it.
+    pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
+        self.broker
+            .catalog()
+            .view()
+            .topics()
+            .find(|topic| topic.name == name)
+            .cloned()
+    }
+
     /// Whether `/ready` responds with success.
     pub fn is_ready(&self) -> bool {
         (self.readiness)(Readiness::Serving).is_ok()

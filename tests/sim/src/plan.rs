@@ -3,10 +3,12 @@
 //! Depends on nothing but the seed and the number of nodes. Times are milliseconds of the simulation.
 
 mod absence;
+pub mod backups;
 pub mod links;
 pub mod pairs;
 
 use crate::damage::Damage;
+use backups::BackupPlan;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -181,32 +183,6 @@ pub enum Slip {
     NoFlags,
 }
 
-/// What befalls the bucket once, besides single requests that fail, hang or arrive late.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BucketFault {
-    /// It refuses all requests for a while, as after the expiry of the keys.
-    Outage,
-    /// One member sees another, empty bucket for a while.
-    Differs,
-    /// An object is lost, cut or flipped.
-    Damage,
-    /// The write of a manifest hangs for twice `KEEP`, and another member becomes the archiver meanwhile.
-    FrozenArchiver,
-}
-
-impl BucketFault {
-    fn of(seed: u64) -> Option<Self> {
-        let faults = [
-            Self::Outage,
-            Self::Damage,
-            Self::Differs,
-            Self::Damage,
-            Self::FrozenArchiver,
-        ];
-        faults.get(seed as usize % 11).copied()
-    }
-}
-
 /// A fault, and its time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Episode {
@@ -271,8 +247,8 @@ pub struct Plan {
     pub request_timeout: u64,
     /// Broken links, in place of all other faults.
     pub links: Option<links::LinkPattern>,
-    /// It does not count as a fault of a pair: clients must not notice it.
-    pub bucket_fault: Option<BucketFault>,
+    /// What the backup meets.
+    pub backup: BackupPlan,
     /// In order of their beginnings.
     pub episodes: Vec<Episode>,
 }
@@ -289,7 +265,7 @@ impl Plan {
             producers: r.random_range(2..=3),
             groups: r.random_range(1..=2),
             length,
-            bucket_fault: BucketFault::of(seed),
+            backup: BackupPlan::of(seed),
             checkpoint: r.random_range(300..4_000),
             checkpoint_bytes: 1 << r.random_range(12..16),
             keep_bytes: 1 << r.random_range(8..16),
@@ -311,6 +287,7 @@ impl Plan {
             episodes: Vec::new(),
         };
         if plan.links.is_some() {
+            plan.backup.deletion = None;
             return Self {
                 partitions: 6,
                 pause: 1_000,
@@ -322,6 +299,9 @@ impl Plan {
         }
         if seed % 5 == 2 {
             return absence::draw(r, plan);
+        }
+        if seed % 10 == 9 {
+            return backups::lasting(seed / 10, plan);
         }
         if plan.is_pair {
             plan.grows = false;

@@ -2,7 +2,8 @@
 
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
-use crate::plan::{BucketFault, Fault, Plan, Slip, links, pairs};
+use crate::plan::backups::{BucketFault, Deletion, LastingFault};
+use crate::plan::{Fault, Plan, Slip, links, pairs};
 use parking_lot::Mutex;
 use storage::planted::Bug;
 use strum::VariantArray;
@@ -43,7 +44,11 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::NeverRelays => crate::run::links::NAME,
         Bug::IdleScrubber => "scrubbed",
         Bug::SkipsFence => "fence",
-        Bug::ReadsPositionsLast => "restores",
+        Bug::ReadsPositionsLast | Bug::ReadsStartsLast => "pipeline",
+        Bug::DropsUnsaved => "drops",
+        Bug::DiscardsProgress | Bug::PartialNeverExpires => "bounded",
+        Bug::PartialSavesNoPositions | Bug::TrustsManifests => "restores",
+        Bug::SkipsAdoption => "restores:End",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
         Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
         Bug::WaitsForSilentLeader => "pauses",
@@ -61,7 +66,14 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
-        Bug::SkipsFence => plan.bucket_fault == Some(BucketFault::FrozenArchiver),
+        // The pipeline must make a step within the upload of a round.
+        Bug::ReadsPositionsLast | Bug::ReadsStartsLast => {
+            plan.backup.deletion == Some(Deletion::Pipeline) && plan.backup.link.latency >= 25
+        }
+        Bug::PartialSavesNoPositions | Bug::PartialNeverExpires => plan.backup.lasting == Some(LastingFault::NoLeader),
+        Bug::DropsUnsaved | Bug::SkipsAdoption => plan.backup.deletion == Some(Deletion::Drop),
+        Bug::DiscardsProgress => plan.backup.lasting == Some(LastingFault::UnreadableBatch),
+        Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenArchiver),
         // While the original process answers, the members refuse its copy anyway.
         Bug::KeepsIncarnation => plan.episodes.iter().any(|drill| match drill.fault {
             Fault::Slip {
@@ -85,7 +97,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         }
         Bug::UnconfirmedOffsets => is_absent(|fault| matches!(fault, Fault::Stall { .. })),
         Bug::WaitsForSilentLeader => plan.absent.is_some(),
-        _ if plan.is_pair || plan.absent.is_some() => false,
+        _ if plan.is_pair || plan.backup.lasting.is_some() || plan.absent.is_some() => false,
         Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
         Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && stops_for_damage && !plan.moves_ranges(),
@@ -104,8 +116,6 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
                     )
                 })
         }
-        // A write and a commit must both fall into the upload of a round.
-        Bug::ReadsPositionsLast => plan.pause == 20 && plan.slow_sync <= 2,
         Bug::SweptExtent => !plan.damages(),
         _ => true,
     }

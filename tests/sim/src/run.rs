@@ -1,7 +1,9 @@
 //! A simulation from its beginning to its end.
 
 mod absence;
+pub mod lasting;
 pub mod links;
+mod restored;
 
 use crate::balancer::Balancer;
 use crate::client::coverage::Coverage;
@@ -12,7 +14,7 @@ use crate::node::id_of;
 use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
 use crate::trace::Trace;
-use crate::workload::{Clients, Shared, Stage, Working, back_up, change_roles, declare, pause_moves, scratch, split};
+use crate::workload::{Clients, Operator, Shared, Stage, Working, change_roles, declare, pause_moves, scratch, split};
 use crate::world::{Motion, World};
 use cluster::catalog::Topic;
 use partition_log::{PartitionLog, Slice};
@@ -106,14 +108,17 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
         stage: stages,
         shared: Arc::new(Shared::default()),
     };
+    world.bucket.state().link = plan.backup.link;
+    if let Some(fault) = plan.backup.lasting {
+        return lasting::simulate(world, fault, &clients);
+    }
     let working = {
         let _within = world.clients.enter();
         clients.start()
     };
-    // An absence is the only fault of its plan. A hanging bucket would add to the pause of a client that drops a topic.
-    world.bucket.state().is_faulty = plan.absent.is_none();
-    let bucket = world.bucket.clone();
-    world.operate(|_| back_up(clients.clone(), bucket));
+    world.bucket.state().is_faulty = true;
+    let operator = Operator::new(clients.clone(), world.bucket.clone());
+    world.operate(|_| operator.run());
     world.history.note(format_args!("{:?}", plan.access));
     match (&plan.links, plan.absent) {
         (Some(pattern), _) => links::befall(world, pattern, &clients)?,
@@ -170,7 +175,8 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
         // The controller may have begun a move meanwhile.
         work(world, "the copies have not settled", &is_settled).map_err(|violation| explain(world, violation))?;
     }
-    end(world, plan, &topic, &clients)
+    end(world, plan, &topic, &clients)?;
+    restored::drill(world, &clients)
 }
 
 fn step(world: &mut World, topic: &Topic) -> Result<(), Violation> {
@@ -443,22 +449,7 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         for log in (0..plan.partitions).filter_map(|index| log(topic, index)) {
             world.history.report(|i| i.replicas.readable(&log, node.id.0));
         }
-        if let Some(restored) = &*clients.shared.restored.lock() {
-            let copy = |id| copies::holds(node, id).then(|| node.logs.get(id));
-            for index in 0..plan.partitions {
-                if let Some(copy) = copy(PartitionId {
-                    topic: restored.topic,
-                    index,
-                }) {
-                    world
-                        .history
-                        .report(|i| restored.partition(i, index, copy.as_deref(), log(topic, index).as_deref()));
-                }
-            }
-            if let Some(copy) = copy(PartitionId::new(restored.table.0, 0)) {
-                world.history.report(|_| restored.table(copy.as_deref(), node.id.0));
-            }
-        }
+        restored::check_copies(node, clients);
         if let Some(log) = log(&clients.table, 0) {
             let (compacted, end) = (log.compacted_end(), log.log_end());
             world.history.note(format_args!("compacted to {compacted} of {end}"));

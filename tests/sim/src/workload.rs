@@ -6,12 +6,14 @@ mod backups;
 mod declare;
 mod groups;
 mod members;
+pub mod pipeline;
 mod producer;
 mod queues;
 mod ranges;
 mod reader;
 mod replace;
 mod roles;
+pub mod sequence;
 mod share_member;
 mod table;
 mod trimmer;
@@ -19,10 +21,13 @@ mod trimmer;
 use crate::balancer::Balancer;
 use crate::endpoints::Endpoints;
 use crate::history::Violation;
+use crate::invariants::ledger::Register;
 use crate::invariants::restores::Restored;
+use crate::invariants::stores::Drill;
 use crate::net::Sockets;
+use crate::plan::backups::Deletion;
 use crate::plan::{Access, Plan};
-use cluster::catalog::Topic;
+use cluster::catalog::{LackingOffsets, Topic};
 use consumer_groups::GroupType;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -32,8 +37,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use admin::alter_around_absence;
-pub use backups::back_up;
-pub use declare::declare;
+pub use backups::{DROPPED, Operator, SCHEDULE};
+pub use declare::{BACKLOG, declare, declare_backlog};
 pub use producer::probe;
 pub use ranges::{scratch, split};
 pub use reader::ask_twice;
@@ -81,6 +86,9 @@ pub struct Shared {
     pub table_end: Mutex<i64>,
     /// The copies of both topics from the backup, once they are restored.
     pub restored: Mutex<Option<Restored>>,
+    /// Once the dropped topic is restored: the end of what was acknowledged, and what the response has named as missing.
+    pub undone_drop: Mutex<Option<(i64, Vec<LackingOffsets>)>>,
+    pub drills: Mutex<Vec<Drill>>,
 }
 
 /// Clients at work.
@@ -133,6 +141,9 @@ impl Clients {
         working.producers.push(tokio::spawn(trimmer::run(self.clone())));
         working.producers.push(tokio::spawn(trimmer::purge(self.clone())));
         working.producers.push(tokio::spawn(table::run(self.clone())));
+        if self.plan.backup.deletion == Some(Deletion::Pipeline) {
+            working.producers.push(tokio::spawn(pipeline::run(self.clone())));
+        }
         working
     }
 
@@ -145,6 +156,16 @@ impl Clients {
     /// Has these partitions take a batch through one node. Each round has a producer of its own.
     pub fn probe_through(&self, node: usize, round: u32, partitions: Vec<u32>) -> JoinHandle<()> {
         tokio::spawn(producer::probe(self.clone(), Some(node), round, partitions))
+    }
+
+    /// Notes a change in the ledger. `request` must end only when the change is acknowledged.
+    async fn write<T>(&self, register: Register, value: i64, request: impl Future<Output = T>) -> T {
+        let history = &self.endpoints.history;
+        history.record(|i| i.ledger.attempt(register, value, history.now()));
+        let response = request.await;
+        history.record(|i| i.ledger.acknowledge(register, history.now()));
+        history.note(format_args!("{register:?} is {value}"));
+        response
     }
 
     fn is_over(&self) -> bool {

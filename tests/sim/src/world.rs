@@ -4,11 +4,12 @@
 //! still is not stepped, one that goes on finds that its clock has jumped, and one that is killed is dropped with its
 //! runtime.
 
+mod drill;
 mod observe;
 mod slips;
 
 use crate::bucket::SimulatedBucket;
-use crate::damage::{Damage, Victim};
+use crate::damage::{self, Damage, Victim};
 use crate::endpoints::{Endpoints, Life};
 use crate::history::History;
 use crate::net::Net;
@@ -317,6 +318,13 @@ impl World {
         if damage.stops {
             self.start(node);
         }
+    }
+
+    /// Damages the record with this value. The node restarts, because it has its newest batches in memory.
+    pub fn damage_record(&mut self, node: usize, value: &str) {
+        self.kill(node, false, false);
+        damage::flip_in_extent(&self.machines[node].files, value.as_bytes()).expect("an extent has the record");
+        self.start(node);
     }
 
     /// Starts the work of an operator.

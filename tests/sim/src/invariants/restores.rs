@@ -2,15 +2,31 @@
 //! Its positions are older than its records.
 
 use super::{Checked, Invariants, check, compaction};
+use crate::workload::sequence::value;
 use broker::Position;
+use cluster::catalog::{LackingOffsets, Topic};
 use partition_log::{PartitionLog, UNKNOWN_TIME};
+use record::{RecordReader, split_batches};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
-use storage::ids::TopicId;
+use std::sync::Arc;
 
 pub const NAME: &str = "restores";
 /// Name of the invariant that no archiver confirms a manifest beside the chain.
 pub const FENCE: &str = "fence";
+/// Name of the invariant that a dropped topic returns with all that was acknowledged.
+pub const DROPS: &str = "drops";
+
+/// A point that `BACKUP STORE` has answered with.
+#[derive(Clone)]
+pub struct NotedPoint {
+    pub time_ms: i64,
+    /// When it was requested and confirmed, in the time of the simulation.
+    pub requested: u64,
+    pub confirmed: u64,
+    pub before: Acknowledged,
+}
 
 /// What was acknowledged before a point was requested.
 #[derive(Clone, Debug, Default)]
@@ -25,8 +41,10 @@ pub struct Acknowledged {
 /// A point that was restored.
 pub struct Restored {
     pub before: Acknowledged,
-    pub topic: TopicId,
-    pub table: TopicId,
+    pub topic: Arc<Topic>,
+    pub table: Arc<Topic>,
+    /// The offsets that the response has named as missing.
+    pub lacks: Vec<LackingOffsets>,
     /// The position of each group in the restored topic.
     pub positions: Vec<Option<Position>>,
 }
@@ -48,19 +66,24 @@ impl Restored {
             (before.start..=requested).contains(&start.0) && end.0 >= before.end,
             || format!("partition {index} is restored with {start}..{end}, but had {before:?}"),
         )?;
+        let is_named = |offset| is_named(&self.lacks, &self.topic.name, index, offset);
         let groups = self.positions.iter().zip(&self.before.positions);
         for (position, before) in groups.skip(index as usize).step_by(self.before.offsets.len()) {
             let offset = position.as_ref().map_or(0, |position| position.offset);
             let written = position.as_ref().map_or(Ok(0), |position| position.metadata.parse());
             check(
                 NAME,
-                offset >= end.0.min(*before) && written.is_ok_and(|written: i64| written <= end.0),
+                offset >= end.0.min(*before) && written.is_ok_and(|written: i64| (end.0..written).all(is_named)),
                 || format!("partition {index} is restored up to {end} with {position:?}; the group was at {before}"),
             )?;
         }
         let Some(log) = log else { return Ok(()) };
         let mut at = start;
         while at < end {
+            if is_named(at.0) {
+                at += 1;
+                continue;
+            }
             let batch = log
                 .read(at, 1)
                 .ok()
@@ -92,6 +115,55 @@ impl Restored {
         check(NAME, end >= self.before.table_end, || {
             format!("the table is restored up to {end}, but had {}", self.before.table_end)
         })?;
+        // Missing records may have replaced or deleted any key.
+        if self.lacks.iter().any(|lack| lack.topic == self.table.full_name()) {
+            return Ok(());
+        }
         log.map_or(Ok(()), |log| compaction::copy(log, None, node))
     }
+}
+
+/// Whether the response of a restore names an offset as missing. `topic`: its short name.
+pub fn is_named(lacks: &[LackingOffsets], topic: &str, partition: u32, offset: i64) -> bool {
+    lacks.iter().any(|lack| {
+        let offsets = lack.from..lack.to.unwrap_or(i64::MAX);
+        lack.topic.rsplit('.').next() == Some(topic) && lack.partition == partition && offsets.contains(&offset)
+    })
+}
+
+/// Checks a copy of a [sequence](crate::workload::sequence): each record up to `acknowledged` is there, or is named.
+pub fn sequence(topic: &str, log: Option<&PartitionLog>, acknowledged: i64, lacks: &[LackingOffsets]) -> Checked {
+    let (start, end) = log.map(PartitionLog::bounds).unwrap_or_default();
+    let found = match log.map(intact_offsets).transpose() {
+        Ok(found) => found.unwrap_or_default(),
+        Err(error) => {
+            return check(NAME, false, || {
+                format!("the restored topic {topic} can't be read: {error}")
+            });
+        }
+    };
+    let is_lost = |offset: &i64| !found.contains(offset) && !is_named(lacks, topic, 0, *offset);
+    let lost = (start.0..acknowledged.max(end.0)).find(is_lost);
+    check(NAME, lost.is_none(), || {
+        format!("the restored topic {topic} lacks offset {lost:?}, and the response names {lacks:?}")
+    })
+}
+
+fn intact_offsets(log: &PartitionLog) -> anyhow::Result<BTreeSet<i64>> {
+    let mut offsets = BTreeSet::new();
+    let mut at = log.log_start();
+    while at < log.log_end() {
+        let slice = log.read(at, 1 << 20)?;
+        for batch in split_batches(slice.load()?) {
+            let (_, batch) = batch?;
+            let mut records = RecordReader::new(&batch, 1 << 20)?;
+            while let Some(record) = records.next()? {
+                if record.value == Some(value(record.offset.0).as_bytes()) {
+                    offsets.insert(record.offset.0);
+                }
+            }
+        }
+        at = slice.next;
+    }
+    Ok(offsets)
 }

@@ -1,6 +1,6 @@
 //! Plans whose only fault is that one member is away for longer than clients wait.
 
-use super::{Episode, Fault, Plan, UNPLUGGED, pick};
+use super::{BackupPlan, Episode, Fault, Plan, UNPLUGGED, pick};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -33,7 +33,10 @@ pub fn draw(random: &mut StdRng, plan: Plan) -> Plan {
         slow_sync: plan.slow_sync.min(2),
         pause: 400,
         grows: false,
-        bucket_fault: None,
+        backup: BackupPlan {
+            link: plan.backup.link,
+            ..BackupPlan::default()
+        },
         ..plan
     }
 }

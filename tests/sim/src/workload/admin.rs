@@ -2,6 +2,7 @@
 
 use super::{Clients, groups, producer};
 use crate::client::{Client, Failure, ModelRequest, Route, group_id, topic_name};
+use crate::invariants::ledger::Register;
 use crate::invariants::registers;
 use kafka_protocol::ResponseError::{
     self, GroupIdNotFound, InvalidPartitions, TopicAlreadyExists, UnknownTopicOrPartition,
@@ -45,6 +46,19 @@ pub enum Object {
     ShareOffset,
 }
 
+impl Object {
+    fn register(self) -> Register {
+        let topic = "administered";
+        match self {
+            Self::Retention => Register::Retention(topic),
+            Self::Quota => Register::Quota,
+            Self::Topic => Register::Retention("temporary"),
+            Self::Offset => Register::Position { topic, group: GROUP },
+            Self::ShareOffset => Register::QueueStart(topic),
+        }
+    }
+}
+
 /// Works until the faults are over.
 pub async fn run(clients: Clients, object: Object) {
     let endpoints = &clients.endpoints;
@@ -68,7 +82,13 @@ pub async fn run(clients: Clients, object: Object) {
         endpoints
             .history
             .note(format_args!("{}: writes {value:?}", client.name));
-        Box::pin(write(&mut client, object, value)).await;
+        if object == Object::ShareOffset && value.is_some() {
+            // The request first declares the queue at the end of the partition, and then moves it.
+            let history = &endpoints.history;
+            history.record(|i| i.ledger.attempt(object.register(), SHARED_RECORDS, history.now()));
+        }
+        let request = Box::pin(write(&mut client, object, value));
+        clients.write(object.register(), value.unwrap_or(0), request).await;
         client.may_restart(5);
         endpoints.pause(clients.plan.admin_pause()).await;
         let found = read(&mut client, object).await;
@@ -153,12 +173,7 @@ async fn write(client: &mut Client, object: Object, value: Option<i64>) {
         }
         (Object::ShareOffset, _) => set_share_offset(client, topic_name(&topic), value).await,
         (Object::Topic, Some(retention)) => create_topic(client, retention).await,
-        (Object::Topic, None) => {
-            let request = DeleteTopicsRequest::default()
-                .with_topic_names(vec![TopicName(TEMPORARY_TOPIC.into())])
-                .with_timeout_ms(client.broker_timeout_ms());
-            change_once(client, &Route::Any, &request, &[UnknownTopicOrPartition]).await;
-        }
+        (Object::Topic, None) => delete_topic(client, TopicName(TEMPORARY_TOPIC.into())).await,
         (Object::Offset, Some(offset)) => drop(
             client
                 .complete(&coordinator, &groups::commit(&group, &topic, 0, offset))
@@ -294,6 +309,13 @@ async fn create_topic(client: &mut Client, retention: i64) {
     {
         client.wrong("an added partition is missing".into());
     }
+}
+
+pub async fn delete_topic(client: &mut Client, topic: TopicName) {
+    let request = DeleteTopicsRequest::default()
+        .with_topic_names(vec![topic])
+        .with_timeout_ms(client.broker_timeout_ms());
+    change_once(client, &Route::Any, &request, &[UnknownTopicOrPartition]).await;
 }
 
 /// Repeats a request that succeeds only once. The errors in `repeated` are correct only after an unknown outcome.

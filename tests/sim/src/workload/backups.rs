@@ -1,58 +1,90 @@
-//! An operator starts the backup, notes some points, and restores both topics from one of them under other names. The
-//! restores often run while the faults last.
+//! An operator starts the backup, notes points, restores topics, and takes snapshots of the bucket for [drills](Drill).
 
+mod drops;
+mod restores;
+
+pub use drops::{DROPPED, RETAIN_MS};
+
+use super::Clients;
 use super::declare::propose;
-use super::{Clients, queues};
 use crate::bucket::SimulatedBucket;
 use crate::endpoints::Life;
 use crate::history::Violation;
-use crate::invariants::restores::{Acknowledged, FENCE, NAME, Restored};
-use crate::plan::{BucketFault, Fault};
-use backup::{BackupError, IfDiverged, RestorePlan, RestoreRequest, TopicRestore};
-use cluster::catalog::{BackupCommand, BackupSchedule, RestoreState, Scope};
+use crate::invariants::restores::{Acknowledged, FENCE, NAME, NotedPoint};
+use crate::invariants::stores::Drill;
+use crate::plan::Fault;
+use crate::plan::backups::{BucketFault, Deletion};
+use backup::{BackupError, IfDiverged};
+use cluster::catalog::{BackupCommand, BackupSchedule};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
-use storage::ids::{SYSTEM_RANGE, TopicId};
+use storage::ids::SYSTEM_RANGE;
 use tokio::time::sleep;
 
-const SCHEDULE: BackupSchedule = BackupSchedule {
+pub const SCHEDULE: BackupSchedule = BackupSchedule {
     every_ms: 300,
     keep_ms: 4_000,
 };
 
-/// A point that `BACKUP STORE` has answered with.
-struct NotedPoint {
-    time_ms: i64,
-    /// When it was requested, in the time of the simulation.
-    requested: u64,
-    before: Acknowledged,
+/// A statement that has failed.
+struct Failure {
+    error: BackupError,
+    /// The last time at which its point could expire.
+    at: u64,
 }
 
-/// Ends once a point is restored.
-pub async fn back_up(clients: Clients, bucket: SimulatedBucket) {
-    let operator = Operator { clients, bucket };
-    let endpoints = &operator.clients.endpoints;
-    while operator
-        .ask(|life| async move { life.node().backup.claim().await }.boxed())
-        .await
-        .is_err()
-    {}
-    propose(
-        endpoints,
-        endpoints.some(),
-        BackupCommand::Schedule(Some(SCHEDULE)).into(),
-    )
-    .await;
-    tokio::join!(operator.disturb().boxed(), operator.save_and_restore().boxed());
-}
-
-struct Operator {
-    clients: Clients,
-    bucket: SimulatedBucket,
+/// Clones are the same operator.
+#[derive(Clone)]
+pub struct Operator {
+    pub clients: Clients,
+    pub bucket: SimulatedBucket,
+    last_point: Arc<Mutex<Option<NotedPoint>>>,
 }
 
 impl Operator {
+    pub fn new(clients: Clients, bucket: SimulatedBucket) -> Self {
+        Self {
+            clients,
+            bucket,
+            last_point: Arc::default(),
+        }
+    }
+
+    /// Ends once a point is restored, and a drill is planned.
+    pub async fn run(self) {
+        self.start().await;
+        let drop = async {
+            if self.clients.plan.backup.deletion == Some(Deletion::Drop) {
+                self.drop_and_undo().await;
+            }
+        };
+        let (restored, ..) = tokio::join!(
+            self.save_and_restore().boxed(),
+            self.disturb().boxed(),
+            self.save_for_drill().boxed(),
+            drop.boxed()
+        );
+        *self.clients.shared.restored.lock() = Some(restored);
+    }
+
+    pub async fn start(&self) {
+        let endpoints = &self.clients.endpoints;
+        while self
+            .ask(|life| async move { life.node().backup.claim().await }.boxed())
+            .await
+            .is_err()
+        {}
+        propose(
+            endpoints,
+            endpoints.some(),
+            BackupCommand::Schedule(Some(SCHEDULE)).into(),
+        )
+        .await;
+    }
+
     /// Asks one node after another, until the answer is final.
     async fn ask<T: Send + 'static>(
         &self,
@@ -72,13 +104,13 @@ impl Operator {
     async fn disturb(&self) {
         let Clients { endpoints, plan, .. } = &self.clients;
         endpoints.pause(plan.length / 2).await;
-        endpoints.history.note(format_args!("bucket: {:?}", plan.bucket_fault));
-        match plan.bucket_fault {
+        endpoints.history.note(format_args!("bucket: {:?}", plan.backup.fault));
+        match plan.backup.fault {
             Some(BucketFault::Outage) => self.bucket.state().is_away = true,
             Some(BucketFault::Differs) => self.bucket.state().differs_for = Some(endpoints.some()),
             Some(BucketFault::Damage) => endpoints
                 .history
-                .note(format_args!("bucket: {:?}", self.bucket.damage())),
+                .note(format_args!("bucket: {:?}", self.bucket.damage_any())),
             Some(BucketFault::FrozenArchiver) if plan.links.is_none() => return self.freeze_archiver().await,
             _ => return,
         }
@@ -121,47 +153,71 @@ impl Operator {
         }
     }
 
-    async fn save_and_restore(&self) {
+    async fn save_for_drill(&self) {
+        let Clients { endpoints, plan, .. } = &self.clients;
+        endpoints.pause(plan.length / 2).await;
+        while self.save().await.is_none() {
+            endpoints.pause(600).await;
+        }
+        // The newest point is often partial while the faults last.
+        let end = endpoints.history.now() + endpoints.any(plan.length / 2);
+        while endpoints.history.now() < end && !self.clients.is_over() {
+            endpoints.pause(200).await;
+        }
+        self.plan_drill(Vec::new());
+    }
+
+    /// Takes a snapshot of the bucket, if a point was confirmed. See [`Drill::progress`].
+    pub fn plan_drill(&self, progress: Vec<(&'static str, u64)>) {
         let Clients {
             endpoints,
             plan,
             shared,
             ..
         } = &self.clients;
-        // A restore causes elections, and leaders must stay put while links are broken.
-        let begin = if plan.links.is_some() {
-            u64::MAX
-        } else {
-            endpoints.history.now() + endpoints.any(plan.length)
+        let Some(point) = self.last_point.lock().clone() else {
+            return;
         };
-        let mut points = Vec::new();
-        for attempt in 0.. {
-            while points.is_empty() || endpoints.history.now() < begin && !self.clients.is_over() {
-                endpoints.pause(600).await;
-                points.extend(self.save().await);
-            }
-            let point = &points[points.len() - 1 - endpoints.any(points.len().min(6) as u64) as usize];
-            match self.restore(point, attempt).await {
-                Ok(restored) => return *shared.restored.lock() = Some(restored),
-                Err(error) => self.judge(&error, point.requested),
-            }
-            points.clear();
-            // It lets the members repair the bucket.
-            let _ = self
-                .ask(|life| async move { life.node().backup.check().await }.boxed())
-                .await;
+        let taken = endpoints.history.now();
+        let bucket = self.bucket.snapshot();
+        // These faults may have cost the other copy of a manifest.
+        let is_intact = !matches!(plan.backup.fault, Some(BucketFault::Damage | BucketFault::Differs));
+        let damaged = if is_intact { bucket.damage_manifest() } else { None };
+        let is_exact = progress.is_empty() && taken < point.requested + SCHEDULE.keep_ms && endpoints.any(3) == 0;
+        endpoints
+            .history
+            .note(format_args!("a drill is planned, without {damaged:?}"));
+        let has_right_clocks = !plan.has(|fault| matches!(fault, Fault::Clock { .. }));
+        let epoch_ms = has_right_clocks.then(|| storage::clock::own_ms() - taken as i64);
+        shared.drills.lock().push(Drill {
+            bucket,
+            taken,
+            point,
+            is_exact,
+            progress,
+            epoch_ms,
+        });
+    }
+
+    fn may_lack_records(&self) -> bool {
+        self.bucket.state().may_lack_records
+    }
+
+    fn failure(&self, error: BackupError) -> Failure {
+        Failure {
+            error,
+            at: self.clients.endpoints.history.now(),
         }
     }
 
-    /// An error needs a reason: a fault that the backup can't hide, or the expiry of the point.
-    fn judge(&self, error: &BackupError, requested: u64) {
+    /// An error needs a reason: a fault that the backup can't hide, or the expiry of a point that was `requested` then.
+    fn judge(&self, Failure { error, at }: &Failure, requested: u64) {
         let Clients { endpoints, plan, .. } = &self.clients;
+        let error = error.to_string();
         endpoints.history.note(format_args!("backup: {error}"));
-        let has_reason = matches!(plan.bucket_fault, Some(BucketFault::Damage | BucketFault::Differs))
-            || plan.has(|fault| matches!(fault, Fault::Clock { .. }))
-            || endpoints.history.now() >= requested + SCHEDULE.keep_ms;
-        if !has_reason {
-            self.violate(NAME, error.to_string());
+        let is_full = error.contains("does not fit") && plan.has(|fault| matches!(fault, Fault::Full { .. }));
+        if !self.may_lack_records() && !is_full && *at < requested + SCHEDULE.keep_ms {
+            self.violate(NAME, error);
         }
     }
 
@@ -169,7 +225,8 @@ impl Operator {
         self.clients.endpoints.history.violate(Violation { invariant, what });
     }
 
-    async fn save(&self) -> Option<NotedPoint> {
+    /// Runs `BACKUP STORE`.
+    pub async fn save(&self) -> Option<NotedPoint> {
         let Clients {
             endpoints,
             plan,
@@ -177,6 +234,7 @@ impl Operator {
             ..
         } = &self.clients;
         let requested = endpoints.history.now();
+        let earlier_ms = self.last_point.lock().as_ref().map(|point| point.time_ms);
         let before = endpoints.history.report(|i| {
             Ok(Acknowledged {
                 offsets: (0..plan.partitions)
@@ -190,86 +248,21 @@ impl Operator {
             .ask(|life| async move { life.node().backup.save(IfDiverged::Refuse).await }.boxed())
             .await;
         let time_ms = saved
-            .map_err(|error| self.judge(&error, endpoints.history.now()))
+            .map_err(|error| self.judge(&self.failure(error), endpoints.history.now()))
             .ok()?;
-        Some(NotedPoint {
+        if earlier_ms > Some(time_ms) {
+            self.violate(NAME, format!("the point {time_ms} follows {earlier_ms:?}"));
+        }
+        endpoints
+            .history
+            .note(format_args!("backup: the point {time_ms} is confirmed"));
+        let point = NotedPoint {
             time_ms,
             requested,
+            confirmed: endpoints.history.now(),
             before,
-        })
-    }
-
-    async fn restore(&self, point: &NotedPoint, attempt: u32) -> backup::Result<Restored> {
-        let Clients { topic, table, plan, .. } = &self.clients;
-        let copies = tokio::join!(
-            self.restore_topic(&topic.name, point, attempt),
-            self.restore_topic(&table.name, point, attempt)
-        );
-        let mut restored = Restored {
-            before: point.before.clone(),
-            topic: copies.0?,
-            table: copies.1?,
-            positions: Vec::new(),
         };
-        let database = Scope::Store.storage_id();
-        for group in 0..plan.groups {
-            let rows = self.ask(move |life| {
-                Box::pin(async move {
-                    let rows = life
-                        .node()
-                        .broker
-                        .positions
-                        .of_reader(database, &format!("kafka:group{group}"))
-                        .await;
-                    rows.map_err(|error| BackupError::Unavailable(error.to_string()))
-                })
-            });
-            let row = rows.await?.into_iter().find(|(id, _)| id.topic == restored.topic);
-            restored.positions.push(row.map(|(_, position)| position));
-        }
-        queues::check_restored(&self.clients, restored.topic).await;
-        Ok(restored)
-    }
-
-    async fn restore_topic(&self, name: &str, point: &NotedPoint, attempt: u32) -> backup::Result<TopicId> {
-        let endpoints = &self.clients.endpoints;
-        let copy = format!("{name}{attempt}");
-        let [from, to] = [name, &copy].map(|name| ["shop", "orders", name].map(String::from));
-        let request = RestoreRequest {
-            topic: Some(TopicRestore { from, to }),
-            at_ms: Some(point.time_ms),
-            ..RestoreRequest::default()
-        };
-        let RestorePlan { id, command, .. } = self
-            .ask(|life| async move { life.node().backup.plan_restore(&request).await }.boxed())
-            .await?;
-        if !matches!(&command, BackupCommand::BeginRestore { spec, .. } if spec.point_ms == point.time_ms) {
-            return Err(BackupError::Invalid(format!(
-                "the point at {} is not found",
-                point.time_ms
-            )));
-        }
-        propose(endpoints, endpoints.some(), command.into()).await;
-        let begun = endpoints.history.now();
-        let ended = self.ask(move |life| {
-            let catalog = life.node().broker.catalog().view();
-            let result = match catalog
-                .restores()
-                .find(|restore| restore.spec.id == id)
-                .map(|restore| &restore.state)
-            {
-                Some(RestoreState::Done(_)) => Ok(catalog.topic("shop", "orders", &copy).expect("a restored topic").id),
-                Some(RestoreState::Failed(why)) => Err(BackupError::Invalid(why.clone())),
-                _ => Err(BackupError::Unavailable(format!(
-                    "{:?}",
-                    life.node().backup.local_status().restore
-                ))),
-            };
-            std::future::ready(result).boxed()
-        });
-        // A point does not expire while it is being restored.
-        ended
-            .await
-            .inspect_err(|error| self.judge(error, point.requested + endpoints.history.now() - begun))
+        *self.last_point.lock() = Some(point.clone());
+        Some(point)
     }
 }

@@ -1,8 +1,12 @@
 //! Members, then topics.
 
 use super::Arc;
+use super::backups::{DROPPED, RETAIN_MS};
+use super::pipeline::{INPUT, OUTPUT};
 use crate::endpoints::{Endpoints, Gone, Life};
+use crate::invariants::ledger::Register;
 use crate::node::{address_of, id_of};
+use crate::plan::backups::Deletion;
 use crate::plan::{FIRST_MEMBERS, Plan};
 use cluster::catalog::ScopeName;
 use cluster::catalog::{
@@ -12,6 +16,9 @@ use cluster::catalog::{
 use cluster::raft::ProposeError;
 use consumer_groups::GroupType;
 use uuid::Uuid;
+
+/// The topic that has a single copy, in a namespace of its own.
+pub const BACKLOG: &str = "backlog";
 
 /// Declares the members and the topics, and waits until all members know them.
 pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 3] {
@@ -64,20 +71,59 @@ async fn declare_members(endpoints: &Endpoints, plan: &Plan, count: usize) {
     }
 }
 
-async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
+pub async fn declare_backlog(endpoints: &Endpoints) {
+    declare_database(endpoints, "single", Some(1)).await;
+    declare_topic_in(endpoints, "single", BACKLOG, one_partition()).await;
+}
+
+fn one_partition() -> TopicSpec {
+    TopicSpec {
+        partitions: 1,
+        ..TopicSpec::default()
+    }
+}
+
+async fn declare_database(endpoints: &Endpoints, name: &str, replication: Option<u8>) {
     let namespace = CatalogCommand::DefineNamespace {
-        name: "shop".into(),
+        name: name.into(),
         if_not_exists: true,
-        replication: None,
+        replication,
         acknowledge: Acknowledge::Majority,
     };
     propose(endpoints, 0, namespace).await;
     let database = CatalogCommand::DefineDatabase {
-        namespace: "shop".into(),
+        namespace: name.into(),
         name: "orders".into(),
         if_not_exists: true,
     };
     propose(endpoints, 0, database).await;
+}
+
+async fn declare_for_deletion(endpoints: &Endpoints, deletion: Deletion) {
+    match deletion {
+        Deletion::Pipeline => {
+            declare_topic(endpoints, INPUT, one_partition()).await;
+            declare_topic(endpoints, OUTPUT, one_partition()).await;
+        }
+        Deletion::Drop => {
+            let spec = TopicSpec {
+                retain_ms: Some(RETAIN_MS as u64),
+                ..one_partition()
+            };
+            declare_topic(endpoints, DROPPED, spec).await;
+            endpoints.history.record(|i| {
+                i.ledger.attempt(Register::Retention(DROPPED), RETAIN_MS, 0);
+                i.ledger.acknowledge(Register::Retention(DROPPED), 0);
+            });
+        }
+    }
+}
+
+async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
+    declare_database(endpoints, "shop", None).await;
+    if let Some(deletion) = plan.backup.deletion {
+        declare_for_deletion(endpoints, deletion).await;
+    }
     let settings = CatalogCommand::AlterGroup {
         scope: ScopeName::Store,
         group: GroupType::Consumer.name().into(),
@@ -104,11 +150,7 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
         },
         ..TopicSpec::default()
     };
-    let letters = TopicSpec {
-        partitions: 1,
-        ..TopicSpec::default()
-    };
-    declare_topic(endpoints, super::queues::LETTERS, letters).await;
+    declare_topic(endpoints, super::queues::LETTERS, one_partition()).await;
     [
         declare_topic(endpoints, "placed", plain).await,
         declare_topic(endpoints, "table", compacted).await,
@@ -125,8 +167,12 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
 }
 
 async fn declare_topic(endpoints: &Endpoints, name: &str, spec: TopicSpec) -> Arc<Topic> {
+    declare_topic_in(endpoints, "shop", name, spec).await
+}
+
+async fn declare_topic_in(endpoints: &Endpoints, namespace: &str, name: &str, spec: TopicSpec) -> Arc<Topic> {
     let topic = CatalogCommand::DefineTopic {
-        namespace: "shop".into(),
+        namespace: namespace.into(),
         database: "orders".into(),
         name: name.into(),
         if_not_exists: true,

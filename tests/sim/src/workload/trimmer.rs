@@ -53,7 +53,7 @@ pub async fn purge(clients: Clients) {
 }
 
 /// Returns the new start of the partition.
-async fn delete(client: &mut Client, topic: &Topic, partition: u32, to: i64) -> i64 {
+pub async fn delete(client: &mut Client, topic: &Topic, partition: u32, to: i64) -> i64 {
     let trim = DeleteRecordsPartition::default()
         .with_partition_index(partition as i32)
         .with_offset(to);

@@ -1,0 +1,188 @@
+//! A store that is restored from any state of the bucket agrees with what clients were told, or its report names the
+//! offsets that it lacks. A restored pipeline skips no record.
+
+use super::ledger::{Ledger, Register};
+use super::restores::{NAME, NotedPoint, Restored, is_named, sequence};
+use super::{Checked, Invariants, check};
+use crate::bucket::SimulatedBucket;
+use crate::node::Node;
+use crate::workload::DROPPED;
+use crate::workload::pipeline::{INPUT, OUTPUT, PROGRESS};
+use broker::Position;
+use cluster::catalog::{Restore, RestoreState, Scope, Topic};
+use partition_log::PartitionLog;
+use std::sync::Arc;
+use storage::ids::PartitionId;
+
+/// Name of the invariant that a point has the output for each commit and deletion of a pipeline.
+pub const PIPELINE: &str = "pipeline";
+
+/// A snapshot of the bucket, from which a new store is restored at the end of the simulation.
+pub struct Drill {
+    pub bucket: SimulatedBucket,
+    /// When the snapshot was taken.
+    pub taken: u64,
+    /// A point that was confirmed before.
+    pub point: NotedPoint,
+    /// Whether that point is restored. Otherwise the newest one is.
+    pub is_exact: bool,
+    /// These topics must be saved up to a later time than that point.
+    pub progress: Vec<(&'static str, u64)>,
+    /// What the members' clocks showed when the simulation began. `None` if one of them may be wrong.
+    pub epoch_ms: Option<i64>,
+}
+
+/// The only node of a store whose restore has ended.
+pub struct RestoredStore {
+    pub drill: Drill,
+    pub node: Node,
+    pub restore: Arc<Restore>,
+}
+
+impl RestoredStore {
+    /// `topic` and `table`: the plain and the compacted topic of the saved store.
+    pub fn check(&self, invariants: &mut Invariants, topic: &Topic, table: &Topic) -> Checked {
+        self.check_response()?;
+        self.check_pipeline()?;
+        for register in invariants.ledger.registers() {
+            // The retention tells whether this topic must exist.
+            let is_dropped = register.topic() == Some(DROPPED) && self.topic(DROPPED).is_none();
+            if !is_dropped || register == Register::Retention(DROPPED) {
+                self.check_register(&invariants.ledger, register)?;
+            }
+        }
+        self.check_topics(invariants, topic, table)
+    }
+
+    fn check_response(&self) -> Checked {
+        let Self { drill, restore, .. } = self;
+        let has_point = if drill.is_exact {
+            restore.spec.point_ms == drill.point.time_ms && restore.spec.partial_ms.is_none()
+        } else {
+            restore.spec.point_ms >= drill.point.time_ms
+        };
+        let may_lack = restore.spec.partial_ms.is_some() || restore.spec.skips_damaged;
+        let holds = restore.state == RestoreState::Done && has_point && (may_lack || restore.report.lacks.is_empty());
+        check(NAME, holds, || {
+            format!("after the point {}, a store gets {restore:?}", drill.point.time_ms)
+        })
+    }
+
+    fn check_pipeline(&self) -> Checked {
+        let [start, position, end] =
+            [Register::Start(INPUT), PROGRESS, Register::End(OUTPUT)].map(|register| self.read(register));
+        let holds = match self.restore.spec.partial_ms {
+            None => start <= position && position <= end,
+            Some(_) => (end..start.max(position)).all(|offset| self.names(OUTPUT, offset)),
+        };
+        check(PIPELINE, holds, || {
+            format!("the input starts at {start}, its group is at {position}, and the output ends at {end}")
+        })
+    }
+
+    fn check_register(&self, ledger: &Ledger, register: Register) -> Checked {
+        let Self { drill, restore, .. } = self;
+        let progress = drill
+            .progress
+            .iter()
+            .filter(|(topic, _)| register.topic() == Some(*topic));
+        let from = progress
+            .map(|(_, time)| *time)
+            .fold(self.time_of(restore.spec.point_ms), u64::max);
+        let to = if drill.is_exact {
+            drill.point.confirmed
+        } else {
+            drill.taken
+        };
+        let mut values = ledger.values(register, from..=to);
+        // A restore cuts positions to the end of their partition.
+        let limit = match register {
+            Register::Position { topic, .. } => self.end(topic, 0),
+            Register::QueueStart(topic) => self.end(topic, 1),
+            _ => i64::MAX,
+        };
+        values.iter_mut().for_each(|value| *value = limit.min(*value));
+        let found = self.read(register);
+        check(NAME, values.contains(&found), || {
+            format!("{register:?} is restored as {found}, but was {values:?} from {from} to {to}")
+        })?;
+        let Register::End(topic) = register else { return Ok(()) };
+        // Without right clocks, the time of a partial point is unknown.
+        let last = restore.spec.partial_ms.map_or(from, |time_ms| self.time_of(time_ms));
+        let end = ledger.values(register, last..=last)[0];
+        sequence(topic, self.log(topic, 0).as_deref(), end, &restore.report.lacks)
+    }
+
+    fn check_topics(&self, invariants: &mut Invariants, topic: &Topic, table: &Topic) -> Checked {
+        let Some((topic, table)) = self.topic(&topic.name).zip(self.topic(&table.name)) else {
+            return check(NAME, false, || "a restored store lacks a topic".to_owned());
+        };
+        let before = self.drill.point.before.clone();
+        let partitions = before.offsets.len() as u32;
+        let position = |group| self.position(&format!("group{group}"), &topic.name, group % partitions);
+        let restored = Restored {
+            positions: (0..before.positions.len() as u32).map(position).collect(),
+            lacks: self.restore.report.lacks.clone(),
+            before,
+            topic,
+            table,
+        };
+        for index in 0..partitions {
+            restored.partition(
+                invariants,
+                index,
+                self.log(&restored.topic.name, index).as_deref(),
+                None,
+            )?;
+        }
+        restored.table(self.log(&restored.table.name, 0).as_deref(), self.node.id.0)
+    }
+
+    /// A time of the simulation at which the round with this time had surely not begun.
+    fn time_of(&self, point_ms: i64) -> u64 {
+        // The time of a point may be a millisecond ahead, because the times rise strictly.
+        let claimed = self.drill.epoch_ms.map_or(0, |epoch_ms| point_ms - epoch_ms - 1);
+        self.drill.point.requested.max(claimed as u64)
+    }
+
+    fn read(&self, register: Register) -> i64 {
+        let catalog = self.node.broker.catalog().view();
+        let value = match register {
+            Register::Start(topic) => self.log(topic, 0).map(|log| log.log_start().0),
+            Register::End(topic) => Some(self.end(topic, 0)),
+            Register::Position { topic, group } => self.position(group, topic, 0).map(|position| position.offset),
+            Register::QueueStart(topic) => self
+                .topic(topic)
+                .and_then(|topic| Some(catalog.queues_of(topic.id).next()?.start(1))),
+            Register::Retention(topic) => self.topic(topic).and_then(|topic| Some(topic.retain_ms? as i64)),
+            Register::Quota => catalog
+                .quotas()
+                .find_map(|(_, rates)| Some(*rates.values().next()? as i64)),
+        };
+        value.unwrap_or(0)
+    }
+
+    fn names(&self, topic: &str, offset: i64) -> bool {
+        is_named(&self.restore.report.lacks, topic, 0, offset)
+    }
+
+    fn topic(&self, name: &str) -> Option<Arc<Topic>> {
+        self.node.topic(name)
+    }
+
+    fn log(&self, topic: &str, index: u32) -> Option<Arc<PartitionLog>> {
+        self.node.logs.get(PartitionId::new(self.topic(topic)?.id.0, index))
+    }
+
+    fn end(&self, topic: &str, index: u32) -> i64 {
+        self.log(topic, index).map_or(0, |log| log.log_end().0)
+    }
+
+    fn position(&self, group: &str, topic: &str, index: u32) -> Option<Position> {
+        let id = PartitionId::new(self.topic(topic)?.id.0, index);
+        let positions = &self.node.broker.positions;
+        positions.local_reader(Scope::Store.storage_id(), &format!("kafka:{group}"), |reader| {
+            reader.positions.get(&id).cloned()
+        })?
+    }
+}
