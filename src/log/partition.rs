@@ -66,6 +66,8 @@ pub(super) struct PartitionLogState {
     pub rewrites: u32,
     /// Since the log was opened, no rewrite has removed a tombstone from this offset on.
     pub purged_end: Offset,
+    /// The records below it are from before the log was opened, or from another member.
+    pub inherited_end: Offset,
     pub epochs: Epochs,
     pub clock: AppendClock,
     /// Contiguous; all but the last are closed.

@@ -85,6 +85,7 @@ impl Listing {
             log_start,
             log_end,
             checkpoint_end: log_end,
+            inherited_end: log_end,
             clock: checkpoint.clock,
             epochs: Epochs {
                 list: checkpoint.epochs,

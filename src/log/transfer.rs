@@ -56,6 +56,12 @@ impl PartitionLog {
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
     }
 
+    /// From this offset on, a tombstone is missing only if a later record of its key has replaced it.
+    pub fn purged_end(&self) -> Offset {
+        let state = self.state.lock();
+        state.purged_end.max(state.inherited_end)
+    }
+
     /// Notes that a rewrite is about to remove tombstones below `end`.
     pub(super) fn note_purge(&self, end: Offset) {
         let mut state = self.state.lock();
@@ -128,6 +134,10 @@ impl PartitionLog {
     /// `InvalidData` if the chunk does not continue the log. Valid batches before the damage are appended.
     pub fn append_chunk(self: &Arc<Self>, chunk: Bytes, to: Offset) -> io::Result<Offset> {
         let (log_start, batches) = decode_chunk(chunk)?;
+        {
+            let mut state = self.state.lock();
+            state.inherited_end = state.inherited_end.max(to);
+        }
         let mut batches = batches.peekable();
         let first = match batches.peek() {
             Some(Ok(batch)) => batch.base_offset,
