@@ -81,6 +81,8 @@ pub struct Restore {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs)]
 pub enum BackupCommand {
+    /// Notes the time of a complete point, in milliseconds since the epoch.
+    NotePoint(i64),
     /// Starts, changes or stops the backup.
     Schedule(Option<BackupSchedule>),
     /// Declares the namespaces, databases and topics of `saved`. The topics are not served yet.
@@ -109,6 +111,7 @@ impl From<BackupCommand> for CatalogCommand {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct BackupState {
     pub(super) is_on: bool,
+    pub(super) noted_point_ms: Option<i64>,
     pub(super) schedule: BackupSchedule,
     pub(super) restores: Vec<Arc<Restore>>,
     #[serde(default)]
@@ -119,6 +122,11 @@ impl CatalogState {
     /// The schedule of the backup; `None` if it is off.
     pub fn backup_schedule(&self) -> Option<BackupSchedule> {
         self.backup.is_on.then_some(self.backup.schedule)
+    }
+
+    /// The time of a recent complete point, in milliseconds since the epoch. The bucket may have later ones.
+    pub fn noted_point_ms(&self) -> Option<i64> {
+        self.backup.noted_point_ms
     }
 
     /// The schedule that was set last, or the default. It outlives a stop: a shorter `KEEP` would delete points.

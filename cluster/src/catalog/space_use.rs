@@ -42,7 +42,7 @@ impl CatalogCommand {
             | Self::AlterQueues { .. }
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
-                BackupCommand::Schedule(_) => SpaceUse::Upkeep,
+                BackupCommand::Schedule(_) | BackupCommand::NotePoint(_) => SpaceUse::Upkeep,
                 BackupCommand::BeginRestore { .. } | BackupCommand::FinishRestore { .. } => SpaceUse::Growth,
                 BackupCommand::AbortRestore { .. } | BackupCommand::Release(_) => SpaceUse::Deletion,
             },
