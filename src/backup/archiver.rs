@@ -4,15 +4,17 @@ mod upkeep;
 
 use crate::chain::Chain;
 use crate::error::{BackupError, Result};
-use crate::messages::{RepairRequest, SaveRequest};
-use crate::round::{Baseline, Round, current_catalog};
+use crate::history::MAX_SKEW_MS;
+use crate::proto::{Header, RepairRequest, SaveRequest};
+use crate::round::{Baseline, Round, current_catalog, topics_to_save};
 use crate::status::Status;
-use crate::{Backup, IfDiverged, RETRY_DELAY, cleanup};
+use crate::{Backup, RETRY_DELAY, expiry};
 use cluster::catalog::BackupSchedule;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::planted::{self, Bug};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use upkeep::Upkeep;
@@ -102,6 +104,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
             // The statement may have ended.
             let _ = sender.send(result.clone());
         }
+        backup.note_point().boxed().await;
         let mut interval = Duration::from_millis(schedule.every_ms);
         if result.is_ok() {
             retry_delay = RETRY_DELAY;
@@ -125,20 +128,13 @@ async fn make_round(
     schedule: BackupSchedule,
     requests: &[SaveRequest],
 ) -> Result<i64> {
-    let attempt = async {
-        let archiver = match slot {
-            Some(archiver) => archiver,
-            None => slot.insert(Archiver::open(backup).await?),
-        };
-        archiver.round(schedule, requests).await
+    let archiver = match slot {
+        Some(archiver) => archiver,
+        None => slot.insert(Archiver::open(backup).boxed().await?),
     };
-    match attempt.await {
-        Err(damage @ BackupError::Damaged { .. }) => {
-            *slot = None;
-            Err(BackupError::unavailable(damage))
-        }
-        result => result,
-    }
+    let result = archiver.round(schedule, requests).await;
+    slot.take_if(|archiver| archiver.chain.is_broken);
+    result
 }
 
 fn report(backup: &Backup, result: &Result<i64>) {
@@ -169,7 +165,9 @@ struct Archiver {
 impl Archiver {
     async fn open(backup: &Arc<Backup>) -> Result<Self> {
         let chain = Chain::open(backup.bucket()?, &backup.broker.catalog().view()).await?;
-        backup.status.lock().contents = chain.point.contents();
+        let mut status = backup.status.lock();
+        status.contents = chain.point.contents();
+        status.saved_ms = chain.point.header.complete_clock_ms;
         Ok(Self {
             backup: backup.clone(),
             chain,
@@ -185,20 +183,18 @@ impl Archiver {
             self.chain.needs_full = true;
         }
         if !requests.is_empty() {
-            self.chain.check_base().await?;
+            self.chain.check_links().await?;
         }
         self.upkeep.collect(&mut self.chain);
 
-        let if_diverged = if requests.iter().any(|request| request.overwrites) {
-            IfDiverged::Overwrite
-        } else {
-            IfDiverged::Refuse
-        };
-        let mut round = Round::collect(&self.backup, &self.chain, self.baseline, if_diverged).await?;
-        let time_ms = round.changes.header.time_ms;
-        self.baseline = round.baseline;
-        self.plan_full(schedule, time_ms);
-        let is_requested = round.problem.is_none() && requests.iter().any(|request| !request.is_for_drop);
+        let overwrites = requests.iter().any(|request| request.overwrites);
+        let mut round = Round::collect(&self.backup, &self.chain, &mut self.baseline, overwrites).await?;
+        let Header { time_ms, clock_ms, .. } = round.changes.header;
+        self.upkeep
+            .overtaken
+            .extend(round.overtaken.iter().map(|partition| partition.id()));
+        self.plan_full(&round.changes.header);
+        let is_requested = round.problem.is_none() && !requests.is_empty();
         if is_requested || round.adds_to(&self.chain.point) || self.chain.has_unwritten() {
             if let Some(number) = self.upkeep.open_since() {
                 round.changes.header.open_since = number;
@@ -206,39 +202,44 @@ impl Archiver {
             self.chain.append(round.changes).await?;
         } else if round.problem.is_some() {
             // Members upload nothing while the last manifest is damaged.
-            self.chain.confirmed.expect_in(&self.chain.bucket).await?;
+            self.chain.check_confirmed().await?;
         }
         self.upkeep
-            .start(&self.backup, &self.chain, schedule, self.old_ms(schedule));
+            .start(&self.backup, &self.chain, schedule, self.horizon_ms());
         self.publish();
-        round
-            .problem
-            .map_or(Ok(time_ms), |problem| Err(BackupError::Unavailable(problem)))
+        if let Some(problem) = round.problem {
+            return Err(BackupError::Unavailable(problem));
+        }
+        self.backup.status.lock().saved_ms = Some(clock_ms);
+        Ok(time_ms)
     }
 
     /// Decides whether the next manifest is full. Such a one also gives up the points that have expired.
-    fn plan_full(&mut self, schedule: BackupSchedule, now_ms: i64) {
-        let old_ms = self.old_ms(schedule);
+    fn plan_full(&mut self, next: &Header) {
+        let horizon_ms = self.horizon_ms();
+        let interval_ms = FULL_AFTER_MS.min(next.keep.duration_ms(next.elapsed_ms) / 4);
         let point = &mut self.chain.point;
+        // A search by time expects that the clock does not fall between two full manifests.
+        self.chain.needs_full |= next.clock_ms < point.header.clock_ms - MAX_SKEW_MS;
         self.chain.needs_full |= point.kept.last().is_none_or(|full| {
-            now_ms.abs_diff(full.time_ms) >= FULL_AFTER_MS.min(schedule.keep_ms / 4)
-                || point.header.number - full.number >= FULL_AFTER_MANIFESTS
+            next.clock_ms.abs_diff(full.clock_ms) >= interval_ms || next.number - full.number > FULL_AFTER_MANIFESTS
         });
-        if self.chain.needs_full
-            && let Some(complete_ms) = point.header.complete_ms
-        {
+        if self.chain.needs_full && (point.lags.is_empty() || !planted::has(Bug::PartialNeverExpires)) {
             let catalog = self.backup.broker.catalog().view();
-            let needed = catalog.running_restores().map(|restore| restore.spec.manifest).min();
-            let count = cleanup::expired(&point.kept, old_ms.min(complete_ms), now_ms, needed.unwrap_or(u64::MAX));
-            point.kept.drain(..count);
+            let restoring = catalog.running_restores().map(|restore| restore.spec.manifest);
+            let unsaved = topics_to_save(&catalog)
+                .into_values()
+                .filter(|topic| !point.has_topic(topic));
+            let adopting = unsaved.filter_map(|topic| Some(topic.restored_from?.manifest));
+            let needed = restoring.chain(adopting).min().unwrap_or(u64::MAX);
+            point.kept.drain(..expiry::expired(&point.kept, horizon_ms, needed));
         }
     }
 
-    /// The time `KEEP` ago. A long round may have begun before `KEEP` was raised.
-    fn old_ms(&self, schedule: BackupSchedule) -> i64 {
-        let broker = &self.backup.broker;
-        let current = broker.catalog().view().backup_schedule().unwrap_or(schedule);
-        broker.passed_ms().saturating_sub_unsigned(current.keep_ms)
+    /// The elapsed time `KEEP` ago. A long round may have begun before `KEEP` was raised.
+    fn horizon_ms(&self) -> i64 {
+        let keep = self.chain.keep(&self.backup.broker.catalog().view());
+        keep.horizon_ms(self.chain.elapsed_ms())
     }
 
     fn publish(&self) {

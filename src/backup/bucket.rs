@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
+/// A request gets a further second for this many bytes.
+const BYTES_PER_SECOND: u64 = 128 << 10;
 /// A list takes a request for each thousand objects.
 const LIST_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -59,7 +61,7 @@ impl Bucket {
     pub async fn put(&self, name: &str, parts: Vec<Bytes>, mode: WriteMode) -> Result<bool> {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
         let is_written = self
-            .request("put", REQUEST_TIMEOUT, self.storage.put(name.to_owned(), parts, mode))
+            .request("put", time_limit(bytes), self.storage.put(name.to_owned(), parts, mode))
             .await?;
         self.metrics.bucket_written_bytes.inc_by(bytes);
         Ok(is_written)
@@ -67,8 +69,18 @@ impl Bucket {
 
     /// A missing object counts as damaged.
     pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
+        self.get_within(time_limit(bytes), name, range).await
+    }
+
+    /// Like [`Self::get`], for all of an object of about this size.
+    pub async fn get_whole(&self, name: &str, bytes: u64) -> Result<Bytes> {
+        self.get_within(time_limit(bytes), name, None).await
+    }
+
+    async fn get_within(&self, limit: Duration, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let found = self
-            .request("get", REQUEST_TIMEOUT, self.storage.get(name.to_owned(), range))
+            .request("get", limit, self.storage.get(name.to_owned(), range))
             .await?;
         let bytes = found.ok_or_else(|| BackupError::damaged(name, "is missing"))?;
         self.metrics.bucket_read_bytes.inc_by(bytes.len() as u64);
@@ -94,4 +106,8 @@ impl Bucket {
         self.metrics.bucket_failures.inc_by(result.is_err().into());
         result
     }
+}
+
+fn time_limit(bytes: u64) -> Duration {
+    REQUEST_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND)
 }

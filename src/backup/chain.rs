@@ -3,17 +3,21 @@
 //! The fence: manifest n+1 is created only if it does not exist, and counts only if n is still there afterwards.
 //! Manifests are deleted oldest first, so an archiver that was frozen can't take the place of a deleted one.
 
-use crate::blocking;
 use crate::bucket::{Bucket, WriteMode};
-use crate::error::{BackupError, Result};
+use crate::error::{BackupError, Result, separate_damage};
 use crate::history::History;
-use crate::manifest::{DATA, Header, Manifest, ManifestId, PartitionUpdate, manifest_name};
+use crate::manifest::{DATA, Header, MANIFESTS, Manifest, ManifestId, PartitionUpdate, manifest_name, mirror_name};
 use crate::point::Point;
+use crate::proto::{Keep, UploadContext};
+use crate::{blocking, mirror};
 use bytes::Bytes;
-use cluster::catalog::CatalogState;
+use cluster::catalog::{CatalogState, Topic};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use storage::planted::{self, Bug};
+use tokio::time::Instant;
 
-/// The end of a store's manifests. [`BackupError::Damaged`] from any method means that it must be opened again.
+/// The end of a store's manifests.
 pub(crate) struct Chain {
     pub bucket: Bucket,
     /// The last confirmed point, with the staged updates and the pending manifest.
@@ -25,21 +29,46 @@ pub(crate) struct Chain {
     staged: Vec<PartitionUpdate>,
     /// The next manifest, while it is not known whether the bucket has it.
     pending: Option<Bytes>,
+    /// It is set if the bucket does not end with the confirmed manifest. The chain must be opened again.
+    pub is_broken: bool,
+    /// When the chain was opened, and the elapsed time of its last manifest then.
+    opened: (Instant, i64),
+    /// The time of that manifest. After damage, the point is an earlier one.
+    last_time_ms: i64,
 }
 
 impl Chain {
     pub async fn open(bucket: &Bucket, catalog: &CatalogState) -> Result<Self> {
-        let history = History::read(bucket).await?;
-        check_owner(&history.last_header, catalog)?;
+        let history = loop {
+            let history = History::read(bucket).await?;
+            check_owner(&history.last_header, catalog)?;
+            // The last archiver may have ended between the two copies. A repair that was delayed may bring back a
+            // deleted manifest, so the list is read again after it.
+            if separate_damage(mirror::repair(bucket, history.last_number).await)? != Ok(true) {
+                break history;
+            }
+        };
         let mut read = history.newest;
+        let last = history.last_header;
         if let Some(damage) = &read.damage {
             tracing::warn!(%damage, "the backup continues from the last point that can be read");
-            let number = history.last_number;
-            read.id = ManifestId::of(number, &bucket.get(&manifest_name(number), None).await?);
-            read.point.header.incarnation = history.last_header.incarnation;
-            read.point.header.term = history.last_header.term;
+            let name = manifest_name(history.last_number);
+            // The fence needs a predecessor, even if only a damaged mirror is left of it.
+            if separate_damage(bucket.get(&name, None).await)?.is_err() {
+                bucket
+                    .put(&name, vec![Bytes::from_static(b"lost")], WriteMode::Create)
+                    .await?;
+                return Err(BackupError::unavailable(damage));
+            }
+            read.id = ManifestId::of(history.last_number, &bucket.get(&name, None).await?);
+            read.point.header.incarnation = last.incarnation;
+            read.point.header.term = last.term;
+            read.point.header.keep = last.keep;
         }
         Ok(Self {
+            is_broken: false,
+            opened: (Instant::now(), last.elapsed_ms),
+            last_time_ms: last.time_ms,
             bucket: bucket.clone(),
             point: read.point,
             confirmed: read.id,
@@ -49,17 +78,39 @@ impl Chain {
         })
     }
 
-    /// Asks for a full manifest if the last one is lost. Each later point depends on it.
-    pub async fn check_base(&mut self) -> Result<()> {
-        match self
-            .bucket
-            .get(&manifest_name(self.point.header.base), Some(0..1))
-            .await
-        {
-            Err(BackupError::Damaged { .. }) => self.needs_full = true,
-            result => drop(result?),
-        }
+    /// The milliseconds for which archivers have run. The time between two of them does not count.
+    pub fn elapsed_ms(&self) -> i64 {
+        let (at, elapsed_ms) = self.opened;
+        elapsed_ms + at.elapsed().as_millis() as i64
+    }
+
+    /// Asks for a full manifest if one is missing on which the next point would depend.
+    pub async fn check_links(&mut self) -> Result<()> {
+        let listed = self.bucket.list(MANIFESTS).await?;
+        let names: BTreeSet<_> = listed.into_iter().map(|object| object.name).collect();
+        let mut needed = self.point.header.base..=self.confirmed.number;
+        self.needs_full |= needed.any(|number| !names.contains(&manifest_name(number)));
         Ok(())
+    }
+
+    /// Checks that the bucket still has the confirmed manifest.
+    pub async fn check_confirmed(&mut self) -> Result<()> {
+        let result = self.confirmed.expect_in(&self.bucket).await;
+        self.break_on_damage(result)
+    }
+
+    fn break_on_damage(&mut self, result: Result<()>) -> Result<()> {
+        let result = separate_damage(result)?;
+        self.is_broken |= result.is_err();
+        result.map_err(BackupError::unavailable)
+    }
+
+    pub fn upload_context<'t>(&self, topics: impl Iterator<Item = &'t Arc<Topic>>) -> UploadContext {
+        UploadContext {
+            confirmed: self.confirmed,
+            elapsed_ms: self.elapsed_ms(),
+            names: topics.map(|topic| (topic.id.0, topic.full_name())).collect(),
+        }
     }
 
     pub fn stage(&mut self, update: PartitionUpdate) {
@@ -72,7 +123,7 @@ impl Chain {
     }
 
     /// The header of the next manifest, for a partial round.
-    pub fn next_header(&self, catalog: &CatalogState, time_ms: i64) -> Header {
+    pub fn next_header(&self, catalog: &CatalogState, clock_ms: i64) -> Header {
         Header {
             number: self.confirmed.number + 1,
             open_since: self.confirmed.number + 1,
@@ -80,27 +131,38 @@ impl Chain {
             base: self.point.header.base,
             complete_ms: self.point.header.complete_ms,
             term: self.point.header.term,
-            ..first_header(catalog, time_ms)
+            complete_clock_ms: self.point.header.complete_clock_ms,
+            time_ms: clock_ms.max(self.point.header.time_ms.max(self.last_time_ms) + 1),
+            elapsed_ms: self.elapsed_ms(),
+            keep: self.keep(catalog),
+            ..first_header(catalog, clock_ms)
         }
+    }
+
+    /// How long points are kept under the schedule of this catalog.
+    pub fn keep(&self, catalog: &CatalogState) -> Keep {
+        let oldest_ms = self.point.kept.first().map_or(0, |oldest| oldest.elapsed_ms);
+        let scheduled_ms = catalog.last_backup_schedule().keep_ms;
+        self.point
+            .header
+            .keep
+            .changed_to(scheduled_ms, oldest_ms, self.elapsed_ms())
     }
 
     /// Writes the changes of a round, or all of the point if a full manifest is needed. [`Self::settle`] must have
     /// succeeded.
     pub async fn append(&mut self, mut changes: Manifest) -> Result<()> {
         self.assert_continued_by(&changes);
-        let name = manifest_name(changes.header.number);
         let mut point = std::mem::take(&mut self.point);
         let staged = std::mem::take(&mut self.staged);
         let is_full = std::mem::take(&mut self.needs_full);
         let encoded = blocking(move || {
             point.apply(&changes)?;
             changes.partitions.splice(..0, staged);
-            let manifest = if is_full { point.make_full()? } else { changes };
+            let manifest = if is_full { point.make_full() } else { changes };
             Ok((point, manifest.to_object()?))
         });
-        let (point, object) = encoded
-            .await
-            .map_err(|error| BackupError::damaged(&name, format!("can't be encoded: {error}")))?;
+        let (point, object) = encoded.await.inspect_err(|_| self.is_broken = true)?;
         self.point = point;
         self.pending = Some(object);
         self.settle().await
@@ -135,28 +197,30 @@ impl Chain {
             return Ok(());
         };
         // The prefix may have been emptied, and claimed by another store.
-        self.confirmed.expect_in(&self.bucket).await?;
-        let id = create(&self.bucket, self.confirmed.number + 1, object).await?;
+        self.check_confirmed().await?;
+        let id = ManifestId::of(self.confirmed.number + 1, &object);
+        self.create(&manifest_name(id.number), &object).await?;
         if !planted::has(Bug::SkipsFence) {
-            self.confirmed.expect_in(&self.bucket).await?;
+            self.check_confirmed().await?;
         }
+        self.create(&mirror_name(id.number), &object).await?;
         self.bucket.metrics.backup_manifest.set(id.number as i64);
         self.confirmed = id;
         self.pending = None;
         Ok(())
     }
-}
 
-/// Creates a manifest. If it exists, an earlier attempt may have written it.
-async fn create(bucket: &Bucket, number: u64, object: Bytes) -> Result<ManifestId> {
-    let id = ManifestId::of(number, &object);
-    if !bucket
-        .put(&manifest_name(number), vec![object], WriteMode::Create)
-        .await?
-    {
-        id.expect_in(bucket).await?;
+    /// Creates a copy of a manifest. If it exists, an earlier attempt may have written it.
+    async fn create(&mut self, name: &str, object: &Bytes) -> Result<()> {
+        if self.bucket.put(name, vec![object.clone()], WriteMode::Create).await? {
+            return Ok(());
+        }
+        let result = match self.bucket.get(name, None).await {
+            Ok(found) if found != *object => Err(BackupError::damaged(name, "is not the expected one")),
+            found => found.map(drop),
+        };
+        self.break_on_damage(result)
     }
-    Ok(id)
 }
 
 /// Writes the first manifest, which has no point yet, unless the store has begun a backup there.
@@ -174,13 +238,10 @@ pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) 
             header: first_header(catalog, now_ms),
             ..Point::default()
         };
-        bucket
-            .put(
-                &manifest_name(1),
-                vec![point.make_full()?.to_object()?],
-                WriteMode::Create,
-            )
-            .await?;
+        let parts = vec![point.make_full().to_object()?];
+        if bucket.put(&manifest_name(1), parts.clone(), WriteMode::Create).await? {
+            bucket.put(&mirror_name(1), parts, WriteMode::Create).await?;
+        }
     }
     check_owner(&History::read(bucket).await?.last_header, catalog)
 }
@@ -207,6 +268,7 @@ fn first_header(catalog: &CatalogState, time_ms: i64) -> Header {
         incarnation: catalog.incarnation().unwrap_or_default().to_string(),
         number: 1,
         time_ms,
+        clock_ms: time_ms,
         ..Header::default()
     }
 }

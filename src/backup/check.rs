@@ -1,19 +1,21 @@
-//! Reads and verifies all of the newest point.
+//! Reads and verifies all that the kept points need, and repairs it.
 
 use crate::bucket::Bucket;
-use crate::error::{BackupError, Result};
+use crate::error::{BackupError, Result, separate_damage};
 use crate::history::History;
-use crate::manifest::{ObjectId, Run};
-use crate::messages::{BackupRequest, RepairRequest};
-use crate::{Backup, blocking};
-use futures::{StreamExt, stream};
+use crate::manifest::{ObjectId, Run, mirror_name};
+use crate::mirror::{self, Copies};
+use crate::proto::{ObjectIndex, RepairRequest};
+use crate::{Backup, blocking, repair};
+use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeMap;
 
-const PARALLEL_READS: usize = 4;
+const PARALLEL_MANIFESTS: usize = 16;
+const PARALLEL_OBJECTS: usize = 4;
 /// Most damaged objects that an error names.
 const MAX_NAMED: usize = 10;
 
-/// What was verified.
+/// The newest of the points that were verified.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckReport {
     /// The time of the point, in milliseconds since the epoch.
@@ -24,58 +26,118 @@ pub struct CheckReport {
     pub bytes: u64,
 }
 
+#[derive(Default)]
+struct Damage {
+    manifests: BTreeMap<u64, BackupError>,
+    objects: BTreeMap<ObjectId, BackupError>,
+}
+
 impl Backup {
-    /// Verifies the newest point. If it is damaged and this store's backup runs, the damaged parts are uploaded again.
+    /// Verifies all kept points. If this store's backup runs, it repairs what is damaged.
     ///
     /// # Errors
-    /// There is no point, or it can't be read. `Invalid` names the damaged objects.
+    /// There is no point, or the bucket can't be read. `Invalid` names the damaged objects, even if they are repaired.
     pub async fn check(&self) -> Result<CheckReport> {
         let bucket = self.bucket()?;
-        let newest = History::read(bucket).await?.newest;
-        let mut objects: BTreeMap<ObjectId, Vec<Run>> = BTreeMap::new();
-        for run in newest.point.runs() {
-            objects.entry(run.object).or_default().push(*run);
+        let history = History::read(bucket).boxed().await?;
+        let damage = find_damage(bucket, &history).boxed().await?;
+        if !damage.manifests.is_empty() || !damage.objects.is_empty() {
+            self.report_and_repair(bucket, damage).boxed().await?;
         }
-        let count = objects.len() as u64;
-        let mut found = Vec::from_iter(newest.damage.as_ref().map(BackupError::to_string));
-        let mut repair = RepairRequest::default();
-        let checks = stream::iter(objects).map(|(id, runs)| async move { (id, check_object(bucket, id, runs).await) });
-        let mut checks = checks.buffered(PARALLEL_READS);
-        while let Some((id, result)) = checks.next().await {
-            match result {
-                Err(damage @ BackupError::Damaged { .. }) => {
-                    found.push(damage.to_string());
-                    repair.objects.push(id);
-                }
-                result => result?,
-            }
-        }
+        let newest = history.newest;
+        Ok(CheckReport {
+            point_ms: newest.complete_ms()?,
+            objects: newest.point.objects().len() as u64,
+            bytes: newest.point.contents().bytes,
+        })
+    }
+
+    /// Succeeds only if all that seemed damaged has expired during the check.
+    async fn report_and_repair(&self, bucket: &Bucket, mut damage: Damage) -> Result<()> {
+        let history = History::read(bucket).await?;
+        let kept = history.kept();
+        let objects = damage.objects.keys().copied().collect();
+        let runs = repair::runs_in(bucket, kept.clone(), &objects).await?;
+        damage.manifests.retain(|number, _| kept.contains(number));
+        damage.objects.retain(|object, _| runs.contains_key(object));
+        let mut found = Vec::from_iter(
+            damage
+                .manifests
+                .values()
+                .chain(damage.objects.values())
+                .map(BackupError::to_string),
+        );
         if found.is_empty() {
-            return Ok(CheckReport {
-                point_ms: newest.complete_ms()?,
-                objects: count,
-                bytes: newest.point.contents().bytes,
-            });
+            return Ok(());
         }
         if found.len() > MAX_NAMED {
             let more = found.split_off(MAX_NAMED).len();
             found.push(format!("{more} more are damaged"));
         }
         let is_running = self.broker.catalog().view().backup_schedule().is_some();
-        if is_running && self.ask_archiver::<()>(BackupRequest::Repair(repair)).await.is_ok() {
-            found.push("the members upload this again, so check once more in a while".to_owned());
+        if is_running && history.last_header.store == self.store_id() {
+            let mut lacks_manifest = history.newest.damage.is_some();
+            for number in damage.manifests.into_keys() {
+                lacks_manifest |= separate_damage(mirror::repair(bucket, number).await)?.is_err();
+            }
+            let objects = Vec::from_iter(repair::objects(self, kept, runs).await?);
+            let outcome = if objects.is_empty() && !lacks_manifest {
+                "all of this is repaired now, so check once more"
+            } else {
+                self.ask_archiver(RepairRequest { objects }).await?;
+                "not all of this could be repaired. The members upload what new points need. \
+                 The points with the damage need SKIP DAMAGED, and fail this check until they expire"
+            };
+            found.push(outcome.to_owned());
         }
         Err(BackupError::Invalid(found.join("; ")))
     }
 }
 
-async fn check_object(bucket: &Bucket, id: ObjectId, runs: Vec<Run>) -> Result<()> {
-    let object = bucket.get(&id.name(), None).await?;
+async fn find_damage(bucket: &Bucket, history: &History) -> Result<Damage> {
+    let mut damage = Damage::default();
+    if let Some(error) = &history.newest.damage {
+        damage.manifests.insert(history.newest.id.number + 1, error.clone());
+    }
+    // The archiver may be about to write this one.
+    let unwritten = BackupError::damaged(&mirror_name(history.last_number), "is missing");
+    let mut sizes = BTreeMap::new();
+    let reads = stream::iter(history.kept()).map(|number| async move { (number, Copies::read(bucket, number).await) });
+    let mut reads = reads.buffered(PARALLEL_MANIFESTS);
+    while let Some((number, read)) = reads.next().await {
+        let error = match separate_damage(read)? {
+            Ok(copies) => {
+                sizes.extend(copies.manifest.runs().map(|(_, run)| (run.object, run.object_bytes)));
+                copies.damage.filter(|error| *error != unwritten)
+            }
+            Err(error) => Some(error),
+        };
+        damage.manifests.extend(error.map(|error| (number, error)));
+    }
+    let mut newest: BTreeMap<ObjectId, Vec<Run>> = BTreeMap::new();
+    for run in history.newest.point.runs() {
+        newest.entry(run.object).or_default().push(*run);
+    }
+    let checks = stream::iter(sizes).map(|(id, bytes)| {
+        let runs = newest.remove(&id).unwrap_or_default();
+        async move { (id, check_object(bucket, id, bytes, runs).await) }
+    });
+    let mut checks = checks.buffered(PARALLEL_OBJECTS);
+    while let Some((id, result)) = checks.next().await {
+        damage
+            .objects
+            .extend(separate_damage(result)?.err().map(|error| (id, error)));
+    }
+    Ok(damage)
+}
+
+/// Verifies the checksum of an object, and decodes these runs of it.
+async fn check_object(bucket: &Bucket, id: ObjectId, bytes: u64, runs: Vec<Run>) -> Result<()> {
+    let object = bucket.get_whole(&id.name(), bytes).await?;
     blocking(move || {
-        runs.iter().try_for_each(|run| {
-            let [from, to] = [run.position, run.position + run.bytes].map(|at| object.len().min(at as usize));
-            run.batches(object.slice(from..to)).map(drop)
-        })
+        ObjectIndex::verify(id, &object)?;
+        runs.iter()
+            .try_for_each(|run| run.batches(run.slice_of(&object)).map(drop))
     })
     .await
 }

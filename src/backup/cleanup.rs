@@ -1,104 +1,143 @@
-//! Deletes what no kept point needs, and finds objects that are lost.
+//! Deletes what no kept point needs, and repairs what is missing from the bucket's lists.
 
 use crate::bucket::{Bucket, StoredObject};
-use crate::error::Result;
-use crate::manifest::{DATA, FullManifest, MANIFESTS, Manifest, ObjectId, number_in};
-use futures::{StreamExt, TryStreamExt, stream};
+use crate::error::{Result, separate_damage};
+use crate::manifest::{DATA, MANIFESTS, MIRRORS, Manifest, ObjectId, manifest_name, mirror_name, number_in};
+use crate::point::Point;
+use crate::{Backup, mirror, repair};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 const PARALLEL_DELETES: usize = 8;
 
-/// How many of the kept full manifests have expired. The last one up to `old_ms` stays, as the base of that time's point.
-/// `needed`: the oldest manifest that a restore reads.
-pub(crate) fn expired(kept: &[FullManifest], old_ms: i64, now_ms: i64, needed: u64) -> usize {
-    // A time in the future comes from a wrong clock, and must not hold up the expiry of later points.
-    let is_recent = |full: &FullManifest| old_ms < full.time_ms && full.time_ms <= now_ms;
-    let candidates = kept
-        .iter()
-        .take_while(|full| !is_recent(full) && full.number <= needed)
-        .count();
-    kept[..candidates]
-        .iter()
-        .rposition(|full| full.time_ms <= old_ms)
-        .unwrap_or(0)
+/// What a clean-up needs to know of the last confirmed point.
+pub(crate) struct CleanUp {
+    /// The first of these manifests is full.
+    kept: RangeInclusive<u64>,
+    /// After damage, the list of kept manifests may lack earlier ones that have not expired.
+    may_delete: bool,
+    base: u64,
+    /// The point's objects, with the sizes of their runs.
+    needed: BTreeMap<ObjectId, u64>,
+    adopted: Vec<ObjectId>,
 }
 
-/// Deletes what only the points before `oldest` need, which is a full manifest. Returns those of the `needed` objects that
-/// are missing or have another size.
-pub(crate) async fn clean_up(
-    bucket: Bucket,
-    oldest: Option<u64>,
-    mut needed: BTreeMap<ObjectId, u64>,
-) -> Result<BTreeSet<ObjectId>> {
-    let objects = bucket.list(DATA).await?;
-    let sizes: BTreeMap<&str, u64> = objects
-        .iter()
-        .map(|object| (object.name.as_str(), object.bytes))
-        .collect();
-    needed.retain(|id, bytes| sizes.get(id.name().as_str()) != Some(bytes));
-    if let Some(oldest) = oldest
-        && let Err(error) = delete_before(&bucket, oldest, objects).await
-    {
-        tracing::warn!(%error, "can't delete old points of the backup, will retry");
-    }
-    Ok(needed.into_keys().collect())
+/// What the point needs, and the clean-up could not repair.
+#[derive(Default)]
+pub(crate) struct Losses {
+    pub objects: BTreeSet<ObjectId>,
+    pub has_manifest: bool,
 }
 
-async fn delete_before(bucket: &Bucket, oldest: u64, objects: Vec<StoredObject>) -> Result<()> {
-    let (_, manifest) = Manifest::read(bucket, oldest).await?;
-    if manifest.header.base != oldest {
-        return Ok(());
+impl CleanUp {
+    pub fn new(point: &Point, horizon_ms: i64) -> Self {
+        let oldest = point.kept.first();
+        Self {
+            kept: oldest.map_or(point.header.base, |oldest| oldest.number)..=point.header.number,
+            may_delete: oldest.is_some_and(|oldest| oldest.elapsed_ms <= horizon_ms),
+            base: point.header.base,
+            needed: point.objects(),
+            adopted: point
+                .adoptions
+                .iter()
+                .flat_map(|adoption| adoption.objects.clone())
+                .collect(),
+        }
     }
-    // One by one, the oldest first: the fence relies on it.
-    for name in names_below(oldest, bucket.list(MANIFESTS).await?) {
-        bucket.delete(name).await?;
+
+    pub async fn run(self, backup: Arc<Backup>) -> Result<Losses> {
+        let bucket = backup.bucket()?;
+        let objects = sizes(bucket.list(DATA).await?);
+        let mut manifests = sizes(bucket.list(MANIFESTS).await?);
+        manifests.extend(sizes(bucket.list(MIRRORS).await?));
+        if self.may_delete
+            && let Err(error) = self.delete_expired(bucket, &manifests, &objects).await
+        {
+            tracing::warn!(%error, "can't delete old points of the backup, will retry");
+        }
+        let mut losses = Losses::default();
+        for number in self.kept.clone() {
+            let size = manifests.get(&manifest_name(number));
+            let is_lost = if size == manifests.get(&mirror_name(number)) {
+                size.is_none()
+            } else {
+                separate_damage(mirror::repair(bucket, number).boxed().await)?.is_err()
+            };
+            losses.has_manifest |= is_lost && number >= self.base;
+        }
+        // An index follows the runs.
+        let lost = self
+            .needed
+            .iter()
+            .filter(|(id, bytes)| objects.get(&id.name()) <= Some(*bytes));
+        losses.objects = lost.map(|(id, _)| *id).collect();
+        if let Some(first) = losses.objects.first() {
+            let count = losses.objects.len();
+            tracing::warn!(
+                count,
+                first = first.name(),
+                "objects of the backup are lost: uploading them again"
+            );
+            if let Err(error) = self.repair(&backup, &mut losses.objects).boxed().await {
+                tracing::warn!(%error, "can't repair the lost objects of the backup");
+            }
+        }
+        Ok(losses)
     }
-    let mut unneeded = names_below(manifest.header.open_since, objects);
-    let needed: BTreeSet<_> = manifest
-        .partitions
-        .iter()
-        .flat_map(|partition| &partition.runs)
-        .map(|run| run.object)
-        .collect();
-    for object in needed {
-        unneeded.remove(&object.name());
+
+    async fn repair(&self, backup: &Backup, lost: &mut BTreeSet<ObjectId>) -> Result<()> {
+        let runs = repair::runs_in(backup.bucket()?, self.kept.clone(), lost).await?;
+        let tried: BTreeSet<_> = runs.keys().copied().collect();
+        let left = repair::objects(backup, self.kept.clone(), runs).await?;
+        lost.retain(|object| left.contains(object) || !tried.contains(object));
+        Ok(())
     }
-    stream::iter(unneeded)
+
+    async fn delete_expired(
+        &self,
+        bucket: &Bucket,
+        manifests: &BTreeMap<String, u64>,
+        objects: &BTreeMap<String, u64>,
+    ) -> Result<()> {
+        let oldest = *self.kept.start();
+        let (_, manifest) = Manifest::read(bucket, oldest).await?;
+        if manifest.header.base != oldest {
+            return Ok(());
+        }
+        let (mirrors, manifests): (BTreeSet<_>, _) = names_below(oldest, manifests)
+            .into_iter()
+            .partition(|name| name.starts_with(MIRRORS));
+        delete_all(bucket, mirrors).await?;
+        // One by one, the oldest first: the fence relies on it.
+        for name in manifests {
+            bucket.delete(name).await?;
+        }
+        let mut needed: BTreeSet<_> = manifest.runs().map(|(_, run)| run.object).collect();
+        needed.extend(&self.adopted);
+        let mut unneeded = names_below(manifest.header.open_since, objects);
+        for object in needed {
+            unneeded.remove(&object.name());
+        }
+        delete_all(bucket, unneeded).await
+    }
+}
+
+async fn delete_all(bucket: &Bucket, names: BTreeSet<String>) -> Result<()> {
+    stream::iter(names)
         .map(Ok)
         .try_for_each_concurrent(PARALLEL_DELETES, |name| bucket.delete(name))
         .await
 }
 
-fn names_below(limit: u64, objects: Vec<StoredObject>) -> BTreeSet<String> {
-    let names = objects.into_iter().map(|object| object.name);
-    names
-        .filter(|name| number_in(name).is_some_and(|number| number < limit))
-        .collect()
+fn sizes(objects: Vec<StoredObject>) -> BTreeMap<String, u64> {
+    objects.into_iter().map(|object| (object.name, object.bytes)).collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// At the time 100, with a `KEEP` of 50.
-    fn count(times: &[i64], needed: u64) -> usize {
-        let kept: Vec<_> = (0..)
-            .zip(times)
-            .map(|(number, &time_ms)| FullManifest { number, time_ms })
-            .collect();
-        expired(&kept, 50, 100, needed)
-    }
-
-    #[test]
-    fn the_base_of_each_point_within_keep_and_of_a_restore_stays() {
-        assert_eq!(count(&[10, 20, 40, 60], u64::MAX), 2);
-        assert_eq!(count(&[10, 20, 40, 60], 1), 1);
-        assert_eq!(count(&[60, 70], u64::MAX), 0);
-    }
-
-    #[test]
-    fn a_wrong_clock_neither_ends_points_early_nor_keeps_them_for_ever() {
-        assert_eq!(count(&[40, 60, 1, 80], u64::MAX), 0);
-        assert_eq!(count(&[10, 9_000, 40, 60], u64::MAX), 2);
-    }
+fn names_below(limit: u64, objects: &BTreeMap<String, u64>) -> BTreeSet<String> {
+    let names = objects
+        .keys()
+        .filter(|name| number_in(name).is_some_and(|number| number < limit));
+    names.cloned().collect()
 }

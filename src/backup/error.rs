@@ -45,6 +45,14 @@ impl BackupError {
     }
 }
 
+/// Moves [`BackupError::Damaged`] into the inner result, for a caller that goes on after damage.
+pub(crate) fn separate_damage<T>(result: Result<T>) -> Result<Result<T>> {
+    match result {
+        Err(damage @ BackupError::Damaged { .. }) => Ok(Err(damage)),
+        result => result.map(Ok),
+    }
+}
+
 /// Limits the time of a call to `who`. All its errors may pass.
 pub(crate) async fn within<T>(
     limit: Duration,

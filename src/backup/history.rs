@@ -3,12 +3,37 @@
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result};
-use crate::manifest::{Header, MANIFESTS, Manifest, ManifestId, manifest_name, number_in};
+use crate::manifest::{Header, MANIFESTS, MIRRORS, Manifest, ManifestId, manifest_name, mirror_name, number_in};
 use crate::point::Point;
+use futures::future::try_join;
 use futures::{StreamExt, stream};
+use std::ops::RangeInclusive;
 
 /// Manifests that are read at once.
 const PARALLEL_READS: usize = 16;
+
+/// Clocks that are right differ by fewer milliseconds.
+pub(crate) const MAX_SKEW_MS: i64 = 120_000;
+
+/// The time up to which a point is wanted.
+#[derive(Clone, Copy)]
+struct Until {
+    time_ms: i64,
+    /// No clock that is right has shown this time yet.
+    future_ms: i64,
+}
+
+impl Until {
+    /// The times of points never fall, so they stay in the future after a clock was ahead. A search for a past time
+    /// finds such points by what the clock showed.
+    fn includes(self, time_ms: i64, clock_ms: i64) -> bool {
+        if self.time_ms < self.future_ms && self.future_ms < time_ms {
+            clock_ms <= self.time_ms
+        } else {
+            time_ms <= self.time_ms
+        }
+    }
+}
 
 /// A point that was read from the bucket.
 #[derive(Default)]
@@ -71,11 +96,14 @@ impl History {
 
     /// `None` if the bucket has no manifest.
     pub async fn find(bucket: &Bucket) -> Result<Option<Self>> {
-        let objects = bucket.list(MANIFESTS).await?.into_iter();
-        let mut numbers: Vec<u64> = objects
-            .filter_map(|object| number_in(&object.name).filter(|number| manifest_name(*number) == object.name))
-            .collect();
+        let (manifests, mirrors) = try_join(bucket.list(MANIFESTS), bucket.list(MIRRORS)).await?;
+        let numbers = manifests.into_iter().chain(mirrors).filter_map(|object| {
+            number_in(&object.name)
+                .filter(|number| [manifest_name(*number), mirror_name(*number)].contains(&object.name))
+        });
+        let mut numbers: Vec<u64> = numbers.collect();
         numbers.sort_unstable();
+        numbers.dedup();
         let Some(&last_number) = numbers.last() else {
             return Ok(None);
         };
@@ -115,16 +143,28 @@ impl History {
         }))
     }
 
+    /// The numbers of the manifests that have not expired.
+    pub fn kept(&self) -> RangeInclusive<u64> {
+        let oldest = self.newest.point.kept.first();
+        oldest.map_or(self.last_header.base, |oldest| oldest.number)..=self.last_number
+    }
+
     /// The last point up to a time, or else the newest.
     pub async fn at(mut self, time_ms: Option<i64>) -> Result<ReadPoint> {
         let newest = &self.newest.point;
-        let Some(time_ms) = time_ms.filter(|time_ms| *time_ms < newest.header.time_ms) else {
+        let future_ms = storage::clock::own_ms() + MAX_SKEW_MS;
+        let until = time_ms.map(|time_ms| Until { time_ms, future_ms });
+        let Some(until) = until.filter(|until| !until.includes(newest.header.time_ms, newest.header.clock_ms)) else {
             if time_ms == Some(newest.header.time_ms) {
                 self.newest.damage = None;
             }
             return Ok(self.newest);
         };
-        let Some(base) = newest.kept.iter().rposition(|full| full.time_ms <= time_ms) else {
+        let Some(base) = newest
+            .kept
+            .iter()
+            .rposition(|full| until.includes(full.time_ms, full.clock_ms))
+        else {
             let oldest = datetime(newest.kept.first().map_or(0, |oldest| oldest.time_ms));
             return Err(BackupError::Invalid(format!(
                 "the backup reaches back only to {oldest}"
@@ -134,7 +174,7 @@ impl History {
             .kept
             .get(base + 1)
             .map_or(newest.header.number, |next| next.number - 1);
-        replay(&self.bucket, newest.kept[base].number, last, Some(time_ms)).await
+        replay(&self.bucket, newest.kept[base].number, last, Some(until)).await
     }
 }
 
@@ -145,7 +185,7 @@ pub(crate) async fn read_point(bucket: &Bucket, number: u64) -> Result<ReadPoint
 }
 
 /// Applies the manifests from a full one up to `last`, and up to a time. Damage after the first one ends the replay.
-async fn replay(bucket: &Bucket, base: u64, last: u64, until_ms: Option<i64>) -> Result<ReadPoint> {
+async fn replay(bucket: &Bucket, base: u64, last: u64, until: Option<Until>) -> Result<ReadPoint> {
     let mut manifests = stream::iter(base..=last)
         .map(|number| Manifest::read(bucket, number))
         .buffered(PARALLEL_READS);
@@ -154,14 +194,14 @@ async fn replay(bucket: &Bucket, base: u64, last: u64, until_ms: Option<i64>) ->
         let (id, manifest) =
             match next.and_then(|(id, manifest)| check_link(read.id, &manifest.header).map(|()| (id, manifest))) {
                 Err(damage @ BackupError::Damaged { .. }) if read.id.number > 0 => {
-                    if until_ms != Some(read.point.header.time_ms) {
+                    if until.is_none_or(|until| until.time_ms != read.point.header.time_ms) {
                         read.damage = Some(damage);
                     }
                     break;
                 }
                 next => next?,
             };
-        if until_ms.is_some_and(|until_ms| manifest.header.time_ms > until_ms) {
+        if until.is_some_and(|until| !until.includes(manifest.header.time_ms, manifest.header.clock_ms)) {
             break;
         }
         read.id = id;

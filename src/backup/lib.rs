@@ -14,13 +14,19 @@ mod chain;
 mod check;
 mod cleanup;
 mod error;
+mod expiry;
 mod history;
+mod lags;
 mod manifest;
 mod messages;
+mod mirror;
+mod object;
 mod pack;
 mod peers;
 mod point;
+mod proto;
 mod provider;
+mod repair;
 mod restore;
 mod rewrites;
 mod round;
@@ -30,7 +36,7 @@ mod upload;
 pub use bucket::{ObjectStorage, StoredObject, WriteMode};
 pub use check::CheckReport;
 pub use error::{BackupError, Result};
-pub use manifest::DroppedTopic;
+pub use proto::DroppedTopic;
 pub use provider::open_bucket;
 pub use restore::{RestorePlan, RestoreRequest, TopicRestore};
 pub use status::{Contents, RestoreProgress, Status};
@@ -39,7 +45,7 @@ use archiver::Inbox;
 use broker::Broker;
 use bucket::Bucket;
 use futures::FutureExt;
-use messages::{BackupRequest, SaveRequest};
+use messages::SaveRequest;
 use metrics::BackupMetrics;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -49,8 +55,6 @@ use tokio::time::{sleep, timeout};
 
 /// How long [`Backup::save`] waits for a complete point.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the drop of a topic waits for one.
-const DROP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before a step that failed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -69,6 +73,8 @@ pub struct Backup {
     bucket: Option<Bucket>,
     metrics: BackupMetrics,
     inbox: Inbox,
+    holds: upload::Holds,
+    pack_size: Arc<pack::PackSize>,
     /// Of the archiver and the restores on this member.
     status: Mutex<Status>,
 }
@@ -80,26 +86,23 @@ impl Backup {
         let backup = Arc::new(Self {
             bucket: storage.map(|storage| Bucket::new(storage, metrics.clone())),
             inbox: Inbox::default(),
+            holds: upload::Holds::default(),
+            pack_size: Arc::default(),
             status: Mutex::default(),
             broker,
             metrics,
         });
         backup.serve_members();
-        let weak = Arc::downgrade(&backup);
-        backup.broker.declarations.before_drop(move || {
-            let backup = weak.upgrade();
-            Box::pin(async move {
-                if let Some(backup) = backup {
-                    backup.save_before_drop().await;
-                }
-            })
-        });
         backup
     }
 
     /// Makes rounds and carries out restores while this member leads the catalog. Runs until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(archiver::run(self.clone()).boxed(), restore::run(self.clone()).boxed());
+        tokio::join!(
+            archiver::run(self.clone()).boxed(),
+            restore::run(self.clone()).boxed(),
+            self.holds.expire()
+        );
     }
 
     /// Makes the bucket this store's, unless it is already. Call it before the catalog gets a schedule.
@@ -116,29 +119,16 @@ impl Backup {
     /// The backup is off or has stopped, or no round was complete within 30 s.
     pub async fn save(&self, if_diverged: IfDiverged) -> Result<i64> {
         let request = SaveRequest {
-            is_for_drop: false,
             overwrites: if_diverged == IfDiverged::Overwrite,
         };
         self.save_within(SAVE_TIMEOUT, request).await
-    }
-
-    async fn save_before_drop(&self) {
-        let request = SaveRequest {
-            is_for_drop: true,
-            overwrites: false,
-        };
-        if self.broker.catalog().view().backup_schedule().is_some()
-            && let Err(error) = self.save_within(DROP_TIMEOUT, request).await
-        {
-            tracing::warn!(%error, "a topic is dropped, and the backup may lack its last records");
-        }
     }
 
     async fn save_within(&self, limit: Duration, request: SaveRequest) -> Result<i64> {
         let mut why = "the round is still running".to_owned();
         let attempts = async {
             loop {
-                match self.ask_archiver(BackupRequest::Save(request)).await {
+                match self.ask_archiver(request).await {
                     Err(BackupError::Unavailable(now)) => why = now,
                     result => return result,
                 }
@@ -157,6 +147,10 @@ impl Backup {
             ))
         };
         self.bucket.as_ref().ok_or_else(missing)
+    }
+
+    fn store_id(&self) -> String {
+        self.broker.catalog().view().store().unwrap_or_default().to_string()
     }
 
     fn leads_catalog(&self) -> bool {

@@ -1,73 +1,152 @@
 //! Puts the runs of many partitions into few objects, and writes those.
 
+use crate::Backup;
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result};
-use crate::manifest::{BatchStamp, ObjectId, PartitionUpdate, Run};
+use crate::object::Chunk;
+use crate::proto::{ObjectId, ObjectIndex, PartitionUpdate, Run, UploadContext};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use std::collections::BTreeMap;
-use std::ops::Range;
+use futures::{StreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use storage::ids::PartitionId;
 use storage::tasks;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
-/// An object is written once it has this size.
-const PACK_BYTES: u64 = 8 << 20;
+const MIN_PACK_BYTES: u64 = 32 << 10;
+const FIRST_PACK_BYTES: u64 = 1 << 20;
+const MAX_PACK_BYTES: u64 = 8 << 20;
+/// The write of an object should take at most this long.
+const WRITE_TIME: Duration = Duration::from_secs(5);
+/// How long the deletion of an unused object may take. The clean-up deletes those that stay.
+const DELETE_TIME: Duration = Duration::from_secs(1);
+const PARALLEL_DELETES: usize = 16;
 
-/// Consecutive batches of a log, encoded.
-pub(crate) struct LogChunk {
-    pub bytes: Bytes,
-    /// Empty if it has no batch.
-    pub offsets: Range<i64>,
-    pub log_start: i64,
-    pub has_gaps: bool,
-    pub last: Option<BatchStamp>,
+/// The size at which this member writes an object. It follows the speed of the link, so that no write times out.
+pub(crate) struct PackSize(AtomicU64);
+
+impl Default for PackSize {
+    fn default() -> Self {
+        Self(AtomicU64::new(FIRST_PACK_BYTES))
+    }
 }
 
-pub(crate) struct Packer {
-    bucket: Bucket,
-    uploaded_ms: i64,
-    max_writes: usize,
-    /// The object that is being filled, its content and its size.
-    object: ObjectId,
-    parts: Vec<Bytes>,
-    bytes: u64,
-    /// Of the last run.
-    checksum: Digest,
-    sizes: BTreeMap<ObjectId, u64>,
-    writes: JoinSet<Result<bool>>,
-}
+impl PackSize {
+    fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
 
-impl Packer {
-    /// `number`: that of the next manifest. The packer holds `max_writes` objects, and the one that it fills.
-    pub fn new(bucket: Bucket, number: u64, uploaded_ms: i64, max_writes: usize) -> Self {
-        Self {
-            bucket,
-            uploaded_ms,
-            max_writes,
-            object: ObjectId {
-                number,
-                random: rand::random(),
-            },
-            parts: Vec::new(),
-            bytes: 0,
-            checksum: Digest::new(CrcAlgorithm::Crc32Iscsi),
-            sizes: BTreeMap::new(),
-            writes: JoinSet::new(),
+    fn note_write(&self, bytes: u64, time: Duration) {
+        let fitting = (bytes as f64 * WRITE_TIME.div_duration_f64(time)) as u64;
+        if time > WRITE_TIME {
+            self.0.fetch_min(fitting.max(MIN_PACK_BYTES), Relaxed);
+        } else {
+            // A small write may only have met an empty buffer, so the size grows in steps.
+            self.0.fetch_max(fitting.min(8 * bytes).min(MAX_PACK_BYTES), Relaxed);
         }
     }
 
-    /// Adds a chunk to the last of a partition's runs, or to a new one. After an error, no run of this packer may be used.
-    pub async fn push(&mut self, runs: &mut Vec<Run>, chunk: LogChunk) -> Result<()> {
-        let open = runs.pop_if(|run| run.object == self.object && run.to == chunk.offsets.start);
-        let mut run = open.unwrap_or_else(|| {
+    fn note_failure(&self) {
+        self.0.store(MIN_PACK_BYTES.max(self.get() / 2), Relaxed);
+    }
+}
+
+/// How a packer writes.
+#[derive(Clone, Copy)]
+pub(crate) struct WriteLimits {
+    /// The packer holds this many objects, and the one that it fills.
+    pub parallel: usize,
+    pub attempts: usize,
+}
+
+pub(crate) struct Packer<'c> {
+    bucket: Bucket,
+    size: Arc<PackSize>,
+    store: String,
+    context: &'c UploadContext,
+    limits: WriteLimits,
+    /// The object that is being filled, its runs, its content and its size.
+    object: ObjectId,
+    runs: Vec<(PartitionId, Run)>,
+    parts: Vec<Bytes>,
+    bytes: u64,
+    /// It covers the last run.
+    checksum: Digest,
+    writes: JoinSet<Result<(ObjectId, u64)>>,
+    begun: BTreeSet<ObjectId>,
+    /// The size of the runs in each object that is durable.
+    durable: BTreeMap<ObjectId, u64>,
+    /// No write begins after one has failed.
+    failure: Option<BackupError>,
+}
+
+impl<'c> Packer<'c> {
+    /// Fails unless this member sees the bucket of the archiver.
+    pub async fn open(backup: &Backup, context: &'c UploadContext, limits: WriteLimits) -> Result<Self> {
+        let bucket = backup.bucket()?.clone();
+        let member = backup.name_of(backup.broker.node());
+        context
+            .confirmed
+            .expect_in(&bucket)
+            .await
+            .map_err(|error| match error {
+                BackupError::Damaged { .. } => {
+                    BackupError::Unavailable(format!("{member} may have another --bucket: {error}"))
+                }
+                error => BackupError::Unavailable(format!("{member}: {error}")),
+            })?;
+        Ok(Self {
+            bucket,
+            size: backup.pack_size.clone(),
+            store: backup.store_id(),
+            context,
+            limits,
+            object: ObjectId {
+                number: context.confirmed.number + 1,
+                random: rand::random(),
+            },
+            runs: Vec::new(),
+            parts: Vec::new(),
+            bytes: 0,
+            checksum: Digest::new(CrcAlgorithm::Crc32Iscsi),
+            writes: JoinSet::new(),
+            begun: BTreeSet::new(),
+            durable: BTreeMap::new(),
+            failure: None,
+        })
+    }
+
+    /// The best size for the next chunk.
+    pub fn chunk_bytes(&self) -> usize {
+        (self.size.get() / 8) as usize
+    }
+
+    /// Fails if a write has failed.
+    pub fn check(&self) -> Result<()> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Adds a chunk to the last run of an update, or to a new one. The runs count only after [`Self::confirm`].
+    pub async fn push(&mut self, update: &mut PartitionUpdate, chunk: Chunk) -> Result<()> {
+        self.check()?;
+        let open = update
+            .runs
+            .pop_if(|run| run.object == self.object && run.to == chunk.offsets.start);
+        if open.is_some() {
+            self.runs.pop();
+        } else {
             self.checksum.reset();
-            Run {
-                from: chunk.offsets.start,
-                object: self.object,
-                position: self.bytes,
-                uploaded_ms: self.uploaded_ms,
-                ..Run::default()
-            }
+        }
+        let mut run = open.unwrap_or_else(|| Run {
+            from: chunk.offsets.start,
+            object: self.object,
+            position: self.bytes,
+            uploaded_ms: self.context.elapsed_ms,
+            ..Run::default()
         });
         self.checksum.update(&chunk.bytes);
         self.bytes += chunk.bytes.len() as u64;
@@ -75,50 +154,119 @@ impl Packer {
         run.to = chunk.offsets.end;
         run.bytes = self.bytes - run.position;
         run.checksum = self.checksum.finalize() as u32;
-        run.has_gaps |= chunk.has_gaps;
+        run.has_gaps |= chunk.gaps.is_some();
         run.last = chunk.last;
-        runs.push(run);
-        if self.bytes >= PACK_BYTES {
-            self.write().await?;
+        update.runs.push(run);
+        self.runs.push((update.partition(), run));
+        if self.bytes >= self.size.get() {
+            self.seal().await;
         }
         Ok(())
     }
 
-    /// Waits until all objects are durable, and enters their sizes into the runs.
-    pub async fn finish(mut self, updates: &mut [PartitionUpdate]) -> Result<()> {
-        if self.bytes > 0 {
-            self.write().await?;
+    /// Begins to write the object that is being filled.
+    pub async fn seal(&mut self) {
+        self.wait_for_writes(self.limits.parallel - 1).await;
+        if self.bytes == 0 || self.failure.is_some() {
+            return;
         }
-        self.wait_for_writes(0).await?;
-        for run in updates.iter_mut().flat_map(|update| &mut update.runs) {
-            run.object_bytes = self.sizes[&run.object];
-        }
-        Ok(())
-    }
-
-    async fn write(&mut self) -> Result<()> {
-        self.wait_for_writes(self.max_writes - 1).await?;
-        let bucket = self.bucket.clone();
-        let name = self.object.name();
-        let parts = std::mem::take(&mut self.parts);
+        let object = self.object;
+        let bytes = std::mem::take(&mut self.bytes);
+        let mut parts = std::mem::take(&mut self.parts);
+        ObjectIndex::new(self.store.clone(), object, &self.runs, &self.context.names).append_to(&mut parts);
+        let written = write(
+            self.bucket.clone(),
+            self.size.clone(),
+            object,
+            parts,
+            self.limits.attempts,
+        );
         tasks::spawn_in(&mut self.writes, "backup-upload", async move {
-            bucket.put(&name, parts, WriteMode::Overwrite).await
+            written.await.map(|()| (object, bytes))
         });
-        self.sizes.insert(self.object, std::mem::take(&mut self.bytes));
+        self.begun.insert(object);
+        self.runs.clear();
         self.object.random = rand::random();
+    }
+
+    /// Writes the rest, and waits until all writes have ended.
+    pub async fn flush(&mut self) {
+        self.seal().await;
+        self.wait_for_writes(0).await;
+    }
+
+    /// Cuts the runs before the first one that is not durable, and fails if there is one. Call it after [`Self::flush`].
+    pub fn confirm(&self, runs: &mut Vec<Run>) -> Result<()> {
+        for (at, run) in runs.iter_mut().enumerate() {
+            let Some(bytes) = self.durable.get(&run.object) else {
+                runs.truncate(at);
+                return self.check();
+            };
+            run.object_bytes = *bytes;
+        }
         Ok(())
     }
 
-    async fn wait_for_writes(&mut self, left: usize) -> Result<()> {
+    /// Deletes the objects that no update needs, so that a lasting fault does not fill the bucket. A write that has
+    /// failed may have left one, too.
+    pub async fn delete_unused(mut self, updates: &[PartitionUpdate]) {
+        for run in updates.iter().flat_map(|update| &update.runs) {
+            self.begun.remove(&run.object);
+        }
+        let deletions = stream::iter(self.begun).map(|object| timeout(DELETE_TIME, self.bucket.delete(object.name())));
+        let mut deletions = deletions.buffered(PARALLEL_DELETES);
+        while let Some(Ok(_)) = deletions.next().await {}
+    }
+
+    async fn wait_for_writes(&mut self, left: usize) {
         while self.writes.len() > left
             && let Some(ended) = self.writes.join_next().await
         {
-            if !ended.map_err(BackupError::unavailable)?? {
-                return Err(BackupError::unavailable(
-                    "the bucket refused an object because of a conflict",
-                ));
+            match ended.map_err(BackupError::unavailable).flatten() {
+                Ok((object, bytes)) => {
+                    self.durable.insert(object, bytes);
+                }
+                Err(error) => self.failure = Some(error),
             }
         }
-        Ok(())
+    }
+}
+
+async fn write(
+    bucket: Bucket,
+    size: Arc<PackSize>,
+    object: ObjectId,
+    parts: Vec<Bytes>,
+    attempts: usize,
+) -> Result<()> {
+    let mut failure = BackupError::unavailable("the bucket refused an object because of a conflict");
+    for _ in 0..attempts {
+        let begun = Instant::now();
+        match bucket.put(&object.name(), parts.clone(), WriteMode::Overwrite).await {
+            Ok(true) => {
+                size.note_write(parts.iter().map(|part| part.len() as u64).sum(), begun.elapsed());
+                return Ok(());
+            }
+            Ok(false) => {}
+            Err(error) => failure = error,
+        }
+        size.note_failure();
+    }
+    Err(failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_of_objects_follows_the_bandwidth_and_not_the_latency() {
+        let size = PackSize::default();
+        size.note_write(100, Duration::from_secs(1));
+        assert_eq!(size.get(), FIRST_PACK_BYTES);
+        size.note_write(FIRST_PACK_BYTES, Duration::ZERO);
+        assert_eq!(size.get(), MAX_PACK_BYTES);
+        size.note_write(MAX_PACK_BYTES, 8 * WRITE_TIME);
+        assert_eq!(size.get(), MAX_PACK_BYTES / 8);
     }
 }

@@ -2,7 +2,12 @@
 
 use crate::error::{BackupError, Result, within};
 use crate::manifest::SavedReader;
-use crate::messages::{BackupAnswer, BackupRequest, ReaderList, ReaderQuery, RequestEnvelope};
+use crate::messages::Call;
+use crate::proto::backup_request::Kind;
+use crate::proto::{
+    BackupAnswer, BackupRequest, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery, SaveRequest,
+    SpaceQuery, StartsRequest, StatusQuery, UploadRequest,
+};
 use crate::{Backup, upload};
 use broker::LedRange;
 use bytes::Bytes;
@@ -55,22 +60,23 @@ impl Backup {
         .await
     }
 
-    pub(crate) async fn ask_archiver<T: Message + Default>(&self, request: BackupRequest) -> Result<T> {
+    pub(crate) async fn ask_archiver<C: Call>(&self, request: C) -> Result<C::Response> {
         self.ask(self.leader_of(SYSTEM_RANGE).await?, request).await
     }
 
-    pub(crate) async fn ask<T: Message + Default>(&self, node: NodeId, request: BackupRequest) -> Result<T> {
+    pub(crate) async fn ask<C: Call>(&self, node: NodeId, request: C) -> Result<C::Response> {
+        let request = request.into_kind();
         let answer = if node == self.broker.node() {
             self.answer(request)
         } else {
             self.ask_remote(node, request).boxed()
         };
-        T::decode(answer.await?).map_err(BackupError::unavailable)
+        C::Response::decode(answer.await?).map_err(BackupError::unavailable)
     }
 
-    async fn ask_remote(&self, node: NodeId, request: BackupRequest) -> Result<Bytes> {
+    async fn ask_remote(&self, node: NodeId, request: Kind) -> Result<Bytes> {
         let member = self.name_of(node);
-        let request = Request::Backup(RequestEnvelope { request: Some(request) }.encode_to_vec().into());
+        let request = Request::Backup(BackupRequest { kind: Some(request) }.encode_to_vec().into());
         let sent = self.broker.forward().request_stream(node, request, REQUEST_TIMEOUT);
         let mut parts = within(SILENCE_TIMEOUT, &member, sent).await?;
         let mut answer = Bytes::new();
@@ -104,7 +110,7 @@ impl Backup {
             });
     }
 
-    async fn answer_remote(&self, request: BackupRequest, sender: AnswerSender) {
+    async fn answer_remote(&self, request: Kind, sender: AnswerSender) {
         let mut work = self.answer(request);
         let result = loop {
             match timeout(KEEP_ALIVE, &mut work).await {
@@ -120,26 +126,29 @@ impl Backup {
         sender.send(Part::Backup(answer.encode_to_vec().into())).await;
     }
 
-    fn answer(&self, request: BackupRequest) -> BoxFuture<'_, Result<Bytes>> {
+    fn answer(&self, request: Kind) -> BoxFuture<'_, Result<Bytes>> {
         Box::pin(async move {
-            let answer = match request {
-                BackupRequest::Upload(request) => upload::upload(self, request).await?.encode_to_vec(),
-                BackupRequest::Readers(query) => self.list_readers(query).await?.encode_to_vec(),
-                BackupRequest::Save(request) => self.request_round(request).await?.encode_to_vec(),
-                BackupRequest::Status(query) => {
+            Ok(match request {
+                Kind::Starts(request) => StartsRequest::respond(upload::read_starts(self, request).await),
+                Kind::Readers(query) => ReaderQuery::respond(self.list_readers(query).await?),
+                Kind::Upload(request) => UploadRequest::respond(upload::upload(self, request).await?),
+                Kind::Rewrite(request) => RewriteRequest::respond(upload::rewrite(self, request).await?),
+                Kind::Run(query) => RunQuery::respond(upload::read_run(self, query).await?),
+                Kind::Save(request) => SaveRequest::respond(self.request_round(request).await?),
+                Kind::Space(SpaceQuery {}) => SpaceQuery::respond(self.disk_space()),
+                Kind::Status(query) => {
                     let mut status = self.local_status();
                     if !query.has_topics {
                         status.contents.topics.clear();
                         status.contents.dropped.clear();
                     }
-                    status.encode_to_vec()
+                    StatusQuery::respond(status)
                 }
-                BackupRequest::Repair(request) => {
+                Kind::Repair(request) => {
                     self.inbox.request_repair(request);
-                    Vec::new()
+                    RepairRequest::respond(())
                 }
-            };
-            Ok(answer.into())
+            })
         })
     }
 
@@ -166,7 +175,7 @@ impl Backup {
     }
 }
 
-fn decode(request: Request) -> Option<BackupRequest> {
+fn decode(request: Request) -> Option<Kind> {
     let Request::Backup(bytes) = request else { return None };
-    RequestEnvelope::decode(bytes).ok()?.request
+    BackupRequest::decode(bytes).ok()?.kind
 }

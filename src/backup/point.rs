@@ -1,16 +1,16 @@
 //! A point in time: a full manifest, with the later ones applied to it.
 
+use crate::declarations;
 use crate::error::{BackupError, Result};
 use crate::manifest::{
     DroppedTopic, FullManifest, Header, Manifest, ObjectId, PartitionUpdate, QueueStart, Run, SavedReader,
     manifest_name,
 };
-use crate::messages::UploadTask;
+use crate::proto::{Adoption, Lags, PartitionAddress, UploadTask};
 use crate::status::Contents;
 use broker::AppendClockRow;
 use broker::StoredReader;
 use broker::queues::QueuePartition;
-use bytes::Bytes;
 use cluster::catalog::{Queue, SavedCatalog, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{DatabaseId, PartitionId};
@@ -32,17 +32,39 @@ pub(crate) struct Point {
     pub kept: Vec<FullManifest>,
     /// The oldest first.
     pub dropped: Vec<DroppedTopic>,
+    pub lags: Lags,
+    /// Each stays until the oldest kept manifest has its objects.
+    pub adoptions: Vec<Adoption>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedPartition {
     pub start: i64,
-    /// Each begins where the one before ends. The first may begin before `start`.
+    /// The first may begin before `start`. The offsets before a run are missing if they were deleted before a round
+    /// could save them, and the start still waits.
     pub runs: Vec<Run>,
     /// How often it was replaced as a whole since it was read from the bucket.
     pub replacements: u64,
     /// The clock at its end, or a little later.
     pub clock: AppendClockRow,
+    /// See the field of [`PartitionUpdate`].
+    pub compacted_end: Option<i64>,
+}
+
+impl UploadTask {
+    /// The task to upload what the bucket lacks of a partition.
+    pub(crate) fn new(topic: &Topic, partition: PartitionAddress, saved: Option<&SavedPartition>) -> Self {
+        let start = saved.map_or(0, |saved| saved.start);
+        let compacted_end = saved.and_then(|saved| saved.compacted_end);
+        Self {
+            partition,
+            saved_start: start,
+            saved_end: saved.map_or(0, SavedPartition::end),
+            last: saved.and_then(|saved| saved.runs.last()?.last),
+            compacted_end: compacted_end.or_else(|| topic.cleanup.policy.compacts().then_some(0)),
+            start,
+        }
+    }
 }
 
 impl SavedPartition {
@@ -52,6 +74,19 @@ impl SavedPartition {
 
     pub fn bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.bytes).sum()
+    }
+
+    /// The update that makes this partition from nothing.
+    pub fn to_update(&self, id: PartitionId) -> PartitionUpdate {
+        PartitionUpdate {
+            topic: id.topic.0,
+            index: id.index,
+            start: self.start,
+            runs: self.runs.clone(),
+            clock: self.clock.clone(),
+            compacted_end: self.compacted_end,
+            ..PartitionUpdate::default()
+        }
     }
 
     fn apply(&mut self, update: &PartitionUpdate) {
@@ -69,9 +104,10 @@ impl SavedPartition {
         }
         self.runs.splice(first..kept, update.runs.iter().copied());
         self.start = update.start;
+        self.compacted_end = update.compacted_end;
         self.runs
             .drain(..self.runs.partition_point(|run| run.to <= update.start));
-        self.replacements += u64::from(update.replaces_from == i64::MIN);
+        self.replacements += u64::from(update.is_whole());
     }
 }
 
@@ -80,7 +116,7 @@ impl Point {
     pub fn apply(&mut self, manifest: &Manifest) -> Result<()> {
         let name = manifest_name(manifest.header.number);
         let unreadable = |why: String| BackupError::Invalid(format!("{name} may be of a newer version: {why}"));
-        let declarations = manifest.declarations.as_deref().map(serde_json::from_slice).transpose();
+        let declarations = manifest.declarations.as_deref().map(declarations::decode).transpose();
         let declarations = declarations.map_err(|error| unreadable(error.to_string()))?;
         let readers: std::result::Result<Vec<_>, _> = manifest
             .readers
@@ -110,6 +146,8 @@ impl Point {
         }
         self.queue_starts
             .extend(manifest.queue_starts.iter().map(|start| (start.target, start.offset)));
+        self.lags = manifest.lags.clone();
+        self.adoptions.extend_from_slice(&manifest.adoptions);
         self.header = manifest.header.clone();
         Ok(())
     }
@@ -146,71 +184,56 @@ impl Point {
     }
 
     /// A store that was set back to an old folder uses ids again, so the uuid must match, too.
-    fn has_topic(&self, topic: &Topic) -> bool {
+    pub fn has_topic(&self, topic: &Topic) -> bool {
         self.declarations
             .topic_by_id(topic.id)
             .is_some_and(|saved| saved.uuid == topic.uuid)
     }
 
     pub fn update(&mut self, update: &PartitionUpdate) {
-        let id = PartitionId::new(update.topic, update.index);
+        let id = update.partition();
         if self.declarations.topic_by_id(id.topic).is_some() {
             self.partitions.entry(id).or_default().apply(update);
         }
-    }
-
-    /// For each partition of a topic, the task to upload what the point lacks.
-    pub fn tasks(&self, topic: &Topic) -> impl Iterator<Item = UploadTask> {
-        let is_saved = self.has_topic(topic);
-        (0..).zip(&topic.partitions).map(move |(index, range)| {
-            let saved = if is_saved {
-                self.partitions.get(&PartitionId { topic: topic.id, index })
-            } else {
-                None
-            };
-            UploadTask {
-                topic: topic.id.0,
-                index,
-                range: range.0,
-                start: saved.map_or(0, |saved| saved.start),
-                end: saved.map_or(0, SavedPartition::end),
-                last: saved.and_then(|saved| saved.runs.last()?.last),
-                rewrite: None,
-            }
-        })
     }
 
     pub fn runs(&self) -> impl Iterator<Item = &Run> {
         self.partitions.values().flat_map(|partition| &partition.runs)
     }
 
-    /// The objects that the point needs, with their sizes.
+    /// The objects that the point needs, with the sizes of their runs.
     pub fn objects(&self) -> BTreeMap<ObjectId, u64> {
         self.runs().map(|run| (run.object, run.object_bytes)).collect()
     }
 
     /// Makes the point the base of later ones, and returns all of it as one manifest.
-    pub fn make_full(&mut self) -> Result<Manifest> {
-        let Header { number, time_ms, .. } = self.header;
+    pub fn make_full(&mut self) -> Manifest {
+        let Header {
+            number,
+            time_ms,
+            clock_ms,
+            elapsed_ms,
+            ..
+        } = self.header;
         self.header.base = number;
-        self.kept.push(FullManifest { number, time_ms });
-        self.dropped.retain(|topic| topic.manifest >= self.kept[0].number);
-        let partitions = self.partitions.iter().map(|(id, partition)| PartitionUpdate {
-            topic: id.topic.0,
-            index: id.index,
-            start: partition.start,
-            runs: partition.runs.clone(),
-            clock: partition.clock.clone(),
-            ..PartitionUpdate::default()
+        self.kept.push(FullManifest {
+            number,
+            time_ms,
+            clock_ms,
+            elapsed_ms,
         });
+        self.dropped.retain(|topic| topic.manifest >= self.kept[0].number);
+        self.adoptions
+            .retain(|adoption| adoption.manifest > self.kept[0].number);
+        let partitions = self.partitions.iter().map(|(id, partition)| partition.to_update(*id));
         let readers = self.readers.iter().map(|((database, name), reader)| SavedReader {
             database: database.0,
             name: name.clone(),
             row: reader.encode().into(),
         });
-        Ok(Manifest {
+        Manifest {
             header: self.header.clone(),
-            declarations: Some(encode_declarations(&self.declarations)?),
+            declarations: Some(declarations::encode(&self.declarations)),
             partitions: partitions.collect(),
             readers: readers.collect(),
             queue_starts: self
@@ -220,7 +243,9 @@ impl Point {
                 .collect(),
             kept: self.kept.clone(),
             dropped: self.dropped.clone(),
-        })
+            lags: self.lags.clone(),
+            adoptions: self.adoptions.clone(),
+        }
     }
 
     pub fn contents(&self) -> Contents {
@@ -233,12 +258,6 @@ impl Point {
             dropped: self.dropped.clone(),
         }
     }
-}
-
-pub(crate) fn encode_declarations(declarations: &SavedCatalog) -> Result<Bytes> {
-    Ok(serde_json::to_vec(declarations)
-        .map_err(BackupError::unavailable)?
-        .into())
 }
 
 #[cfg(test)]

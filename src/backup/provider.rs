@@ -8,26 +8,31 @@ use crate::error::{BackupError, Result};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{fmt, fs, io};
 use tokio::runtime::Runtime;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use url::Url;
 
 /// Most writes under way, including those that the caller has given up. Each holds up to a pack.
 const MAX_WRITES: usize = 6;
 /// The same for other requests.
 const MAX_OTHERS: usize = 64;
+
+/// The client's limit for a transfer. The caller has a shorter one, which depends on the size.
+const TRANSFER_TIMEOUT: &str = "1h";
+/// The client's limit for one page of a list.
+const PAGE_TIMEOUT: &str = "30s";
 
 /// It is never dropped, because that would wait for a folder that hangs.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
@@ -58,16 +63,17 @@ pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
         _ => return Err(malformed()),
     };
     let prefix = Path::from_url_path(url.path()).map_err(|_| malformed())?;
-    let store = connect(&url).map_err(|error| invalid(&describe(&error)))?;
+    let open = |timeout| connect(&url, timeout).map_err(|error| invalid(&describe(&error)));
     Ok(Arc::new(Provider {
-        store: Arc::new(PrefixStore::new(store, prefix)),
+        store: Arc::new(PrefixStore::new(open(TRANSFER_TIMEOUT)?, prefix.clone())),
+        lists: Box::new(PrefixStore::new(open(PAGE_TIMEOUT)?, prefix)),
         folder,
         writes: Arc::new(Semaphore::new(MAX_WRITES)),
         others: Arc::new(Semaphore::new(MAX_OTHERS)),
     }))
 }
 
-fn connect(url: &Url) -> object_store::Result<Box<dyn ObjectStore>> {
+fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore>> {
     // An error means that the provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
@@ -78,18 +84,21 @@ fn connect(url: &Url) -> object_store::Result<Box<dyn ObjectStore>> {
     Ok(match url.scheme() {
         "s3" => Box::new(
             AmazonS3Builder::from_env()
+                .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), timeout)
                 .with_url(url.as_str())
                 .with_retry(retry)
                 .build()?,
         ),
         "gs" => Box::new(
             GoogleCloudStorageBuilder::from_env()
+                .with_config(GoogleConfigKey::Client(ClientConfigKey::Timeout), timeout)
                 .with_url(url.as_str())
                 .with_retry(retry)
                 .build()?,
         ),
         "az" => Box::new(
             MicrosoftAzureBuilder::from_env()
+                .with_config(AzureConfigKey::Client(ClientConfigKey::Timeout), timeout)
                 .with_url(url.as_str())
                 .with_retry(retry)
                 .build()?,
@@ -100,6 +109,7 @@ fn connect(url: &Url) -> object_store::Result<Box<dyn ObjectStore>> {
 
 struct Provider {
     store: Arc<dyn ObjectStore>,
+    lists: Box<dyn ObjectStore>,
     /// Of a `file` URL. `object_store` neither lists nor deletes the files that interrupted writes leave there.
     folder: Option<PathBuf>,
     writes: Arc<Semaphore>,
@@ -120,7 +130,7 @@ impl ObjectStorage for Provider {
             WriteMode::Create => PutMode::Create,
             WriteMode::Overwrite => PutMode::Overwrite,
         };
-        spawn(&self.writes, async move {
+        self.spawn(&self.writes, async move {
             match store
                 .put_opts(&name.into(), parts.into_iter().collect(), mode.into())
                 .await
@@ -134,7 +144,7 @@ impl ObjectStorage for Provider {
 
     fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>> {
         let store = self.store.clone();
-        spawn(&self.others, async move {
+        self.spawn(&self.others, async move {
             match read(&*store, &name.into(), range).await {
                 Ok(bytes) => Ok(Some(bytes)),
                 Err(Error::NotFound { .. }) => Ok(None),
@@ -145,24 +155,24 @@ impl ObjectStorage for Provider {
 
     fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
         if let Some(root) = self.folder.clone() {
-            return spawn(&self.others, on_files(move || list_files(&root, folder)));
+            return self.spawn(&self.others, on_files(move || list_files(&root, folder)));
         }
-        let objects = self.store.list(Some(&folder.into())).map_ok(|meta| StoredObject {
+        let objects = self.lists.list(Some(&folder.into())).map_ok(|meta| StoredObject {
             name: meta.location.into(),
             bytes: meta.size,
         });
-        spawn(&self.others, objects.err_into().try_collect())
+        self.spawn(&self.others, objects.err_into().try_collect())
     }
 
     fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>> {
         if let Some(root) = self.folder.clone() {
-            return spawn(
+            return self.spawn(
                 &self.others,
                 on_files(move || if_found(fs::remove_file(root.join(name))).map(drop)),
             );
         }
         let store = self.store.clone();
-        spawn(&self.others, async move {
+        self.spawn(&self.others, async move {
             if_found(store.delete(&name.into()).await.map_err(Into::into)).map(drop)
         })
     }
@@ -204,20 +214,29 @@ async fn on_files<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     storage::threads::blocking(work).await?
 }
 
-/// Runs a request to its end, and holds one of `slots` that long.
-fn spawn<T: Send + 'static>(
-    slots: &Arc<Semaphore>,
-    request: impl Future<Output = io::Result<T>> + Send + 'static,
-) -> BoxFuture<'static, io::Result<T>> {
-    let slots = slots.clone();
-    Box::pin(async move {
-        let slot = slots.acquire_owned().await;
-        let task = RUNTIME.as_ref().map_err(io::Error::other)?.spawn(async move {
-            let _slot = slot;
-            request.await
-        });
-        task.await?.map_err(|error| io::Error::other(describe(&error)))
-    })
+impl Provider {
+    /// Runs a request, and holds one of `slots` that long. A request to a server ends when its caller gives up, which frees
+    /// the link. One to a folder can't be interrupted.
+    fn spawn<T: Send + 'static>(
+        &self,
+        slots: &Arc<Semaphore>,
+        request: impl Future<Output = io::Result<T>> + Send + 'static,
+    ) -> BoxFuture<'static, io::Result<T>> {
+        let slots = slots.clone();
+        let is_remote = self.folder.is_none();
+        Box::pin(async move {
+            let slot = slots.acquire_owned().await;
+            let (_waiting, given_up) = oneshot::channel::<()>();
+            let task = RUNTIME.as_ref().map_err(io::Error::other)?.spawn(async move {
+                let _slot = slot;
+                tokio::select! {
+                    result = request => result,
+                    _ = given_up, if is_remote => Err(io::ErrorKind::TimedOut.into()),
+                }
+            });
+            task.await?.map_err(|error| io::Error::other(describe(&error)))
+        })
+    }
 }
 
 /// An error with its root cause, in one line and without keys. Servers and URLs repeat them.

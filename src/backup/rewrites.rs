@@ -1,84 +1,76 @@
-//! Plans which offsets are uploaded again, beside the rounds. A rewrite reads the leader's disk, and replaces runs.
+//! Plans which offsets are uploaded again, beside the rounds. A rewrite replaces runs.
 //!
 //! | reason | what is uploaded |
 //! |---|---|
-//! | an object is lost or damaged | its runs |
+//! | an object is damaged, and can't be repaired in place | its runs |
 //! | an object is older than `KEEP`, and has records that the point no longer needs | its other runs |
 //! | eight small runs of one level follow each other | one run of the next level |
 //! | a compacted log has half the size of its runs, or they are older than `KEEP` | the whole partition |
+//! | compaction may have removed a tombstone that was not saved | the whole partition |
 
 use crate::manifest::{ObjectId, Run};
-use crate::messages::{Rewrite, UploadTask};
 use crate::point::{Point, SavedPartition};
-use cluster::catalog::CatalogState;
+use crate::proto::{PartitionAddress, Rewrite, UploadTask};
+use cluster::catalog::Topic;
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage::ids::PartitionId;
 
 const MERGED_RUNS: usize = 8;
 /// Runs of this size are not merged.
 const LARGE_RUN_BYTES: u64 = 1 << 20;
-/// A plan has about this many bytes, not counting whole partitions. A failure loses all its work.
-const PLAN_BYTES: u64 = 1 << 30;
+/// A merge takes no further run once it has this size. It is held in memory.
+const MERGE_BYTES: u64 = MERGED_RUNS as u64 * LARGE_RUN_BYTES;
+/// A plan has about this many runs at most, which limits the size of its requests.
+const PLAN_RUNS: usize = 200_000;
 
-/// Plans rewrites that do not overlap. `old_ms`: the time `KEEP` ago.
-pub(crate) fn plan(
+/// Plans rewrites that do not overlap. `old_ms`: the elapsed time `KEEP` ago.
+pub(crate) fn plan<'t>(
     point: &Point,
-    catalog: &CatalogState,
+    topics: impl Iterator<Item = &'t Arc<Topic>>,
     damaged: &BTreeSet<ObjectId>,
+    overtaken: &BTreeSet<PartitionId>,
     old_ms: i64,
-) -> Vec<UploadTask> {
-    let mut obsolete = shrinkable(point, old_ms);
-    obsolete.extend(damaged);
+) -> Vec<Rewrite> {
+    let shrinkable = shrinkable(point, old_ms);
+    let unsaved = SavedPartition::default();
     let mut planned = Vec::new();
-    for topic in catalog.topics() {
-        for task in point.tasks(topic) {
-            let Some(saved) = point.partitions.get(&task.partition()) else {
-                continue;
-            };
-            let mut rewrites = rewrites_of(saved, &obsolete);
-            if topic.cleanup.policy.compacts() || saved.runs.iter().any(|run| run.has_gaps) {
-                // Each would meet a gap, and upload the whole partition.
-                rewrites.truncate(1);
+    for topic in topics.filter(|topic| point.has_topic(topic)) {
+        let compacts = topic.cleanup.policy.compacts();
+        for partition in PartitionAddress::all_of(topic) {
+            let saved = point.partitions.get(&partition.id()).unwrap_or(&unsaved);
+            let is_old = saved.runs.iter().any(|run| run.uploaded_ms < old_ms);
+            let mut rewrites = rewrites_of(saved, &shrinkable, damaged);
+            if overtaken.contains(&partition.id()) || (compacts && is_old) {
+                rewrites = vec![whole_below(u64::MAX)];
+            } else if compacts && rewrites.is_empty() && !saved.runs.is_empty() {
+                rewrites = vec![whole_below(saved.bytes() / 2)];
             }
-            if topic.cleanup.policy.compacts()
-                && let Some(first) = saved.runs.first()
-            {
-                if first.uploaded_ms < old_ms {
-                    rewrites = vec![whole_below(u64::MAX)];
-                } else if rewrites.is_empty() {
-                    rewrites = vec![whole_below(saved.bytes() / 2)];
-                }
-            }
-            planned.extend(rewrites.into_iter().map(|(rewrite, bytes)| {
-                (
-                    UploadTask {
-                        rewrite: Some(rewrite),
-                        ..task
-                    },
-                    bytes,
-                )
+            planned.extend(rewrites.into_iter().map(|rewrite| Rewrite {
+                task: UploadTask::new(topic, partition, Some(saved)),
+                // A merge may copy records that compaction has removed. They must still leave the bucket in time.
+                keeps_age: compacts,
+                ..rewrite
             }));
         }
     }
-    // Tasks that always fail must not keep the others out.
+    // Rewrites that always fail must not keep the others out.
     planned.shuffle(&mut rand::rng());
-    let mut total = 0;
-    let within_limit = planned.into_iter().take_while(|(_, bytes)| {
-        total += bytes;
-        total - bytes < PLAN_BYTES
+    let mut runs = 0;
+    planned.retain(|rewrite| {
+        let has_room = runs < PLAN_RUNS;
+        runs += rewrite.runs.len();
+        has_room
     });
-    within_limit.map(|(task, _)| task).collect()
+    planned
 }
 
-fn whole_below(bytes: u64) -> (Rewrite, u64) {
-    let whole_below = Some(bytes);
-    (
-        Rewrite {
-            whole_below,
-            ..Rewrite::default()
-        },
-        0,
-    )
+fn whole_below(bytes: u64) -> Rewrite {
+    Rewrite {
+        whole_below: Some(bytes),
+        ..Rewrite::default()
+    }
 }
 
 /// The old objects that have deleted or replaced records.
@@ -96,30 +88,27 @@ fn shrinkable(point: &Point, old_ms: i64) -> BTreeSet<ObjectId> {
     unneeded.into_keys().collect()
 }
 
-/// The rewrites of one partition, each with its size.
-fn rewrites_of(saved: &SavedPartition, obsolete: &BTreeSet<ObjectId>) -> Vec<(Rewrite, u64)> {
-    let is_mergeable = |run: &Run| run.bytes < LARGE_RUN_BYTES && !run.has_gaps;
-    let rewrite = |runs: &[Run], level| {
-        let rewrite = Rewrite {
-            from: runs[0].from,
-            to: runs[runs.len() - 1].to,
-            level,
-            whole_below: None,
-        };
-        (rewrite, runs.iter().map(|run| run.bytes).sum())
-    };
-    let mut rewrites = Vec::new();
-    for runs in saved
-        .runs
-        .chunk_by(|one, next| is_mergeable(one) && is_mergeable(next) && one.level == next.level)
-    {
-        if runs.len() >= MERGED_RUNS {
-            rewrites.push(rewrite(runs, runs[0].level + 1));
-        } else if runs.iter().any(|run| obsolete.contains(&run.object)) {
-            rewrites.push(rewrite(runs, runs[0].level));
+/// The rewrites of one partition, without their tasks.
+fn rewrites_of(saved: &SavedPartition, shrinkable: &BTreeSet<ObjectId>, damaged: &BTreeSet<ObjectId>) -> Vec<Rewrite> {
+    let is_mergeable = |run: &Run| run.bytes < LARGE_RUN_BYTES && !damaged.contains(&run.object);
+    let is_obsolete = |run: &Run| shrinkable.contains(&run.object) || damaged.contains(&run.object);
+    let mut bytes = 0;
+    let groups = saved.runs.chunk_by(|one, next| {
+        bytes += one.bytes;
+        let follows = one.to == next.from && one.level == next.level;
+        let joins = follows && is_mergeable(one) && is_mergeable(next) && bytes < MERGE_BYTES;
+        if !joins {
+            bytes = 0;
         }
-    }
-    rewrites
+        joins
+    });
+    let due = groups.filter(|runs| runs.len() >= MERGED_RUNS || runs.iter().any(is_obsolete));
+    due.map(|runs| Rewrite {
+        runs: runs.to_vec(),
+        level: runs[0].level + u32::from(runs.len() >= MERGED_RUNS),
+        ..Rewrite::default()
+    })
+    .collect()
 }
 
 #[cfg(test)]
@@ -145,11 +134,11 @@ mod tests {
         }
     }
 
-    fn planned(saved: &SavedPartition, obsolete: &[ObjectId]) -> Vec<(i64, i64, u32)> {
-        let rewrites = rewrites_of(saved, &obsolete.iter().copied().collect());
+    fn planned(saved: &SavedPartition, damaged: &[ObjectId]) -> Vec<(i64, i64, u32)> {
+        let rewrites = rewrites_of(saved, &BTreeSet::new(), &damaged.iter().copied().collect());
         rewrites
             .iter()
-            .map(|(rewrite, _)| (rewrite.from, rewrite.to, rewrite.level))
+            .map(|rewrite| (rewrite.runs[0].from, rewrite.runs.last().unwrap().to, rewrite.level))
             .collect()
     }
 
@@ -157,7 +146,8 @@ mod tests {
     fn eight_small_runs_of_one_level_are_merged() {
         let mut saved = partition(&[1, 0, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(planned(&saved, &[]), [(1, 9, 1)]);
-        saved.runs[1].has_gaps = true;
+        assert_eq!(planned(&saved, &[saved.runs[4].object]), [(4, 5, 0)]);
+        saved.runs[1].bytes = LARGE_RUN_BYTES;
         assert_eq!(planned(&saved, &[]), []);
         assert_eq!(planned(&saved, &[saved.runs[0].object]), [(0, 1, 1)]);
     }

@@ -1,104 +1,139 @@
-//! Collects the changes for one manifest: first the positions, then the declarations, then the records.
+//! Collects the changes for one manifest: the starts, the positions, the declarations, and then the records.
 //!
-//! In this order, a point has every record that a consumer had written before it committed one of the point's positions.
-//! So a restored pipeline may repeat work, but skips none.
+//! A pipeline writes its output, commits, and deletes its input. A round reads in the opposite order, so a point has the
+//! output for each commit and deletion in it. A restored pipeline may repeat work, but skips none.
+//!
+//! Any partition that lags may be such an output. So the starts and positions of its namespace wait for it, at most for
+//! `KEEP`. Other namespaces go on.
+
+mod adoption;
+mod leaders;
+mod positions;
+
+pub(crate) use leaders::upload_on_leaders;
 
 use crate::chain::Chain;
 use crate::error::{BackupError, Result, within};
-use crate::manifest::{Manifest, QueueStart, SavedReader};
-use crate::messages::{BackupRequest, ReaderList, ReaderQuery, UploadRequest, UploadTask, Uploaded};
 use crate::peers::SILENCE_TIMEOUT;
-use crate::point::{Point, encode_declarations};
-use crate::{Backup, IfDiverged, blocking};
-use broker::StoredReader;
-use broker::queues::{Inspection, QueueError, QueuePartition};
+use crate::point::Point;
+use crate::proto::{
+    Lags, Manifest, PartitionAddress, PartitionUpdate, ReaderQuery, UploadMode, UploadRequest, UploadTask, Uploaded,
+};
+use crate::{Backup, blocking, declarations};
 use bytes::Bytes;
-use cluster::catalog::CatalogState;
-use futures::future::{join_all, try_join, try_join_all};
+use cluster::catalog::{CatalogState, Topic};
+use futures::FutureExt;
+use leaders::Starts;
+use positions::Positions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage::ids::{DatabaseId, NodeId, RangeId};
+use storage::ids::{PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
-/// How much of the store the point has already. The default: nothing is known.
+type Topics = BTreeMap<TopicId, Arc<Topic>>;
+
+/// What a round knows from the earlier ones. By default, that is nothing.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Baseline {
     catalog_version: Option<u64>,
     /// See [`broker::LedRange::changed_readers`].
     readers_token: u64,
+    /// It is set while a log does not continue its runs. No manifest would name an upload then.
+    has_diverged: bool,
 }
 
 pub(crate) struct Round {
     pub changes: Manifest,
-    /// Set if the round is partial. It then has no positions.
+    /// It is set if the round is partial.
     pub problem: Option<String>,
-    /// It holds once the changes are applied to the point.
-    pub baseline: Baseline,
+    /// These partitions lag until they are uploaded as a whole.
+    pub overtaken: Vec<PartitionAddress>,
 }
 
 impl Round {
-    pub async fn collect(backup: &Backup, chain: &Chain, baseline: Baseline, if_diverged: IfDiverged) -> Result<Self> {
+    /// After a success, `baseline` assumes that the changes are applied to the point.
+    pub async fn collect(backup: &Backup, chain: &Chain, baseline: &mut Baseline, overwrites: bool) -> Result<Self> {
         let point = &chain.point;
-        let time_ms = backup.broker.now_ms();
-        let token = rand::random();
-        let mut readers = changed_positions(backup, point, baseline.readers_token, token).await;
+        let clock_ms = backup.broker.now_ms();
+        let catalog = current_catalog(backup).await?;
+        let partitions = topics_to_save(&catalog)
+            .values()
+            .flat_map(|topic| PartitionAddress::all_of(topic))
+            .collect();
+        let starts = leaders::read_starts(backup, partitions).boxed().await;
+        let query = ReaderQuery {
+            range: 0,
+            since: baseline.readers_token,
+            token: rand::random(),
+        };
+        let mut positions = Positions::read(backup, &catalog, point, query, &starts.failed_ranges)
+            .boxed()
+            .await;
 
         let catalog = current_catalog(backup).await?;
-        let mut header = chain.next_header(&catalog, time_ms);
-        let overwrites = if_diverged == IfDiverged::Overwrite;
-        if !overwrites && header.incarnation != point.header.incarnation {
+        let topics = topics_to_save(&catalog);
+        let mut changes = Manifest {
+            header: chain.next_header(&catalog, clock_ms),
+            ..Manifest::default()
+        };
+        if !overwrites && changes.header.incarnation != point.header.incarnation {
             return Err(BackupError::diverged(
                 "this store, or a copy that has written to its bucket, was recovered by force",
             ));
         }
-        let mut declarations = None;
         if baseline.catalog_version != Some(catalog.version()) {
             if !overwrites && !catalog.follows(&point.declarations) {
                 return Err(BackupError::diverged("the backup has topics that the store has lost"));
             }
-            declarations = changed_declarations(point, catalog.clone()).await?;
+            changes.declarations = changed_declarations(point, catalog.clone()).await?;
         }
 
-        let request = UploadRequest {
-            confirmed: chain.confirmed,
-            tasks: catalog.topics().flat_map(|topic| point.tasks(topic)).collect(),
-            overwrites,
+        let tasks = plan_uploads(chain, &topics, &mut changes).boxed().await?;
+        let mode = if overwrites {
+            UploadMode::Overwrite
+        } else if baseline.has_diverged {
+            UploadMode::Compare
+        } else {
+            UploadMode::Append
         };
-        let uploaded = upload_on_leaders(backup, request).await;
+        let mut uploaded = upload(backup, chain, &topics, &tasks, &starts, mode).boxed().await;
+        baseline.has_diverged = uploaded.diverged.is_some();
         if let Some(partition) = uploaded.diverged {
             return Err(BackupError::diverged(format!(
                 "the backup has records that {partition} has lost"
             )));
         }
         if planted::has(Bug::ReadsPositionsLast) {
-            readers = changed_positions(backup, point, 0, token).await;
+            positions = Positions::read(backup, &catalog, point, query, &starts.failed_ranges)
+                .boxed()
+                .await;
         }
 
-        header.term = header.term.max(uploaded.term);
-        let mut round = Self {
-            changes: Manifest {
-                header,
-                declarations,
-                partitions: uploaded.updates,
-                ..Manifest::default()
-            },
-            problem: uploaded.problem,
-            baseline: Baseline {
-                catalog_version: Some(catalog.version()),
-                ..baseline
-            },
-        };
-        match readers {
-            Err(error) => round.problem = Some(error.to_string()),
-            Ok(_) if round.problem.is_some() => {}
-            Ok((readers, queue_starts)) => {
-                round.changes.readers = readers;
-                round.changes.queue_starts = queue_starts;
-                round.changes.header.complete_ms = Some(time_ms);
-                round.baseline.readers_token = token;
-            }
+        changes.header.term = changes.header.term.max(uploaded.term);
+        uploaded.lags.extend(positions.failed_queues());
+        changes.lags = Lags::after(point, &topics, uploaded.lags, changes.header.elapsed_ms);
+        changes.lags.homes = std::mem::take(&mut positions.failed_homes);
+        let why = starts.problem.or(uploaded.problem).or_else(|| positions.problem.take());
+        let waiting = waiting_topics(&changes, &topics);
+        if changes.lags.is_empty() || !planted::has(Bug::PartialSavesNoPositions) {
+            positions.add_to(&mut changes, point, &catalog, &waiting);
         }
-        Ok(round)
+        add_updates(&mut changes, uploaded.updates, &tasks, &waiting);
+
+        baseline.catalog_version = Some(catalog.version());
+        let problem = if changes.lags.is_empty() {
+            changes.header.complete_ms = Some(changes.header.time_ms);
+            changes.header.complete_clock_ms = Some(clock_ms);
+            baseline.readers_token = query.token;
+            None
+        } else {
+            Some(why.unwrap_or_else(|| "the leader of a partition has changed".to_owned()))
+        };
+        Ok(Self {
+            changes,
+            problem,
+            overtaken: uploaded.overtaken,
+        })
     }
 
     /// Whether a manifest would add anything to the point.
@@ -106,8 +141,13 @@ impl Round {
         let changes = &self.changes;
         let completes = self.problem.is_none() && point.header.complete_ms != Some(point.header.time_ms);
         let has_positions = !changes.readers.is_empty() || !changes.queue_starts.is_empty();
-        completes || changes.declarations.is_some() || !changes.partitions.is_empty() || has_positions
+        let has_content = changes.declarations.is_some() || !changes.partitions.is_empty() || has_positions;
+        completes || has_content || changes.lags != point.lags || changes.header.keep != point.header.keep
     }
+}
+
+pub(crate) fn topics_to_save(catalog: &CatalogState) -> Topics {
+    catalog.topics().map(|topic| (topic.id, topic.clone())).collect()
 }
 
 /// The catalog with all earlier changes. Fails unless this member leads it.
@@ -121,143 +161,94 @@ async fn changed_declarations(point: &Point, catalog: Arc<CatalogState>) -> Resu
     let before = point.declarations.clone();
     blocking(move || {
         let now = catalog.to_saved();
-        (now != before).then(|| encode_declarations(&now)).transpose()
+        Ok((now != before).then(|| declarations::encode(&now)))
     })
     .await
 }
 
-/// The positions of readers and queues that differ from those of the point.
-async fn changed_positions(
-    backup: &Backup,
-    point: &Point,
-    since: u64,
-    token: u64,
-) -> Result<(Vec<SavedReader>, Vec<QueueStart>)> {
-    let catalog = current_catalog(backup).await?;
-    let queues = within(SILENCE_TIMEOUT, "a queue", changed_queues(backup, &catalog, point));
-    try_join(changed_readers(backup, &catalog, point, since, token), queues).await
-}
-
-async fn changed_queues(
-    backup: &Backup,
-    catalog: &CatalogState,
-    point: &Point,
-) -> std::result::Result<Vec<QueueStart>, QueueError> {
-    let mut targets = Vec::new();
-    let mut saved = Vec::new();
-    for queue in catalog.queues() {
-        for index in catalog
-            .topic_by_id(queue.topic)
-            .map_or(0..0, |topic| queue.partitions(topic))
-        {
-            targets.push(QueuePartition::new(queue, index));
-            saved.push(point.queue_start(queue, index));
-        }
-    }
-    let answers = backup.broker.queues.inspect(&targets, Inspection::default()).await;
-    let mut changed = Vec::new();
-    for ((target, saved), answer) in targets.into_iter().zip(saved).zip(answers) {
-        match answer.map(|answer| answer.summary.start) {
-            Ok(offset) if offset != saved => changed.push(QueueStart { target, offset }),
-            Ok(_) | Err(QueueError::Dropped) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(changed)
-}
-
-async fn changed_readers(
-    backup: &Backup,
-    catalog: &CatalogState,
-    point: &Point,
-    since: u64,
-    token: u64,
-) -> Result<Vec<SavedReader>> {
-    let ranges: BTreeSet<RangeId> = catalog
-        .scopes()
-        .filter_map(|home| catalog.coordinator_range(home.storage_id()))
-        .collect();
-    let lists = try_join_all(ranges.iter().map(|range| async move {
-        let query = ReaderQuery {
-            range: range.0,
-            since,
-            token,
+/// Returns a task for each partition, and adds the runs that restored topics adopt to the changes.
+async fn plan_uploads(
+    chain: &Chain,
+    topics: &Topics,
+    changes: &mut Manifest,
+) -> Result<BTreeMap<PartitionId, UploadTask>> {
+    let adopted = adoption::find(chain, topics).await?;
+    adoption::add_to(changes, &adopted);
+    let mut tasks = BTreeMap::new();
+    for topic in topics.values() {
+        let saved = if chain.point.has_topic(topic) {
+            &chain.point.partitions
+        } else {
+            &adopted
         };
-        backup
-            .ask::<ReaderList>(backup.leader_of(*range).await?, BackupRequest::Readers(query))
-            .await
-    }));
-    let lists = lists.await?;
-    let deleted = Bytes::from(StoredReader::default().encode());
-    let mut rows = BTreeMap::new();
-    for (range, list) in ranges.into_iter().zip(lists) {
-        if list.is_all {
-            let saved = point
-                .readers
-                .keys()
-                .filter(|(database, _)| catalog.coordinator_range(*database) == Some(range));
-            rows.extend(saved.map(|key| (key.clone(), deleted.clone())));
+        for partition in PartitionAddress::all_of(topic) {
+            tasks.insert(
+                partition.id(),
+                UploadTask::new(topic, partition, saved.get(&partition.id())),
+            );
         }
-        rows.extend(
-            list.readers
-                .into_iter()
-                .map(|reader| ((DatabaseId(reader.database), reader.name), reader.row)),
-        );
     }
-    rows.retain(|key, row| match point.readers.get(key) {
-        Some(saved) => saved.encode() != *row,
-        None => !StoredReader::decode(row).is_ok_and(|reader| reader.is_empty()),
-    });
-    Ok(rows
-        .into_iter()
-        .map(|((database, name), row)| SavedReader {
-            database: database.0,
-            name,
-            row,
-        })
-        .collect())
+    Ok(tasks)
 }
 
-/// Sends each task to the leader of its range, and combines the answers.
-pub(crate) async fn upload_on_leaders(backup: &Backup, request: UploadRequest) -> Uploaded {
-    let UploadRequest {
-        confirmed,
+async fn upload(
+    backup: &Backup,
+    chain: &Chain,
+    topics: &Topics,
+    tasks: &BTreeMap<PartitionId, UploadTask>,
+    starts: &Starts,
+    mode: UploadMode,
+) -> Uploaded {
+    let mut ready = Vec::new();
+    let mut failed = Vec::new();
+    for (id, task) in tasks {
+        // A partition that was declared during the round keeps its start.
+        match starts.offsets.get(id).copied().unwrap_or(Some(task.start)) {
+            Some(start) => ready.push((
+                task.partition,
+                UploadTask {
+                    start: start.max(task.start),
+                    ..*task
+                },
+            )),
+            None => failed.push(task.partition),
+        }
+    }
+    let context = chain.upload_context(topics.values());
+    let request = |tasks| UploadRequest {
+        context: context.clone(),
         tasks,
-        overwrites,
-    } = request;
-    let mut by_range: BTreeMap<u32, Vec<UploadTask>> = BTreeMap::new();
-    for task in tasks {
-        by_range.entry(task.range).or_default().push(task);
-    }
-    let leaders = join_all(by_range.keys().map(|range| backup.leader_of(RangeId(*range)))).await;
-    let mut all = Uploaded::default();
-    let mut by_leader: BTreeMap<NodeId, Vec<UploadTask>> = BTreeMap::new();
-    for (leader, tasks) in leaders.into_iter().zip(by_range.into_values()) {
-        match leader {
-            Ok(leader) => by_leader.entry(leader).or_default().extend(tasks),
-            Err(error) => all.problem = Some(error.to_string()),
+        mode: mode.into(),
+    };
+    let mut uploaded = upload_on_leaders(backup, ready, request).await;
+    failed
+        .into_iter()
+        .for_each(|partition| uploaded.note_lag(partition, None));
+    uploaded
+}
+
+/// The topics whose starts and positions must not advance.
+fn waiting_topics(changes: &Manifest, topics: &Topics) -> BTreeSet<TopicId> {
+    let horizon_ms = changes.header.keep.horizon_ms(changes.header.elapsed_ms);
+    let waits = |topic: &&Arc<Topic>| changes.lags.since_ms(topic.namespace.0) > Some(horizon_ms);
+    topics.values().filter(waits).map(|topic| topic.id).collect()
+}
+
+fn add_updates(
+    changes: &mut Manifest,
+    updates: Vec<PartitionUpdate>,
+    tasks: &BTreeMap<PartitionId, UploadTask>,
+    waiting: &BTreeSet<TopicId>,
+) {
+    for mut update in updates {
+        let Some(task) = tasks.get(&update.partition()) else {
+            continue;
+        };
+        if waiting.contains(&update.partition().topic) && !update.is_forced() {
+            update.start = task.saved_start;
+        }
+        if update.start != task.saved_start || !update.runs.is_empty() || update.is_whole() {
+            changes.partitions.push(update);
         }
     }
-    let calls = by_leader.into_iter().map(|(leader, tasks)| {
-        backup.ask::<Uploaded>(
-            leader,
-            BackupRequest::Upload(UploadRequest {
-                confirmed,
-                tasks,
-                overwrites,
-            }),
-        )
-    });
-    for answer in join_all(calls).await {
-        match answer {
-            Ok(uploaded) => {
-                all.updates.extend(uploaded.updates);
-                all.term = all.term.max(uploaded.term);
-                all.problem = all.problem.or(uploaded.problem);
-                all.diverged = all.diverged.or(uploaded.diverged);
-            }
-            Err(error) => all.problem = Some(error.to_string()),
-        }
-    }
-    all
 }

@@ -4,13 +4,19 @@ use crate::Backup;
 use crate::error::{Result, within};
 use crate::history::History;
 use crate::manifest::DroppedTopic;
-use crate::messages::{BackupRequest, StatusQuery};
+use crate::proto::StatusQuery;
+use cluster::catalog::BackupCommand;
 use metrics::BackupMetrics;
 use std::time::Duration;
 
 /// The backup is late after this many rounds without a complete point.
 const LATE_ROUNDS: u64 = 12;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// A new archiver is not late for this many milliseconds, unless a round has failed. An idle store's last manifest is old.
+const FIRST_ROUND_MS: u64 = 2_000;
+/// The catalog's note of the last point is renewed if it is off by this many milliseconds: while rounds succeed, and else.
+const NOTE_AFTER_MS: u64 = 600_000;
+const NOTE_AFTER_FAILURE_MS: u64 = 2_000;
 
 /// How the archiver and the running restore are doing.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -36,6 +42,9 @@ pub struct Status {
     /// Of the oldest restore that runs.
     #[prost(message, required, tag = "7")]
     pub restore: RestoreProgress,
+    /// What the clock showed at the last complete round that this archiver knows of.
+    #[prost(sint64, optional, tag = "8")]
+    pub saved_ms: Option<i64>,
 }
 
 /// A summary of a point.
@@ -90,27 +99,46 @@ impl Backup {
     }
 
     async fn query_status(&self, query: StatusQuery) -> Result<Status> {
-        within(
-            STATUS_TIMEOUT,
-            "the catalog's leader",
-            self.ask_archiver(BackupRequest::Status(query)),
-        )
-        .await
+        within(STATUS_TIMEOUT, "the catalog's leader", self.ask_archiver(query)).await
     }
 
     /// The status on this member. It is empty unless the member leads the catalog, or has just lost that lead.
     pub fn local_status(&self) -> Status {
         let mut status = self.status.lock().clone();
-        let saved_ms = status
-            .contents
-            .newest_ms
-            .or(status.contents.oldest_ms)
-            .or(status.since_ms);
-        if let Some((saved_ms, schedule)) = saved_ms.zip(self.broker.catalog().view().backup_schedule()) {
-            status.lag_ms = self.broker.now_ms().abs_diff(saved_ms);
-            status.is_late = status.lag_ms > schedule.every_ms.saturating_mul(LATE_ROUNDS);
+        let catalog = self.broker.catalog().view();
+        if let Some((since_ms, schedule)) = status.since_ms.zip(catalog.backup_schedule()) {
+            let now_ms = self.broker.now_ms();
+            let known_ms = status.saved_ms.or(status.contents.oldest_ms);
+            let saved_ms = known_ms.or_else(|| catalog.noted_point_ms()).unwrap_or(since_ms);
+            let has_tried = status.why.is_some() || now_ms.abs_diff(since_ms) > FIRST_ROUND_MS;
+            status.lag_ms = now_ms.abs_diff(saved_ms);
+            status.is_late = has_tried && status.lag_ms > schedule.every_ms.saturating_mul(LATE_ROUNDS);
         }
         status
+    }
+
+    /// Notes the time of the last point in the catalog, for a later archiver that can't read the bucket.
+    pub(crate) async fn note_point(&self) {
+        let (saved_ms, limit_ms) = match &*self.status.lock() {
+            Status {
+                saved_ms, why: None, ..
+            } => (*saved_ms, NOTE_AFTER_MS),
+            Status { saved_ms, .. } => (*saved_ms, NOTE_AFTER_FAILURE_MS),
+        };
+        let catalog = self.broker.catalog();
+        let noted_ms = catalog.view().noted_point_ms();
+        if let Some(saved_ms) = saved_ms
+            && noted_ms.is_none_or(|noted_ms| noted_ms.abs_diff(saved_ms) >= limit_ms)
+            && self.leads_catalog()
+        {
+            // The next round repeats a note that has failed.
+            let _ = within(
+                STATUS_TIMEOUT,
+                "the catalog",
+                catalog.propose(BackupCommand::NotePoint(saved_ms).into()),
+            )
+            .await;
+        }
     }
 
     /// Reads the last point up to a time from the bucket, or else the newest. The backup may be another store's.

@@ -1,11 +1,12 @@
 //! The archiver's work beside the rounds: one set of rewrites and one clean-up at a time. Both end with the archiver.
 
 use crate::chain::Chain;
+use crate::cleanup::{CleanUp, Losses};
 use crate::error::Result;
 use crate::manifest::ObjectId;
-use crate::messages::{UploadRequest, Uploaded};
-use crate::round::upload_on_leaders;
-use crate::{Backup, cleanup, rewrites};
+use crate::proto::{RewriteRequest, Uploaded};
+use crate::round::{topics_to_save, upload_on_leaders};
+use crate::{Backup, rewrites};
 use cluster::catalog::BackupSchedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,18 +20,24 @@ use tokio::time::Instant;
 const PLAN_ROUNDS: u32 = 8;
 /// Clean-ups within the time of `KEEP`.
 const CLEAN_UPS: u64 = 8;
+/// After rewrites have failed, the next ones wait this many times as long as those took, up to the limit.
+const PAUSE_FACTOR: u32 = 8;
+const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Upkeep {
     /// Objects of the point that are lost or damaged.
     pub damaged: BTreeSet<ObjectId>,
+    /// These partitions must be uploaded as a whole.
+    pub overtaken: BTreeSet<PartitionId>,
     rounds_since_plan: u32,
-    rewrite: JoinSet<Uploaded>,
+    paused_until: Option<Instant>,
+    rewrite: JoinSet<(Uploaded, Duration)>,
     /// The number in the names of its objects.
     rewrite_number: u64,
     /// The `replacements` of its partitions when it was planned.
     planned: BTreeMap<PartitionId, u64>,
-    clean_up: JoinSet<Result<BTreeSet<ObjectId>>>,
+    clean_up: JoinSet<Result<Losses>>,
     cleaned_up: Option<Instant>,
 }
 
@@ -42,38 +49,41 @@ impl Upkeep {
 
     /// Takes the results of the work that has ended.
     pub fn collect(&mut self, chain: &mut Chain) {
-        if let Some(Ok(uploaded)) = self.rewrite.try_join_next() {
+        if let Some(Ok((uploaded, time))) = self.rewrite.try_join_next() {
             if let Some(why) = uploaded.problem {
                 tracing::info!(why, "some runs of the backup were not rewritten, will retry");
+                self.paused_until = Some(Instant::now() + MAX_PAUSE.min(PAUSE_FACTOR * time));
             }
+            self.damaged.extend(uploaded.damaged);
+            self.overtaken
+                .extend(uploaded.overtaken.iter().map(|partition| partition.id()));
             for mut update in uploaded.updates {
-                let id = PartitionId::new(update.topic, update.index);
+                let id = update.partition();
+                let saved = chain.point.partitions.get(&id);
                 // Runs from before and after a whole upload must not mix.
-                if let Some(saved) = chain.point.partitions.get(&id)
-                    && self.planned.get(&id) == Some(&saved.replacements)
-                {
-                    update.start = update.start.max(saved.start);
-                    chain.stage(update);
+                if self.planned.get(&id) != Some(&saved.map_or(0, |saved| saved.replacements)) {
+                    continue;
                 }
+                update.start = saved.map_or(0, |saved| saved.start);
+                if update.is_whole() {
+                    self.overtaken.remove(&id);
+                } else {
+                    update.compacted_end = saved.and_then(|saved| saved.compacted_end);
+                }
+                chain.stage(update);
             }
         }
         match self.clean_up.try_join_next() {
-            Some(Ok(Ok(lost))) => {
-                if let Some(object) = lost.first() {
-                    tracing::warn!(
-                        count = lost.len(),
-                        first = object.name(),
-                        "objects of the backup are lost: uploading them again"
-                    );
-                }
-                self.damaged.extend(lost);
+            Some(Ok(Ok(losses))) => {
+                self.damaged.extend(losses.objects);
+                chain.needs_full |= losses.has_manifest;
             }
             Some(Ok(Err(error))) => tracing::warn!(%error, "can't list the objects of the backup, will retry"),
             Some(Err(_)) | None => {}
         }
     }
 
-    /// Starts the work that is due. The chain must have nothing unwritten. `old_ms`: the time `KEEP` ago.
+    /// Starts the work that is due. The chain must have nothing unwritten. `old_ms`: the elapsed time `KEEP` ago.
     pub fn start(&mut self, backup: &Arc<Backup>, chain: &Chain, schedule: BackupSchedule, old_ms: i64) {
         let point = &chain.point;
         if !self.damaged.is_empty() {
@@ -81,44 +91,43 @@ impl Upkeep {
             self.damaged.retain(|object| needed.contains_key(object));
         }
         self.rounds_since_plan += 1;
-        if self.rewrite.is_empty() && (self.rounds_since_plan >= PLAN_ROUNDS || !self.damaged.is_empty()) {
+        let is_due = self.rounds_since_plan >= PLAN_ROUNDS || !self.damaged.is_empty() || !self.overtaken.is_empty();
+        if is_due && self.rewrite.is_empty() && self.paused_until.is_none_or(|end| end <= Instant::now()) {
             self.rounds_since_plan = 0;
             self.start_rewrites(backup.clone(), chain, old_ms);
         }
         let interval = Duration::from_millis(schedule.keep_ms / CLEAN_UPS);
         if self.clean_up.is_empty() && self.cleaned_up.is_none_or(|last| last.elapsed() >= interval) {
             self.cleaned_up = Some(Instant::now());
-            // After damage, the list of kept manifests may lack earlier ones that have not expired.
-            let oldest = point.kept.first().filter(|oldest| oldest.time_ms <= old_ms);
-            tasks::spawn_in(
-                &mut self.clean_up,
-                "backup-clean-up",
-                cleanup::clean_up(
-                    chain.bucket.clone(),
-                    oldest.map(|oldest| oldest.number),
-                    point.objects(),
-                ),
-            );
+            let clean_up = CleanUp::new(point, old_ms).run(backup.clone());
+            tasks::spawn_in(&mut self.clean_up, "backup-clean-up", clean_up);
         }
     }
 
     fn start_rewrites(&mut self, backup: Arc<Backup>, chain: &Chain, old_ms: i64) {
-        let tasks = rewrites::plan(&chain.point, &backup.broker.catalog().view(), &self.damaged, old_ms);
-        if tasks.is_empty() {
+        let topics = topics_to_save(&backup.broker.catalog().view());
+        let overtaken = std::mem::take(&mut self.overtaken);
+        let rewrites = rewrites::plan(&chain.point, topics.values(), &self.damaged, &overtaken, old_ms);
+        if rewrites.is_empty() {
             return;
         }
-        let partitions = tasks.iter().map(|task| task.partition());
-        self.planned = partitions
-            .map(|id| (id, chain.point.partitions[&id].replacements))
-            .collect();
+        let replacements = |id| chain.point.partitions.get(&id).map_or(0, |saved| saved.replacements);
+        let partitions = rewrites.iter().map(|rewrite| rewrite.task.partition.id());
+        self.planned = partitions.map(|id| (id, replacements(id))).collect();
         self.rewrite_number = chain.confirmed.number + 1;
-        let request = UploadRequest {
-            confirmed: chain.confirmed,
-            tasks,
-            overwrites: false,
-        };
+        let context = chain.upload_context(topics.values());
+        let rewrites = rewrites
+            .into_iter()
+            .map(|rewrite| (rewrite.task.partition, rewrite))
+            .collect();
         tasks::spawn_in(&mut self.rewrite, "backup-rewrite", async move {
-            upload_on_leaders(&backup, request).await
+            let begun = Instant::now();
+            let request = |rewrites| RewriteRequest {
+                context: context.clone(),
+                rewrites,
+            };
+            let uploaded = upload_on_leaders(&backup, rewrites, request).await;
+            (uploaded, begun.elapsed())
         });
     }
 }

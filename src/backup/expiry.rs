@@ -1,0 +1,77 @@
+//! Decides which points have expired. All times here are elapsed times, so no wrong clock can delete a point.
+
+use crate::proto::{FullManifest, Keep};
+
+/// A shorter `KEEP` deletes nothing for this many milliseconds, unless the earlier one would have.
+const MIN_GRACE_MS: u64 = 60_000;
+
+impl Keep {
+    /// How far back points are kept at this time.
+    pub fn duration_ms(self, now_ms: i64) -> u64 {
+        if now_ms < self.grace_end_ms {
+            self.grace_ms.max(self.scheduled_ms)
+        } else {
+            self.scheduled_ms
+        }
+    }
+
+    /// The time of the oldest state that is kept.
+    pub fn horizon_ms(self, now_ms: i64) -> i64 {
+        now_ms.saturating_sub_unsigned(self.duration_ms(now_ms))
+    }
+
+    /// Follows the schedule. A shorter `KEEP` may be an operator error, so the points from `oldest_ms` on still expire no
+    /// faster than they were made. It takes effect when they are gone.
+    pub fn changed_to(self, scheduled_ms: u64, oldest_ms: i64, now_ms: i64) -> Self {
+        if scheduled_ms >= self.scheduled_ms {
+            return Self { scheduled_ms, ..self };
+        }
+        let grace_ms = now_ms
+            .abs_diff(oldest_ms)
+            .max(MIN_GRACE_MS)
+            .min(self.duration_ms(now_ms));
+        Self {
+            scheduled_ms,
+            grace_ms,
+            grace_end_ms: now_ms.saturating_add_unsigned(grace_ms),
+        }
+    }
+}
+
+/// How many of the kept full manifests have expired. The last one up to the horizon stays, as the base of that time's
+/// point. `needed`: the oldest manifest that a restore reads.
+pub(crate) fn expired(kept: &[FullManifest], horizon_ms: i64, needed: u64) -> usize {
+    let old = kept
+        .iter()
+        .take_while(|full| full.elapsed_ms <= horizon_ms && full.number <= needed);
+    old.count().saturating_sub(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    #[test]
+    fn the_base_of_each_point_within_keep_and_of_a_restore_stays() {
+        let full = |(number, elapsed_ms)| FullManifest {
+            number,
+            elapsed_ms,
+            ..FullManifest::default()
+        };
+        let kept = [(0, 10), (1, 20), (2, 40), (3, 60)].map(full);
+        assert_eq!(expired(&kept, 50, u64::MAX), 2);
+        assert_eq!(expired(&kept, 50, 1), 1);
+        assert_eq!(expired(&kept, 5, u64::MAX), 0);
+    }
+
+    #[test]
+    fn a_shorter_keep_takes_effect_when_the_earlier_points_have_expired_at_their_pace() {
+        let long = Keep::default().changed_to(72 * HOUR as u64, 0, 0);
+        let short = long.changed_to(1000, 0, 10 * HOUR);
+        let horizons = [10, 11, 19, 20].map(|hours| short.horizon_ms(hours * HOUR));
+        assert_eq!(horizons, [0, HOUR, 9 * HOUR, 20 * HOUR - 1000]);
+        assert_eq!(short.changed_to(500, HOUR, 11 * HOUR).horizon_ms(12 * HOUR), 2 * HOUR);
+    }
+}

@@ -1,0 +1,127 @@
+//! What the point of a partial round lacks.
+
+use crate::point::{Point, SavedPartition};
+use crate::proto::{Lags, NamespaceLag, PartitionLag};
+use cluster::catalog::{Scope, Topic};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage::ids::{PartitionId, TopicId};
+
+/// Offsets of a partition that a point does not have.
+pub(crate) struct Lack {
+    pub partition: u32,
+    pub from: i64,
+    /// The offset after the last, if it is known.
+    pub to: Option<i64>,
+    pub why: &'static str,
+}
+
+impl Lags {
+    /// The lags of the point that follows `point`, at the elapsed time `now_ms`.
+    pub(crate) fn after(
+        point: &Point,
+        topics: &BTreeMap<TopicId, Arc<Topic>>,
+        mut partitions: Vec<PartitionLag>,
+        now_ms: i64,
+    ) -> Self {
+        partitions.retain(|lag| topics.contains_key(&TopicId(lag.topic)));
+        partitions.sort_by_key(|lag| (lag.topic, lag.index, lag.end.is_none()));
+        partitions.dedup_by_key(|lag| (lag.topic, lag.index));
+        let mut namespaces = BTreeSet::new();
+        for lag in &mut partitions {
+            let topic = &topics[&TopicId(lag.topic)];
+            let earlier = point.lags.of_topic(topic.id);
+            lag.complete_ms = match earlier.binary_search_by_key(&lag.index, |earlier| earlier.index) {
+                Ok(at) => earlier[at].complete_ms,
+                Err(_) => point.has_topic(topic).then_some(point.header.time_ms),
+            };
+            namespaces.insert(topic.namespace.0);
+        }
+        let namespaces = namespaces.into_iter().map(|namespace| NamespaceLag {
+            namespace,
+            since_ms: point.lags.since_ms(namespace).unwrap_or(now_ms),
+        });
+        Self {
+            partitions,
+            namespaces: namespaces.collect(),
+            homes: Vec::new(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.partitions.is_empty() && self.homes.is_empty()
+    }
+
+    /// The partitions of a topic that are not saved up to their ends.
+    pub fn of_topic(&self, topic: TopicId) -> &[PartitionLag] {
+        let from = self.partitions.partition_point(|lag| lag.topic < topic.0);
+        let to = self.partitions.partition_point(|lag| lag.topic <= topic.0);
+        &self.partitions[from..to]
+    }
+
+    pub fn has_topic(&self, topic: TopicId) -> bool {
+        !self.of_topic(topic).is_empty()
+    }
+
+    /// The elapsed time since which a namespace lags.
+    pub fn since_ms(&self, namespace: u32) -> Option<i64> {
+        let lag = self.namespaces.iter().find(|lag| lag.namespace == namespace);
+        lag.map(|lag| lag.since_ms)
+    }
+}
+
+impl Point {
+    /// The time before which the point has all records of a topic. `None` if no round has saved them all.
+    pub fn complete_ms(&self, topic: &Topic) -> Option<i64> {
+        let times = self.lags.of_topic(topic.id).iter().map(|lag| lag.complete_ms);
+        times.min().unwrap_or(Some(self.header.time_ms))
+    }
+
+    /// The offsets of a topic that the store had, and the point has not.
+    pub fn lacks(&self, topic: &Topic) -> Vec<Lack> {
+        let id = |index| PartitionId::new(topic.id.0, index);
+        let mut lacks = Vec::new();
+        for (id, saved) in self.partitions.range(id(0)..=id(u32::MAX)) {
+            let mut next = saved.start;
+            for run in &saved.runs {
+                if run.from > next {
+                    let why = "they were deleted before the backup could save them";
+                    lacks.push(Lack {
+                        partition: id.index,
+                        from: next,
+                        to: Some(run.from),
+                        why,
+                    });
+                }
+                next = run.to;
+            }
+        }
+        for lag in self.lags.of_topic(topic.id) {
+            let from = self.partitions.get(&id(lag.index)).map_or(0, SavedPartition::end);
+            let why = match lag.end {
+                Some(end) if end <= from => continue,
+                Some(_) => "the backup had not saved them yet",
+                None => "the partition's leader did not respond to the backup",
+            };
+            lacks.push(Lack {
+                partition: lag.index,
+                from,
+                to: lag.end,
+                why,
+            });
+        }
+        lacks
+    }
+
+    /// Whether positions in a topic may be older than the point.
+    pub fn has_old_positions(&self, topic: &Topic) -> bool {
+        let own_homes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::storage_id);
+        let mut unread = self
+            .readers
+            .iter()
+            .filter(|((home, _), _)| self.lags.homes.contains(&home.0));
+        self.lags.since_ms(topic.namespace.0).is_some()
+            || own_homes.iter().any(|home| self.lags.homes.contains(&home.0))
+            || unread.any(|(_, reader)| reader.positions.keys().any(|id| id.topic == topic.id))
+    }
+}

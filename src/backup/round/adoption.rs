@@ -1,0 +1,68 @@
+//! Gives a restored topic the runs that it was restored from. So the first point with the topic has all its records, and
+//! they are not uploaded again.
+
+use super::Topics;
+use crate::chain::Chain;
+use crate::error::{Result, separate_damage};
+use crate::history::read_point;
+use crate::point::SavedPartition;
+use crate::proto::{Adoption, Manifest, PartitionAddress};
+use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::PartitionId;
+use storage::planted::{self, Bug};
+
+/// The partitions of the restored topics that the chain's point lacks. A topic whose source has expired or is damaged
+/// is left out, and is uploaded like a new one.
+pub(super) async fn find(chain: &Chain, topics: &Topics) -> Result<BTreeMap<PartitionId, SavedPartition>> {
+    let oldest = chain.point.kept.first().map_or(u64::MAX, |oldest| oldest.number);
+    let mut by_manifest: BTreeMap<u64, Vec<_>> = BTreeMap::new();
+    for topic in topics.values() {
+        if let Some(source) = topic.restored_from
+            && source.manifest >= oldest
+            && !chain.point.has_topic(topic)
+            && !planted::has(Bug::SkipsAdoption)
+        {
+            by_manifest
+                .entry(source.manifest)
+                .or_default()
+                .push((topic.clone(), source));
+        }
+    }
+    let mut adopted = BTreeMap::new();
+    for (number, topics) in by_manifest {
+        let Ok(read) = separate_damage(read_point(&chain.bucket, number).await)? else {
+            continue;
+        };
+        for (topic, source) in topics {
+            if (read.id.number, read.id.checksum) != (number, source.checksum) {
+                continue;
+            }
+            for partition in PartitionAddress::all_of(&topic) {
+                let saved = read
+                    .point
+                    .partitions
+                    .get(&PartitionId::new(source.topic.0, partition.index));
+                adopted.extend(saved.map(|saved| (partition.id(), saved.clone())));
+            }
+        }
+    }
+    Ok(adopted)
+}
+
+/// Enters the partitions into a manifest, and protects their objects from the clean-up.
+pub(super) fn add_to(changes: &mut Manifest, adopted: &BTreeMap<PartitionId, SavedPartition>) {
+    changes
+        .partitions
+        .extend(adopted.iter().map(|(id, saved)| saved.to_update(*id)));
+    let objects: BTreeSet<_> = adopted
+        .values()
+        .flat_map(|saved| &saved.runs)
+        .map(|run| run.object)
+        .collect();
+    if !objects.is_empty() {
+        changes.adoptions.push(Adoption {
+            manifest: changes.header.number,
+            objects: Vec::from_iter(objects),
+        });
+    }
+}

@@ -1,0 +1,188 @@
+//! Reads the positions of readers and queues for a round. A range that fails affects only its own.
+
+use crate::Backup;
+use crate::error::{BackupError, Result};
+use crate::peers::SILENCE_TIMEOUT;
+use crate::point::Point;
+use crate::proto::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
+use broker::StoredReader;
+use broker::queues::{Inspection, QueueError, QueuePartition};
+use cluster::catalog::CatalogState;
+use futures::future::{join, join_all};
+use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{DatabaseId, RangeId, TopicId};
+use tokio::time::timeout;
+
+#[derive(Default)]
+pub(super) struct Positions {
+    /// These readers may have changed. A deleted one is empty.
+    readers: BTreeMap<(DatabaseId, String), StoredReader>,
+    /// `None` stands for a start that could not be read.
+    queues: Vec<(QueuePartition, Option<i64>)>,
+    /// The storage ids of the homes whose readers could not be read.
+    pub failed_homes: Vec<u32>,
+    pub problem: Option<String>,
+}
+
+impl Positions {
+    /// `query` is sent to each coordinator range that has not `failed` in this round.
+    pub async fn read(
+        backup: &Backup,
+        catalog: &CatalogState,
+        point: &Point,
+        query: ReaderQuery,
+        failed: &BTreeSet<RangeId>,
+    ) -> Self {
+        let homes = homes_by_range(catalog);
+        let lists = join_all(homes.keys().map(|range| read_readers(backup, *range, query, failed)));
+        let queues = queues_by_range(catalog).into_iter();
+        let queues = join_all(queues.map(|(range, targets)| read_queues(backup, range, targets, failed)));
+        let (lists, queues) = join(lists, queues).await;
+        let mut positions = Self {
+            queues: queues.concat(),
+            ..Self::default()
+        };
+        if positions.failed_queues().next().is_some() {
+            positions.problem = Some("the leader of a queue does not respond".to_owned());
+        }
+        for (homes, list) in homes.values().zip(lists) {
+            if let Err(error) = list.and_then(|list| positions.add_readers(point, homes, list)) {
+                positions.failed_homes.extend(homes.iter().map(|home| home.0));
+                positions.problem = Some(error.to_string());
+            }
+        }
+        positions
+    }
+
+    fn add_readers(&mut self, point: &Point, homes: &BTreeSet<DatabaseId>, list: ReaderList) -> Result<()> {
+        let mut readers = BTreeMap::new();
+        if list.is_all {
+            let saved = point.readers.keys().filter(|(home, _)| homes.contains(home));
+            readers.extend(saved.map(|key| (key.clone(), StoredReader::default())));
+        }
+        for saved in list.readers {
+            let reader = StoredReader::decode(&saved.row).map_err(BackupError::unavailable)?;
+            readers.insert((DatabaseId(saved.database), saved.name), reader);
+        }
+        self.readers.extend(readers);
+        Ok(())
+    }
+
+    /// The partitions with a queue that could not be read.
+    pub fn failed_queues(&self) -> impl Iterator<Item = PartitionLag> {
+        let failed = self.queues.iter().filter(|(_, start)| start.is_none());
+        failed.map(|(target, _)| PartitionLag {
+            topic: target.topic,
+            index: target.index,
+            ..PartitionLag::default()
+        })
+    }
+
+    /// Adds the positions that differ from those of the point. In the `waiting` topics, they only move back.
+    pub fn add_to(self, changes: &mut Manifest, point: &Point, catalog: &CatalogState, waiting: &BTreeSet<TopicId>) {
+        for (key, mut reader) in self.readers {
+            let saved = point.readers.get(&key);
+            reader.positions.retain(|id, position| {
+                if !waiting.contains(&id.topic) {
+                    return true;
+                }
+                let Some(earlier) = saved.and_then(|saved| saved.positions.get(id)) else {
+                    return false;
+                };
+                if earlier.offset <= position.offset {
+                    position.clone_from(earlier);
+                }
+                true
+            });
+            if saved.map_or_else(|| !reader.is_empty(), |saved| *saved != reader) {
+                let (database, name) = key;
+                changes.readers.push(SavedReader {
+                    database: database.0,
+                    name,
+                    row: reader.encode().into(),
+                });
+            }
+        }
+        for (target, start) in self.queues {
+            let topic = target.partition().topic;
+            let Some((queue, start)) = catalog.queue(topic, target.queue()).zip(start) else {
+                continue;
+            };
+            let saved = point.queue_start(queue, target.index);
+            let offset = if waiting.contains(&topic) {
+                start.min(saved)
+            } else {
+                start
+            };
+            // The point forgets the starts of a queue whose declaration changes.
+            if offset != saved || changes.declarations.is_some() {
+                changes.queue_starts.push(QueueStart { target, offset });
+            }
+        }
+    }
+}
+
+fn homes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<DatabaseId>> {
+    let mut homes: BTreeMap<RangeId, BTreeSet<DatabaseId>> = BTreeMap::new();
+    for home in catalog.scopes().map(|home| home.storage_id()) {
+        if let Some(range) = catalog.coordinator_range(home) {
+            homes.entry(range).or_default().insert(home);
+        }
+    }
+    homes
+}
+
+fn queues_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, Vec<QueuePartition>> {
+    let mut targets: BTreeMap<RangeId, Vec<QueuePartition>> = BTreeMap::new();
+    for queue in catalog.queues() {
+        let Some(topic) = catalog.topic_by_id(queue.topic) else {
+            continue;
+        };
+        for index in queue.partitions(topic) {
+            if let Some(range) = topic.partitions.get(index as usize) {
+                targets
+                    .entry(*range)
+                    .or_default()
+                    .push(QueuePartition::new(queue, index));
+            }
+        }
+    }
+    targets
+}
+
+async fn read_readers(
+    backup: &Backup,
+    range: RangeId,
+    query: ReaderQuery,
+    failed: &BTreeSet<RangeId>,
+) -> Result<ReaderList> {
+    if failed.contains(&range) {
+        return Err(BackupError::Unavailable(format!("range {range} does not respond")));
+    }
+    let query = ReaderQuery {
+        range: range.0,
+        ..query
+    };
+    backup.ask(backup.leader_of(range).await?, query).await
+}
+
+/// Leaves out the queues that were dropped.
+async fn read_queues(
+    backup: &Backup,
+    range: RangeId,
+    targets: Vec<QueuePartition>,
+    failed: &BTreeSet<RangeId>,
+) -> Vec<(QueuePartition, Option<i64>)> {
+    let mut windows = Vec::new();
+    if !failed.contains(&range) {
+        let inspected = backup.broker.queues.inspect(&targets, Inspection::default());
+        windows = timeout(SILENCE_TIMEOUT, inspected).await.unwrap_or_default();
+    }
+    let mut windows = windows.into_iter();
+    let starts = targets.into_iter().filter_map(|target| match windows.next() {
+        Some(Ok(window)) => Some((target, Some(window.summary.start))),
+        Some(Err(QueueError::Dropped)) => None,
+        Some(Err(_)) | None => Some((target, None)),
+    });
+    starts.collect()
+}

@@ -1,0 +1,78 @@
+//! Reads the starts of logs for a round, and keeps the records from there on readable until its upload.
+
+use super::source::confirm_leads;
+use crate::Backup;
+use crate::proto::{LogStart, StartList, StartsRequest};
+use parking_lot::Mutex;
+use partition_log::{LogHold, PartitionLog};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::PartitionId;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// The holds end after this time if no upload has taken them.
+const HOLD_TIME: Duration = Duration::from_secs(20);
+
+/// A log whose deleted records can still be read.
+pub(super) struct HeldLog {
+    pub log: Arc<PartitionLog>,
+    pub hold: LogHold,
+}
+
+impl HeldLog {
+    pub fn new(log: Arc<PartitionLog>) -> Self {
+        Self { hold: log.hold(), log }
+    }
+}
+
+/// The holds of the last round on this member.
+#[derive(Default)]
+pub(crate) struct Holds {
+    logs: Mutex<BTreeMap<PartitionId, HeldLog>>,
+    renewed: Notify,
+}
+
+impl Holds {
+    pub(super) fn take(&self) -> BTreeMap<PartitionId, HeldLog> {
+        std::mem::take(&mut self.logs.lock())
+    }
+
+    /// Ends the holds of rounds that were given up. Runs until it is dropped.
+    pub async fn expire(&self) {
+        loop {
+            self.renewed.notified().await;
+            while timeout(HOLD_TIME, self.renewed.notified()).await.is_ok() {}
+            self.take();
+        }
+    }
+}
+
+pub(crate) async fn read_starts(backup: &Backup, request: StartsRequest) -> StartList {
+    let leads = confirm_leads(
+        backup,
+        request.partitions.iter().map(|partition| partition.range).collect(),
+    )
+    .await;
+    let mut list = StartList::default();
+    for (range, lead) in &leads {
+        if let Err(error) = lead {
+            list.failed_ranges.push(*range);
+            list.problem = Some(error.to_string());
+        }
+    }
+    let mut logs = BTreeMap::new();
+    for partition in request.partitions {
+        let Ok(lead) = &leads[&partition.range] else { continue };
+        let held = lead.log(partition.id()).map(HeldLog::new);
+        if lead.still_has(partition.id()) {
+            let start = held.as_ref().map_or(0, |held| held.hold.start().0);
+            list.starts.push(LogStart { partition, start });
+            logs.extend(held.map(|held| (partition.id(), held)));
+        }
+    }
+    *backup.holds.logs.lock() = logs;
+    backup.holds.renewed.notify_one();
+    list
+}

@@ -1,0 +1,133 @@
+//! Reads a partition that this member leads.
+
+use super::holds::HeldLog;
+use super::{TaskError, TaskResult};
+use crate::error::{BackupError, Result};
+use crate::object::Chunk;
+use crate::proto::{PartitionUpdate, UploadTask};
+use crate::{Backup, blocking};
+use broker::{LedRange, encode_clock};
+use futures::future::join_all;
+use partition_log::{Offset, PartitionLog, StampedBatch, UNKNOWN_TIME, decode_chunk};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use storage::ids::RangeId;
+
+const READ_BYTES: usize = 1 << 20;
+
+pub(super) async fn confirm_leads(backup: &Backup, ranges: BTreeSet<u32>) -> BTreeMap<u32, Result<LedRange>> {
+    let leads = join_all(ranges.iter().map(|range| backup.confirm_lead(RangeId(*range)))).await;
+    ranges.into_iter().zip(leads).collect()
+}
+
+/// A partition as its leader has it.
+pub(super) struct Source {
+    pub task: UploadTask,
+    /// The log's offsets after the read barrier.
+    pub offsets: Range<i64>,
+    /// It is unset if the partition has never stored a record.
+    held: Option<Arc<HeldLog>>,
+}
+
+impl Source {
+    /// `earlier`: the hold from the beginning of the round.
+    pub fn new(task: UploadTask, lead: &Result<LedRange>, earlier: Option<HeldLog>) -> Result<Self> {
+        let lead = lead.as_ref().map_err(Clone::clone)?;
+        let held = lead.log(task.partition.id()).map(|log| match earlier {
+            Some(earlier) if Arc::ptr_eq(&earlier.log, &log) => earlier,
+            _ => HeldLog::new(log),
+        });
+        let (start, end) = held.as_ref().map(|held| held.log.bounds()).unwrap_or_default();
+        if !lead.still_has(task.partition.id()) {
+            return Err(BackupError::unavailable("its leader has changed"));
+        }
+        Ok(Self {
+            task,
+            offsets: start.0..end.0,
+            held: held.map(Arc::new),
+        })
+    }
+
+    pub fn log(&self) -> Option<&Arc<PartitionLog>> {
+        self.held.as_ref().map(|held| &held.log)
+    }
+
+    /// Fails if the log has lost the last batch that was saved. Its deletion, compaction or damage does not count.
+    pub async fn check_continues(&self) -> TaskResult<()> {
+        let end = self.task.saved_end;
+        if self.offsets.end < end {
+            return Err(TaskError::Diverged);
+        }
+        if let Some(saved) = self.task.last
+            && let Ok(Some(chunk)) = self.read(end - 1..end, 1).await
+            && let Some(found) = chunk.last
+        {
+            let has_other_time =
+                found.append_ms != saved.append_ms && ![found.append_ms, saved.append_ms].contains(&UNKNOWN_TIME);
+            if chunk.offsets.end != end || found.leader_epoch != saved.leader_epoch || has_other_time {
+                return Err(TaskError::Diverged);
+            }
+        }
+        Ok(())
+    }
+
+    /// An update without runs.
+    pub fn update(&self, replaces: Range<i64>) -> PartitionUpdate {
+        PartitionUpdate {
+            topic: self.task.partition.topic,
+            index: self.task.partition.index,
+            start: self.task.start,
+            replaces_from: replaces.start,
+            replaces_to: replaces.end,
+            runs: Vec::new(),
+            clock: self.log().map(|log| encode_clock(&log.clock())).unwrap_or_default(),
+            compacted_end: self.task.compacted_end,
+        }
+    }
+
+    /// Reads the first batches with these offsets. The chunk begins later if some are deleted, and is `None` if all are.
+    pub async fn read(&self, offsets: Range<i64>, max_bytes: usize) -> Result<Option<Chunk>> {
+        let Some(held) = self.held.clone() else { return Ok(None) };
+        blocking(move || Ok(Chunk::of(&read_intact(&held, offsets, max_bytes)?))).await
+    }
+
+    /// Like [`Self::read`], but reads up to the end of `offsets`. Fails if that takes more than `max_bytes`.
+    pub async fn read_all(&self, mut offsets: Range<i64>, max_bytes: u64) -> Result<Option<Chunk>> {
+        let Some(held) = self.held.clone() else { return Ok(None) };
+        blocking(move || {
+            let mut all = Vec::new();
+            let mut bytes = 0;
+            while !offsets.is_empty() {
+                if bytes > max_bytes {
+                    return Err(BackupError::unavailable("the log has more records than expected"));
+                }
+                let batches = read_intact(&held, offsets.clone(), READ_BYTES)?;
+                let Some(last) = batches.last() else { return Ok(None) };
+                if batches[0].base_offset.0 > offsets.start {
+                    all.clear();
+                }
+                offsets.start = last.last_offset.0 + 1;
+                bytes += batches.iter().map(|batch| batch.rest.len() as u64).sum::<u64>();
+                all.extend(batches);
+            }
+            Ok(Chunk::of(&all))
+        })
+        .await
+    }
+}
+
+/// Fails only if the first batch is damaged, so that all batches before a damaged one are saved.
+fn read_intact(held: &HeldLog, offsets: Range<i64>, max_bytes: usize) -> Result<Vec<StampedBatch>> {
+    let read = |max_bytes| -> io::Result<Vec<StampedBatch>> {
+        let read_chunk = || {
+            held.hold
+                .read_chunk(Offset(offsets.start), Offset(offsets.end), max_bytes)
+        };
+        decode_chunk(held.log.between_rewrites(read_chunk)?)?.1.collect()
+    };
+    read(max_bytes)
+        .or_else(|_| read(1))
+        .map_err(|error| BackupError::Unavailable(format!("offset {} can't be read: {error}", offsets.start)))
+}
