@@ -87,6 +87,7 @@ pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
         None
     };
     members.extend(backup.iter().flat_map(backups::problems));
+    members.extend(backups::missing(rights.state));
     let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
         (Some(_), _) => "down",
         (None, true) => "ok",

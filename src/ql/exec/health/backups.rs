@@ -1,10 +1,10 @@
-//! A backup that is late or damaged, and a restore that makes no progress.
+//! A backup that is missing, late or damaged, and a restore that makes no progress.
 
 use super::{Problem, WARNING};
 use crate::exec::Engine;
 use crate::exec::backups::lag;
 use backup::Status;
-use cluster::catalog::CatalogState;
+use cluster::catalog::{CatalogState, RestoreState};
 
 /// `None` if neither the backup nor a restore runs, or if the catalog's leader does not answer. Other problems report that.
 pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<Status> {
@@ -12,6 +12,18 @@ pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<St
         return None;
     }
     engine.backup.as_ref()?.status().await.ok()
+}
+
+/// A restored store does not continue the backup that it came from, which is easy to forget.
+pub(super) fn missing(catalog: &CatalogState) -> Option<Problem> {
+    let is_restored = catalog
+        .restores()
+        .any(|restore| restore.spec.topic.is_none() && restore.state == RestoreState::Done);
+    (is_restored && catalog.backup_schedule().is_none()).then(|| {
+        let what = "this store was restored, and has no backup".to_owned();
+        let advice = "Restart the members with an unused prefix in --bucket, and run ALTER STORE BACKUP.";
+        Problem::new(WARNING, "backup", what, advice)
+    })
 }
 
 pub(super) fn problems(status: &Status) -> Vec<Problem> {
