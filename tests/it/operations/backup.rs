@@ -1,9 +1,13 @@
 //! The backup and its restores. Here the bucket is a folder.
 //!
+//! * [`deletion`], [`progress`], [`redundancy`]: the rules of rounds and of the bucket;
 //! * [`faults`]: damaged, absent and foreign buckets, an operator's slips, and the cases from other systems;
 //! * [`s3`]: a real S3 server, and the loss of a whole cluster.
 
+mod deletion;
 mod faults;
+mod progress;
+mod redundancy;
 mod s3;
 
 use crate::support::requests::{batch, fetch_one, large, list_offset, produce_one, records, topic_id};

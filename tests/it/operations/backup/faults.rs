@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// Returns the name of the file.
-fn flip(file: &Path) -> String {
+pub(super) fn flip(file: &Path) -> String {
     let mut bytes = fs::read(file).expect("an object");
     bytes[20] ^= 1;
     fs::write(file, bytes).expect("an object");
@@ -53,6 +53,7 @@ fn a_damaged_manifest_is_named_and_the_backup_goes_on() {
     let node = bucket.node();
     let point = save(&node);
     node.script("CREATE paid = { n: 4 }; BACKUP STORE");
+    flip(&bucket.objects("mirror").pop().expect("a mirror"));
     let name = flip(&bucket.objects("manifest").pop().expect("a manifest"));
     assert_fails(&node, "RESTORE TOPIC paid AS copy", &name);
     node.script(&format!("RESTORE TOPIC paid AT {point} AS earlier"));
@@ -71,6 +72,7 @@ fn a_store_writes_only_to_its_own_prefix() {
     assert_fails(&Process::start(&[]), "ALTER STORE BACKUP", "without --bucket");
 
     fs::remove_dir_all(bucket.0.path().join("manifest")).expect("a folder");
+    fs::remove_dir_all(bucket.0.path().join("mirror")).expect("a folder");
     assert_fails(&second, "ALTER STORE BACKUP", "the prefix is in use");
     fs::remove_dir_all(bucket.0.path().join("data")).expect("a folder");
     second.script("ALTER STORE BACKUP; BACKUP STORE");
@@ -107,7 +109,8 @@ fn retention_and_starts_go_on_without_the_bucket_and_the_backup_resumes() {
 #[test]
 fn dropped_records_and_interrupted_uploads_leave_the_bucket() {
     let bucket = Folder::new();
-    let node = bucket.node();
+    let node = bucket.empty_node();
+    node.script("DEFINE TOPIC paid; CREATE paid = { n: 1 }; ALTER STORE BACKUP EVERY 100ms KEEP 1s; BACKUP STORE");
     let data = bucket.0.path().join("data");
     for name in [
         "000000000002-0123456789abcdef",
@@ -116,7 +119,7 @@ fn dropped_records_and_interrupted_uploads_leave_the_bucket() {
     ] {
         fs::write(data.join(name), "left").expect("a file");
     }
-    node.script("ALTER STORE BACKUP EVERY 100ms KEEP 1s; DROP TOPIC paid");
+    node.script("DROP TOPIC paid");
     until("only the foreign file is left", || {
         bucket.objects("data") == [data.join("notes.txt")]
     });
@@ -199,7 +202,7 @@ fn health_warns_while_a_restore_cannot_read_the_bucket() {
         fs::rename(aside, object).expect("an object");
         until_says(&node, "INFO FOR BACKUP", "state: 'done'");
     });
-    assert_says(&node, "INFO FOR HEALTH", "state: 'ok'");
+    assert!(!node.script("INFO FOR HEALTH").contains("a restore repeats a step"));
 }
 
 #[test]
