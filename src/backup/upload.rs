@@ -152,14 +152,16 @@ impl Upload<'_> {
                     let has_diverged = matches!(error, TaskError::Diverged);
                     uploaded.note_failure(context, partition, Some(end), error);
                     let must_be_complete = update.is_whole() && !update.is_forced();
-                    !has_diverged && !must_be_complete
+                    !has_diverged && !must_be_complete && !planted::has(Bug::DiscardsProgress)
                 }
             };
             if counts {
                 uploaded.updates.push(update);
             }
         }
-        self.packer.delete_unused(&uploaded.updates).await;
+        if !planted::has(Bug::DiscardsProgress) {
+            self.packer.delete_unused(&uploaded.updates).await;
+        }
     }
 
     async fn copy(&mut self, source: &mut Source, update: &mut PartitionUpdate) -> TaskResult<()> {
