@@ -2,7 +2,13 @@
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=../../proto");
-    let files = protox::compile(["tessaridb/backup/v1/requests.proto"], ["../../proto"])?;
+    let files = protox::compile(
+        [
+            "tessaridb/backup/v1/requests.proto",
+            "tessaridb/declarations/v1/declarations.proto",
+        ],
+        ["../../proto"],
+    )?;
     tonic_prost_build::configure()
         .bytes(".tessaridb.backup.v1")
         .btree_map(".")

@@ -13,6 +13,7 @@ mod bucket;
 mod chain;
 mod check;
 mod cleanup;
+mod declarations;
 mod error;
 mod expiry;
 mod history;

@@ -52,6 +52,12 @@ pub enum SettingValue {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Deref)]
 pub struct GroupSettings(pub(super) BTreeMap<GroupSetting, SettingValue>);
 
+impl FromIterator<(GroupSetting, SettingValue)> for GroupSettings {
+    fn from_iter<I: IntoIterator<Item = (GroupSetting, SettingValue)>>(settings: I) -> Self {
+        Self(settings.into_iter().collect())
+    }
+}
+
 impl GroupSettings {
     /// The value of a numeric setting, if it is set.
     pub fn number(&self, setting: GroupSetting) -> Option<u32> {

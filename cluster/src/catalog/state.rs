@@ -43,7 +43,7 @@ pub use kept::KeptTopic;
 pub use pool::MAX_REPLICAS;
 pub(crate) use racks::Candidate;
 pub(super) use rows::Rows;
-pub use saved::SavedCatalog;
+pub use saved::{SavedCatalog, SavedRows};
 
 /// Most partitions one topic may have.
 pub const MAX_PARTITIONS: u32 = 100_000;

@@ -132,7 +132,7 @@ impl DeclaredQueues {
         }
     }
 
-    fn insert(&mut self, queue: Arc<Queue>) {
+    pub(super) fn insert(&mut self, queue: Arc<Queue>) {
         self.charges.add(charge(&queue));
         self.by_name.insert(name_key(&queue), queue.clone());
         self.by_id.insert((queue.topic, queue.id), queue);

@@ -1,15 +1,80 @@
 //! The part of the catalog that a backup holds.
 
 use super::{CatalogState, NextIds, Rows};
-use crate::catalog::model::{Scope, Topic};
+use crate::catalog::group_settings::GroupSettings;
+use crate::catalog::model::{Database, Namespace, Scope, Topic, User};
+use crate::catalog::queues::Queue;
+use crate::catalog::quotas::{QuotaEntity, QuotaRates};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use storage::ids::RangeId;
+use uuid::Uuid;
 
 /// The declarations of a store, without its members, ranges and sign-ins. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, derive_more::Deref)]
 #[serde(from = "Rows", into = "Rows")]
 #[deref(forward)]
 pub struct SavedCatalog(Arc<CatalogState>);
+
+/// The content of a [`SavedCatalog`], without indexes.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs)]
+pub struct SavedRows {
+    pub store: Option<Uuid>,
+    pub default_retain_ms: Option<u64>,
+    pub namespaces: Vec<Namespace>,
+    pub databases: Vec<Database>,
+    pub topics: Vec<Topic>,
+    pub group_settings: Vec<((Scope, String), GroupSettings)>,
+    pub queues: Vec<Queue>,
+    pub users: Vec<User>,
+    pub quotas: Vec<(QuotaEntity, QuotaRates)>,
+    pub next_topic: u64,
+    pub next_producer_id: i64,
+}
+
+/// Clears the fields that only the saved store can use, such as its ranges. So a split changes no saved declaration.
+impl From<SavedRows> for SavedCatalog {
+    fn from(rows: SavedRows) -> Self {
+        let mut state = CatalogState {
+            store: rows.store,
+            default_retain_ms: rows.default_retain_ms,
+            group_settings: rows.group_settings.into_iter().collect(),
+            quotas: rows.quotas.into_iter().collect(),
+            next: NextIds {
+                topic: rows.next_topic,
+                producer_id: rows.next_producer_id,
+                ..NextIds::default()
+            },
+            ..CatalogState::default()
+        };
+        for mut row in rows.namespaces {
+            row.coordinator = RangeId::default();
+            state.namespaces.insert(row.name.clone(), Arc::new(row));
+        }
+        for row in rows.databases {
+            state.databases.insert((row.namespace, row.name.clone()), Arc::new(row));
+        }
+        for mut row in rows.topics {
+            row.partitions.fill(RangeId::default());
+            row.previous = None;
+            row.restored_from = None;
+            state.topics.insert((row.database, row.name.clone()), Arc::new(row));
+        }
+        for row in rows.queues {
+            state.queues.insert(Arc::new(row));
+        }
+        for row in rows.users {
+            state.users.insert(row.name.clone(), Arc::new(row));
+        }
+        // This builds the indexes.
+        Rows::from(&state).into()
+    }
+}
+
+fn copies<'r, T: Clone + 'r>(rows: impl Iterator<Item = &'r Arc<T>>) -> Vec<T> {
+    rows.map(|row| T::clone(row)).collect()
+}
 
 impl From<Rows> for SavedCatalog {
     fn from(rows: Rows) -> Self {
@@ -51,18 +116,24 @@ impl SavedCatalog {
 impl CatalogState {
     /// What a backup holds of this state.
     pub fn to_saved(&self) -> SavedCatalog {
+        self.saved_rows().into()
+    }
+
+    /// The rows of [`Self::to_saved`]. Topics that are being restored are left out.
+    pub fn saved_rows(&self) -> SavedRows {
         // The pattern has no `..`, so that a new field needs a decision here.
         let Self {
             store,
             default_retain_ms,
             namespaces,
             databases,
-            topics,
             group_settings,
-            queues,
             users,
             quotas,
             next,
+            // Their accessors list these.
+            topics: _,
+            queues: _,
             // A restored store has its own members, ranges, backup and history.
             incarnation: _,
             store_version: _,
@@ -89,25 +160,19 @@ impl CatalogState {
             avoided: _,
             avoided_ranges: _,
         } = self;
-        let state = Self {
+        SavedRows {
             store: *store,
             default_retain_ms: *default_retain_ms,
-            namespaces: namespaces.clone(),
-            databases: databases.clone(),
-            topics: topics.clone(),
-            group_settings: group_settings.clone(),
-            queues: queues.clone(),
-            users: users.clone(),
-            quotas: quotas.clone(),
-            next: NextIds {
-                topic: next.topic,
-                producer_id: next.producer_id,
-                ..NextIds::default()
-            },
-            ..Self::default()
-        };
-        // This builds the indexes.
-        Rows::from(&state).into()
+            namespaces: copies(namespaces.values()),
+            databases: copies(databases.values()),
+            topics: copies(self.topics()),
+            group_settings: group_settings.clone().into_iter().collect(),
+            queues: copies(self.queues()),
+            users: copies(users.values()),
+            quotas: quotas.clone().into_iter().collect(),
+            next_topic: next.topic,
+            next_producer_id: next.producer_id,
+        }
     }
 
     /// Whether this state can have followed `earlier`. That is false for a store that was set back to an old folder.
