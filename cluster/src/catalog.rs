@@ -25,6 +25,7 @@ mod moves;
 mod names;
 mod queues;
 mod quotas;
+mod restore_report;
 mod sign_ins;
 mod space_use;
 mod state;
@@ -47,13 +48,15 @@ pub use member::{
     Roles, check_rack,
 };
 pub use model::{
-    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, Role, Scope, Split, Topic, User,
+    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, RestoreSource, Role, Scope, Split, Topic,
+    User,
 };
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
+pub use restore_report::{LackingOffsets, RestoreReport};
 pub use sign_ins::{Guess, KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES, WrongPasswords};
-pub use state::{CatalogState, KeptTopic, MAX_DECLARED_BYTES, MAX_PARTITIONS, MAX_REPLICAS, SavedCatalog};
+pub use state::{CatalogState, KeptTopic, MAX_DECLARED_BYTES, MAX_PARTITIONS, MAX_REPLICAS, SavedCatalog, SavedRows};
 
 pub(crate) use state::Candidate;

@@ -1,7 +1,10 @@
 //! What the catalog knows of the backup: its schedule, and the restores. The bucket's address and keys are not here.
 
 use super::command::CatalogCommand;
+use super::group_settings::GroupSettings;
+use super::model::Scope;
 use super::queues::Queue;
+use super::restore_report::RestoreReport;
 use super::state::{CatalogState, KeptTopic, SavedCatalog};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -59,8 +62,8 @@ pub struct RestoreSpec {
 pub enum RestoreState {
     /// It runs, or waits for earlier ones.
     Running,
-    /// Its topics are served. The texts name records that were left out.
-    Done(Vec<String>),
+    /// Its topics are served.
+    Done,
     /// Its topics were dropped, for this reason.
     Failed(String),
 }
@@ -74,6 +77,8 @@ pub struct Restore {
     pub topics: Vec<(TopicId, TopicId)>,
     /// How far it is.
     pub state: RestoreState,
+    /// What it does not bring back as it was.
+    pub report: RestoreReport,
 }
 
 /// A change of the schedule or of a restore.
@@ -86,15 +91,22 @@ pub enum BackupCommand {
     /// Starts, changes or stops the backup.
     Schedule(Option<BackupSchedule>),
     /// Declares the namespaces, databases and topics of `saved`. The topics are not served yet.
-    BeginRestore { spec: RestoreSpec, saved: SavedCatalog },
+    BeginRestore {
+        spec: RestoreSpec,
+        saved: SavedCatalog,
+        report: RestoreReport,
+    },
+    /// Notes the offsets of damaged objects, before the restore fills them with gaps.
+    SkipDamaged { id: Uuid, report: RestoreReport },
     /// Serves the topics of a restore. Adds the users, quotas and settings of `saved`, as far as they are missing.
     FinishRestore {
         id: Uuid,
         saved: SavedCatalog,
         /// The queues of the restored topics. They begin with their first unfinished records.
-        #[serde(default)]
         queues: Vec<Queue>,
-        skipped: Vec<String>,
+        /// The settings of groups, by their homes in this store.
+        groups: Vec<((Scope, String), GroupSettings)>,
+        report: RestoreReport,
     },
     /// Ends a restore, and drops its topics.
     AbortRestore { id: Uuid, why: String },

@@ -55,6 +55,11 @@ impl Catalog {
         self.shared.stop.cancel();
     }
 
+    /// The free space of this node's disk.
+    pub fn disk_space(&self) -> storage::wal::Space {
+        self.range.space()
+    }
+
     /// The current state. Never blocks; the returned view does not change.
     pub fn view(&self) -> Arc<CatalogState> {
         self.shared.view.load_full()

@@ -95,6 +95,20 @@ pub struct Topic {
     /// Set while a restore fills it. Its name is taken, but it can be found only by [`Self::id`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restoring: bool,
+    /// Set if it was restored from this store's backup. The backup then uses the saved objects for this topic, too.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restored_from: Option<RestoreSource>,
+}
+
+/// A topic in a restore point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreSource {
+    /// The number of the point's manifest.
+    pub manifest: u64,
+    /// The checksum of that manifest.
+    pub checksum: u32,
+    /// The id of the topic in the point.
+    pub topic: TopicId,
 }
 
 /// A dropped topic whose clients continue with the next topic of its name.

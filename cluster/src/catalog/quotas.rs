@@ -82,6 +82,11 @@ impl CatalogState {
         self.quotas.iter()
     }
 
+    /// The quotas of exactly this entity.
+    pub fn quotas_of(&self, entity: &QuotaEntity) -> Option<&QuotaRates> {
+        self.quotas.get(entity)
+    }
+
     /// Whether any entity has a quota.
     pub fn has_quotas(&self) -> bool {
         !self.quotas.is_empty()

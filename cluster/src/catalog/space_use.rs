@@ -43,8 +43,10 @@ impl CatalogCommand {
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
                 BackupCommand::Schedule(_) | BackupCommand::NotePoint(_) => SpaceUse::Upkeep,
-                BackupCommand::BeginRestore { .. } | BackupCommand::FinishRestore { .. } => SpaceUse::Growth,
                 BackupCommand::AbortRestore { .. } | BackupCommand::Release(_) => SpaceUse::Deletion,
+                BackupCommand::BeginRestore { .. }
+                | BackupCommand::SkipDamaged { .. }
+                | BackupCommand::FinishRestore { .. } => SpaceUse::Growth,
             },
             Self::AlterTopic { changes, .. } => topic_space_use(changes),
             Self::OnBehalfOf { command, .. }

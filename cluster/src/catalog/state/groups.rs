@@ -66,6 +66,11 @@ impl CatalogState {
         found.cloned().unwrap_or_default()
     }
 
+    /// The home and the id of each group that has settings.
+    pub fn groups_with_settings(&self) -> impl Iterator<Item = &(Scope, String)> {
+        self.group_settings.keys()
+    }
+
     /// Settings are charged to the group's home, like declarations.
     pub(super) fn alter_group(
         &mut self,

@@ -4,11 +4,13 @@
 
 use super::CatalogState;
 use crate::catalog::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
-use crate::catalog::command::{CatalogCommand, UserRef};
+use crate::catalog::command::CatalogCommand;
 use crate::catalog::error::{CatalogError, ObjectKind};
-use crate::catalog::grants::{Grant, Resource, ResourceKind};
-use crate::catalog::model::{Topic, User};
+use crate::catalog::group_settings::GroupSettings;
+use crate::catalog::model::{RestoreSource, Scope, Topic, User};
 use crate::catalog::names::check_name;
+use crate::catalog::queues::Queue;
+use crate::catalog::restore_report::RestoreReport;
 use std::sync::Arc;
 use storage::ids::{TopicId, UserId};
 use uuid::Uuid;
@@ -28,21 +30,26 @@ impl CatalogState {
                 }
             }
             BackupCommand::Release(topics) => self.release_kept(|kept| topics.contains(&kept.topic.id)),
-            BackupCommand::BeginRestore { spec, saved } => self.begin_restore(spec, &saved)?,
+            BackupCommand::BeginRestore { spec, saved, report } => self.begin_restore(spec, &saved, report)?,
+            BackupCommand::SkipDamaged { id, report } => {
+                if let Some(restore) = self.add_to_report(id, report) {
+                    // The backup must not continue with objects that the topics do not match.
+                    self.change_restored(&restore, |topic| topic.restored_from = None)?;
+                }
+            }
             BackupCommand::FinishRestore {
                 id,
                 saved,
                 queues,
-                skipped,
+                groups,
+                report,
             } => {
-                if let Some(restore) = self.end_restore(id, RestoreState::Done(skipped)) {
+                self.add_to_report(id, report);
+                if let Some(restore) = self.end_restore(id, RestoreState::Done) {
                     self.restore_users(&saved);
                     self.restore_settings(&saved);
-                    for mut queue in queues {
-                        queue.account = self.queue_account(&queue);
-                        self.queues.add(queue);
-                    }
-                    self.serve_restored(&restore)?;
+                    self.restore_groups(groups, queues);
+                    self.change_restored(&restore, |topic| topic.is_restoring = false)?;
                 }
             }
             BackupCommand::AbortRestore { id, why } => {
@@ -56,7 +63,7 @@ impl CatalogState {
         Ok(())
     }
 
-    fn begin_restore(&mut self, spec: RestoreSpec, saved: &Self) -> Result<(), CatalogError> {
+    fn begin_restore(&mut self, spec: RestoreSpec, saved: &Self, report: RestoreReport) -> Result<(), CatalogError> {
         if self.restores().any(|restore| restore.spec.id == spec.id) {
             return Ok(());
         }
@@ -84,10 +91,20 @@ impl CatalogState {
         self.restore_containers(saved)?;
         let mut topics = Vec::new();
         for topic in saved.topics() {
-            topics.push((topic.id, self.declare_restored(topic, &spec)?));
+            let source = (saved.store == self.store).then_some(RestoreSource {
+                manifest: spec.manifest,
+                checksum: spec.checksum,
+                topic: topic.id,
+            });
+            topics.push((topic.id, self.declare_restored(topic, &spec, source)?));
         }
         let state = RestoreState::Running;
-        self.backup.restores.push(Arc::new(Restore { spec, topics, state }));
+        self.backup.restores.push(Arc::new(Restore {
+            spec,
+            topics,
+            state,
+            report,
+        }));
         Ok(())
     }
 
@@ -114,7 +131,12 @@ impl CatalogState {
         self.apply_command(CatalogCommand::Batch(commands)).map(drop)
     }
 
-    fn declare_restored(&mut self, saved: &Topic, spec: &RestoreSpec) -> Result<TopicId, CatalogError> {
+    fn declare_restored(
+        &mut self,
+        saved: &Topic,
+        spec: &RestoreSpec,
+        source: Option<RestoreSource>,
+    ) -> Result<TopicId, CatalogError> {
         check_name(ObjectKind::Topic, &saved.name)?;
         self.define_if_missing(&saved.namespace_name, &saved.database_name)?;
         let database = self.find_database(&saved.namespace_name, &saved.database_name)?.clone();
@@ -130,6 +152,7 @@ impl CatalogState {
             database: database.id,
             partitions: Vec::new(),
             is_restoring: true,
+            restored_from: source,
             ..saved.clone()
         };
         self.next.topic += 1;
@@ -148,42 +171,51 @@ impl CatalogState {
         Ok(self.put_topic(topic).id)
     }
 
+    fn running_restore(&mut self, id: Uuid) -> Option<&mut Arc<Restore>> {
+        let mut restores = self.backup.restores.iter_mut();
+        restores.find(|restore| restore.spec.id == id && restore.state == RestoreState::Running)
+    }
+
+    /// Returns the restore. `None` if it does not run.
+    fn add_to_report(&mut self, id: Uuid, report: RestoreReport) -> Option<Arc<Restore>> {
+        let restore = self.running_restore(id)?;
+        Arc::make_mut(restore).report.add(report);
+        Some(restore.clone())
+    }
+
     /// Returns the restore as it was. `None` if it does not run.
     fn end_restore(&mut self, id: Uuid, state: RestoreState) -> Option<Arc<Restore>> {
-        let mut restores = self.backup.restores.iter_mut();
-        let restore = restores.find(|restore| restore.spec.id == id && restore.state == RestoreState::Running)?;
+        let restore = self.running_restore(id)?;
         let ended = Restore {
             spec: restore.spec.clone(),
             topics: Vec::new(),
             state,
+            report: restore.report.clone(),
         };
         Some(std::mem::replace(restore, Arc::new(ended)))
     }
 
-    fn serve_restored(&mut self, restore: &Restore) -> Result<(), CatalogError> {
+    fn change_restored(&mut self, restore: &Restore, change: fn(&mut Topic)) -> Result<(), CatalogError> {
         for (_, id) in &restore.topics {
-            let topic = Topic {
-                is_restoring: false,
-                ..Topic::clone(self.find_topic(*id)?)
-            };
-            let name = self.put_topic(topic).full_name();
-            if let Some(original) = &restore.spec.topic
-                && *original != name
-            {
-                self.copy_grants(original, &name);
-            }
+            let mut topic = Topic::clone(self.find_topic(*id)?);
+            change(&mut topic);
+            self.put_topic(topic);
         }
         Ok(())
     }
 
-    /// Grants outlive their topics. The present ones are copied, because the saved ones may have been revoked.
-    fn copy_grants(&mut self, from: &str, to: &str) {
-        let original = Resource::named(ResourceKind::Topic, from);
-        for user in self.users.clone().values() {
-            for grant in user.grants.iter().filter(|grant| grant.resource == original) {
-                let copy = Grant::new(grant.operation, Resource::named(ResourceKind::Topic, to));
-                // The new name may lie outside the user's scope.
-                let _ = self.grant(&UserRef::from(&**user), copy);
+    /// A home that was dropped since the command was proposed takes its groups with it.
+    fn restore_groups(&mut self, groups: Vec<((Scope, String), GroupSettings)>, queues: Vec<Queue>) {
+        for (key, settings) in groups {
+            if self.has_scope(key.0) && !self.group_settings.contains_key(&key) {
+                self.charges.add(self.row_charge(key.0, &(&key, &settings)));
+                self.group_settings.insert(key, settings);
+            }
+        }
+        for mut queue in queues {
+            if queue.share_home().is_none_or(|home| self.has_scope(home)) {
+                queue.account = self.queue_account(&queue);
+                self.queues.add(queue);
             }
         }
     }
@@ -213,12 +245,12 @@ impl CatalogState {
         let Self {
             default_retain_ms,
             quotas,
-            group_settings,
             // Other steps of the restore use these.
             store: _,
             namespaces: _,
             databases: _,
             topics: _,
+            group_settings: _,
             queues: _,
             users: _,
             next: _,
@@ -251,16 +283,6 @@ impl CatalogState {
         self.default_retain_ms = self.default_retain_ms.or(*default_retain_ms);
         for (entity, rates) in quotas {
             self.quotas.entry(entity.clone()).or_insert_with(|| rates.clone());
-        }
-        for ((scope, group), settings) in group_settings {
-            let Some(scope) = self.same_scope(saved, *scope) else {
-                continue;
-            };
-            let key = (scope, group.clone());
-            if !self.group_settings.contains_key(&key) {
-                self.charges.add(self.row_charge(scope, &(&key, settings)));
-                self.group_settings.insert(key, settings.clone());
-            }
         }
     }
 }

@@ -80,6 +80,7 @@ impl CatalogState {
             created_ms: now_ms,
             previous: None,
             is_restoring: false,
+            restored_from: None,
         };
         self.place_new_topic(&mut topic, spec.partitions);
         self.check_room_for(&topic)?;
