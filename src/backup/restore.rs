@@ -7,8 +7,12 @@
 //!
 //! Each step may be repeated, so the next leader of the catalog simply begins again. It skips the records that are stored.
 
+mod differences;
+mod download;
+mod order;
 mod readers;
 mod records;
+mod space;
 
 use crate::error::{BackupError, Result, within};
 use crate::history::{History, ReadPoint, datetime, read_point};
@@ -16,8 +20,9 @@ use crate::manifest::{MANIFESTS, manifest_name};
 use crate::point::Point;
 use crate::status::RestoreProgress;
 use crate::{Backup, RETRY_DELAY};
-use cluster::catalog::{BackupCommand, Restore, RestoreSpec, SavedCatalog, Topic};
+use cluster::catalog::{BackupCommand, Restore, RestoreReport, RestoreSpec, SavedCatalog, Scope, Topic};
 use futures::FutureExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -52,6 +57,10 @@ pub struct RestorePlan {
     pub command: BackupCommand,
     /// The last point of an earlier topic with the same name. A client may have created the dropped topic anew.
     pub earlier_topic_ms: Option<i64>,
+    /// The full names that the topics get.
+    pub topics: BTreeSet<String>,
+    /// The home and the id of each consumer group that is set back. A copy under another name sets no group back.
+    pub groups: BTreeSet<(Scope, String)>,
 }
 
 /// The names of a topic: namespace, database and its own.
@@ -74,7 +83,7 @@ impl Backup {
     /// Finds the point of a restore. Changes nothing.
     ///
     /// # Errors
-    /// The bucket has no such point or topic, or can't be read.
+    /// The bucket has no such point or topic, or can't be read. A copy would use up a storage quota.
     pub async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan> {
         let history = History::read(self.bucket()?).await?;
         let min_term = history.last_header.term + TERM_MARGIN;
@@ -84,9 +93,15 @@ impl Backup {
             read.check()?;
         }
         let time_ms = read.point.header.time_ms;
-        let point_ms = match read.complete_ms() {
-            Err(_) if request.skips_damaged && read.id.number > 0 => time_ms,
-            complete => complete?,
+        let topic = request.topic.as_ref().and_then(|names| names.find(&read.point));
+        // The restore of one topic does not depend on others that lag.
+        let complete_ms = topic
+            .and_then(|topic| read.point.complete_ms(topic))
+            .or(read.point.header.complete_ms);
+        let point_ms = match complete_ms {
+            Some(complete_ms) => complete_ms,
+            None if request.skips_damaged && read.id.number > 0 => time_ms,
+            None => read.complete_ms()?,
         };
         let spec = RestoreSpec {
             id: Uuid::new_v4(),
@@ -94,12 +109,23 @@ impl Backup {
             manifest: read.id.number,
             checksum: read.id.checksum,
             point_ms,
-            partial_ms: (read.point.header.complete_ms != Some(time_ms)).then_some(time_ms),
+            partial_ms: (complete_ms != Some(time_ms)).then_some(time_ms),
             min_term,
             min_producer_id,
             skips_damaged: request.skips_damaged,
         };
         let saved = declarations(&read.point, request)?;
+        let topics = topic.map_or_else(|| read.point.declarations.topics().collect(), |topic| vec![topic]);
+        let report = differences::of_point(&read, &topics);
+        let ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
+        let groups = match &request.topic {
+            Some(copy) if copy.from != copy.to => {
+                let partitions = read.point.partitions.iter().filter(|(id, _)| ids.contains(&id.topic));
+                space::check_quotas(self, &copy.to, partitions.map(|(_, partition)| partition.bytes()).sum())?;
+                BTreeSet::new()
+            }
+            _ => readers::groups_in(&read.point, &ids, &self.broker.catalog().view()),
+        };
         let earlier = read
             .point
             .dropped
@@ -108,7 +134,9 @@ impl Backup {
         Ok(RestorePlan {
             id: spec.id,
             earlier_topic_ms: earlier.map(|dropped| dropped.time_ms),
-            command: BackupCommand::BeginRestore { spec, saved },
+            topics: saved.topics().map(|topic| topic.full_name()).collect(),
+            groups,
+            command: BackupCommand::BeginRestore { spec, saved, report },
         })
     }
 
@@ -134,6 +162,11 @@ impl Backup {
         } else {
             None
         }
+    }
+
+    async fn propose_step(&self, command: BackupCommand) -> Result<()> {
+        let proposed = self.broker.catalog().propose(command.into());
+        within(COMMAND_TIMEOUT, "the catalog", proposed).await.map(drop)
     }
 
     /// Repeats a step of a restore while it fails for a reason that may pass. The end of the restore ends this.
@@ -189,7 +222,7 @@ pub(crate) async fn run(backup: Arc<Backup>) {
     }
 }
 
-async fn carry_out(backup: &Backup, restore: &Restore) {
+async fn carry_out(backup: &Arc<Backup>, restore: &Restore) {
     let id = restore.spec.id;
     tracing::info!(%id, topics = restore.topics.len(), point = datetime(restore.spec.point_ms), "restoring from the backup");
     let last = fill(backup, restore).await.unwrap_or_else(|error| {
@@ -199,15 +232,8 @@ async fn carry_out(backup: &Backup, restore: &Restore) {
             why: error.to_string(),
         }
     });
-    let propose = || {
-        within(
-            COMMAND_TIMEOUT,
-            "the catalog",
-            backup.broker.catalog().propose(last.clone().into()),
-        )
-    };
     // All its errors are repeated.
-    let _ = backup.repeat(propose).await;
+    let _ = backup.repeat(|| backup.propose_step(last.clone())).await;
 }
 
 /// A member whose bucket is missing or empty does not end the restore. An operator can mend that.
@@ -226,11 +252,13 @@ async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<Point> {
 }
 
 /// Stores records and positions. Returns the command that ends the restore.
-async fn fill(backup: &Backup, restore: &Restore) -> Result<BackupCommand> {
+async fn fill(backup: &Arc<Backup>, restore: &Restore) -> Result<BackupCommand> {
     let spec = &restore.spec;
     let point = &backup.repeat(|| read_source(backup, spec)).await?;
-    let skipped = records::restore(backup, restore, point).await?;
-    let queues = backup.repeat(|| readers::restore(backup, restore, point)).await?;
+    records::restore(backup, restore, point).boxed().await?;
+    let groups = backup.repeat(|| readers::restore(backup, restore, point)).await?;
+    let mut differences = differences::of_declarations(restore, &point.declarations, &backup.broker.catalog().view());
+    differences.extend(groups.differences);
     let saved = match spec.topic {
         None => point.declarations.with_topics(std::iter::empty()),
         Some(_) => SavedCatalog::default(),
@@ -238,7 +266,8 @@ async fn fill(backup: &Backup, restore: &Restore) -> Result<BackupCommand> {
     Ok(BackupCommand::FinishRestore {
         id: spec.id,
         saved,
-        queues,
-        skipped,
+        queues: groups.queues,
+        groups: groups.settings.into_iter().collect(),
+        report: RestoreReport::new(Vec::new(), differences),
     })
 }

@@ -1,42 +1,42 @@
-//! Gives readers, consumer groups and queues their positions in the topics of a restore.
+//! Gives readers, consumer groups and queues their positions and settings in the topics of a restore.
 
 use super::COMMAND_TIMEOUT;
+use super::differences::group_name;
 use crate::Backup;
 use crate::error::{Result, within};
 use crate::point::{Point, SavedPartition};
 use broker::{Position, StoredReader};
-use cluster::catalog::{Account, CatalogState, Queue, QueueKind, Restore, Scope, Topic};
+use cluster::catalog::{
+    Account, CatalogState, DeadLetterTopic, GroupSettings, Queue, QueueKind, Restore, Scope, SettingValue, Topic,
+};
 use consumer_groups::group_of_reader;
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{PartitionId, TopicId, UserId};
 
 const PARALLEL_READERS: usize = 256;
 
-/// Returns the queues.
-pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<Vec<Queue>> {
+/// What the catalog gets at the end of a restore, with the ids of the store.
+#[derive(Default)]
+pub(super) struct RestoredGroups {
+    pub queues: Vec<Queue>,
+    pub settings: BTreeMap<(Scope, String), GroupSettings>,
+    pub differences: Vec<String>,
+}
+
+/// Stores the positions.
+pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<RestoredGroups> {
     let catalog = backup.broker.catalog().view();
-    let users = point
-        .declarations
-        .users()
-        .filter_map(|saved| Some((saved.id, catalog.user(&saved.name)?.id)));
-    let mapping = Mapping {
-        point,
-        catalog: &catalog,
-        topics: restore.topics.iter().copied().collect(),
-        users: users.collect(),
-    };
+    let mut mapping = Mapping::new(restore, point, &catalog);
     let mut running = FuturesUnordered::new();
     for ((saved_database, name), reader) in &point.readers {
-        let positions = mapping.positions(reader, backup.broker.now_ms());
-        let mut saved_topics = reader.positions.keys().map(|id| id.topic);
-        let Some((saved_topic, topic)) = saved_topics.find_map(|id| Some((id, mapping.topic(id)?))) else {
+        let Some(topic) = reader.positions.keys().find_map(|id| mapping.topic(id.topic)) else {
             continue;
         };
         let home = match group_of_reader(name) {
-            Some(group) => mapping.home(group, Scope::of_storage_id(*saved_database), saved_topic),
-            None => Some(Scope::Database(topic.database)),
+            Some(group) => mapping.add_group(group, Scope::of_storage_id(*saved_database), Some(topic)),
+            None => Some(Scope::Database(topic.now.database)),
         };
         let Some(database) = home.map(Scope::storage_id) else {
             continue;
@@ -44,39 +44,91 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -
         if running.len() == PARALLEL_READERS {
             running.try_next().await?;
         }
-        let stored =
-            backup
-                .broker
-                .archive
-                .restore_positions(database, name.clone(), mapping.account(reader.account), positions);
+        let positions = mapping.positions(name, reader, backup.broker.now_ms());
+        let account = mapping.account(reader.account);
+        let stored = backup
+            .broker
+            .archive
+            .restore_positions(database, name.clone(), account, positions);
         running.push(within(COMMAND_TIMEOUT, name, stored));
     }
     running.try_collect::<()>().await?;
-    let queues = point
-        .declarations
-        .queues()
-        .filter_map(|saved| mapping.queue(saved))
-        .collect();
-    Ok(queues)
+    for saved in point.declarations.queues() {
+        let queue = mapping.queue(saved);
+        mapping.restored.queues.extend(queue);
+    }
+    if mapping.is_whole_store {
+        for (home, group) in point.declarations.groups_with_settings() {
+            mapping.add_group(group, *home, None);
+        }
+    }
+    Ok(mapping.restored)
 }
 
-/// Translates the ids of a point to those of the store.
+/// The consumer groups that have positions in some topics of a point, with their homes in `catalog`.
+pub(super) fn groups_in(
+    point: &Point,
+    topics: &BTreeSet<TopicId>,
+    catalog: &CatalogState,
+) -> BTreeSet<(Scope, String)> {
+    let mut groups = BTreeSet::new();
+    for ((database, name), reader) in &point.readers {
+        if let Some(group) = group_of_reader(name)
+            && reader.positions.keys().any(|id| topics.contains(&id.topic))
+            && let Some(home) = catalog.same_scope(&point.declarations, Scope::of_storage_id(*database))
+        {
+            groups.insert((home, group.to_owned()));
+        }
+    }
+    groups
+}
+
+/// A topic in the point, and in the store.
+#[derive(Clone, Copy)]
+struct TopicPair<'r> {
+    before: &'r Topic,
+    now: &'r Topic,
+}
+
+/// Translates the ids of a point to those of the store, and notes what changes on the way.
 struct Mapping<'r> {
     point: &'r Point,
     catalog: &'r CatalogState,
+    is_whole_store: bool,
     topics: BTreeMap<TopicId, TopicId>,
     users: BTreeMap<UserId, UserId>,
+    restored: RestoredGroups,
 }
 
-impl Mapping<'_> {
+impl<'r> Mapping<'r> {
+    fn new(restore: &Restore, point: &'r Point, catalog: &'r CatalogState) -> Self {
+        let users = point
+            .declarations
+            .users()
+            .filter_map(|saved| Some((saved.id, catalog.user(&saved.name)?.id)));
+        Self {
+            point,
+            catalog,
+            is_whole_store: restore.spec.topic.is_none(),
+            topics: restore.topics.iter().copied().collect(),
+            users: users.collect(),
+            restored: RestoredGroups::default(),
+        }
+    }
+
+    fn note(&mut self, difference: String) {
+        self.restored.differences.push(difference);
+    }
+
     fn scope(&self, saved: Scope) -> Option<Scope> {
         self.catalog.same_scope(&self.point.declarations, saved)
     }
 
-    fn topic(&self, saved: TopicId) -> Option<&Topic> {
-        self.catalog
-            .topic_by_id(*self.topics.get(&saved)?)
-            .map(|topic| &**topic)
+    fn topic(&self, saved: TopicId) -> Option<TopicPair<'r>> {
+        Some(TopicPair {
+            before: self.point.declarations.topic_by_id(saved)?.as_ref(),
+            now: self.catalog.topic_by_id(*self.topics.get(&saved)?)?.as_ref(),
+        })
     }
 
     /// The tenant pays in place of a user that the store does not have yet.
@@ -94,73 +146,146 @@ impl Mapping<'_> {
         }
     }
 
-    /// They count as committed now, so that they do not expire at once.
-    fn positions(&self, reader: &StoredReader, now_ms: i64) -> Vec<(PartitionId, Position)> {
+    fn end(&self, topic: TopicPair<'_>, index: u32) -> i64 {
+        let id = PartitionId::new(topic.before.id.0, index);
+        self.point.partitions.get(&id).map_or(0, SavedPartition::end)
+    }
+
+    /// A reader beyond the end of its partition would skip new records.
+    fn limit_to_end(&mut self, reader: &str, topic: TopicPair<'_>, index: u32, offset: i64) -> i64 {
+        let end = self.end(topic, index);
+        if offset > end {
+            self.note(format!(
+                "{reader:.255} was at offset {offset} in partition {index} of {}, and is now at its end, {end}",
+                topic.now.full_name()
+            ));
+        }
+        offset.min(end)
+    }
+
+    /// The positions count as committed now, so that they do not expire at once.
+    fn positions(&mut self, name: &str, reader: &StoredReader, now_ms: i64) -> Vec<(PartitionId, Position)> {
         let positions = reader.positions.iter().filter_map(|(id, saved)| {
-            let topic = *self.topics.get(&id.topic)?;
-            let end = self.point.partitions.get(id).map_or(0, SavedPartition::end);
+            let topic = self.topic(id.topic)?;
             let position = Position {
-                offset: saved.offset.min(end),
+                offset: self.limit_to_end(name, topic, id.index, saved.offset),
                 // The restored log knows only the epochs that still have records.
                 leader_epoch: -1,
                 commit_ms: now_ms,
                 ..saved.clone()
             };
-            Some((PartitionId { topic, ..*id }, position))
+            Some((PartitionId::new(topic.now.id.0, id.index), position))
         });
         positions.collect()
     }
 
-    /// The queue begins with its first unfinished records. `None` if its topic is not restored.
-    fn queue(&self, saved: &Queue) -> Option<Queue> {
+    /// The queue begins with its first unfinished records. `None` if its topic or its home is not restored.
+    fn queue(&mut self, saved: &Queue) -> Option<Queue> {
         let topic = self.topic(saved.topic)?;
-        let start = |index| {
-            let stored = self.point.partitions.get(&PartitionId {
-                topic: saved.topic,
-                index,
-            });
-            self.point
-                .queue_start(saved, index)
-                .min(stored.map_or(0, SavedPartition::end))
-        };
         let mut queue = Queue {
-            topic: topic.id,
-            starts: (0..saved.partitions(topic).end).map(start).collect(),
-            stream_start: saved
-                .stream_start
-                .filter(|stream| start(stream.partition) == saved.start(stream.partition)),
+            topic: topic.now.id,
+            starts: Vec::new(),
             account: self.account(saved.account),
             ..saved.clone()
         };
         match &mut queue.kind {
-            QueueKind::Share(home) => *home = self.home(&saved.group, *home, saved.topic)?,
+            QueueKind::Share(home) => *home = self.add_group(&saved.group, *home, Some(topic))?,
             QueueKind::Message { rules, .. } => {
-                // Dead letters stay in the database of their topic, which may be another one now.
                 if let Some(letters) = &mut rules.dead_letters {
-                    letters.path[0].clone_from(&topic.namespace_name);
-                    letters.path[1].clone_from(&topic.database_name);
-                    letters.name = letters.path.join(".");
+                    self.move_dead_letters(&saved.group, letters, topic);
+                    self.check_dead_letters(&saved.group, letters);
                 }
             }
+        }
+        for index in 0..saved.partitions(topic.now).end {
+            let start = self.point.queue_start(saved, index);
+            queue.starts.push(self.limit_to_end(&saved.group, topic, index, start));
+        }
+        queue.stream_start = saved
+            .stream_start
+            .filter(|stream| queue.start(stream.partition) == saved.start(stream.partition));
+        if saved
+            .partitions(topic.now)
+            .any(|index| queue.start(index) < self.end(topic, index))
+        {
+            self.note(format!(
+                "the queue {:.255} on {} begins again at its first unfinished records, \
+                 without later acknowledgements, delays and delivery counts",
+                saved.group,
+                topic.now.full_name()
+            ));
         }
         Some(queue)
     }
 
+    /// Dead letters stay in the database of their topic, which may be another one now.
+    fn move_dead_letters(&mut self, group: &str, letters: &mut DeadLetterTopic, topic: TopicPair<'_>) {
+        let TopicPair { before, now } = topic;
+        if before.namespace_name != now.namespace_name || before.database_name != now.database_name {
+            letters.path[0].clone_from(&now.namespace_name);
+            letters.path[1].clone_from(&now.database_name);
+            letters.name = letters.path.join(".");
+            self.note(format!("the dead letters of {group:.255} now go to {}", letters.name));
+        }
+    }
+
+    fn check_dead_letters(&mut self, group: &str, letters: &DeadLetterTopic) {
+        let [namespace, database, name] = &letters.path;
+        if !self.is_whole_store && self.catalog.topic(namespace, database, name).is_none() {
+            self.note(format!(
+                "the dead-letter topic {namespace}.{database}.{name} of {group:.255} does not exist"
+            ));
+        }
+    }
+
+    /// Restores the settings of a group, and returns its home.
+    fn add_group(&mut self, group: &str, saved_home: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
+        let home = self.home(group, saved_home, topic)?;
+        let saved = self.point.declarations.group_settings(saved_home, group);
+        let present = self.catalog.group_settings(home, group);
+        if saved == present {
+            return Some(home);
+        }
+        // A group whose home was never dropped has not lost its settings. A user has changed them since the point.
+        let has_lived_on = home == saved_home && self.catalog.store() == self.point.declarations.store();
+        if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
+            self.note(format!(
+                "the group {} keeps its present settings",
+                group_name(self.catalog, home, group)
+            ));
+            return Some(home);
+        }
+        let mut settings = BTreeMap::clone(&saved);
+        for value in settings.values_mut() {
+            if let (SettingValue::Topic(letters), Some(topic)) = (value, topic) {
+                if self.scope(saved_home).is_none() {
+                    self.move_dead_letters(group, letters, topic);
+                }
+                self.check_dead_letters(group, letters);
+            }
+        }
+        self.restored
+            .settings
+            .insert((home, group.to_owned()), settings.into_iter().collect());
+        Some(home)
+    }
+
     /// The home of the same name. If the store has none, the groups of a topic's own database and namespace follow the
     /// topic to its new name. Other groups have ended with their homes.
-    fn home(&self, group: &str, saved: Scope, saved_topic: TopicId) -> Option<Scope> {
+    fn home(&mut self, group: &str, saved: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
         if let Some(home) = self.scope(saved) {
             return Some(home);
         }
-        let before = self.point.declarations.topic_by_id(saved_topic)?;
-        let now = self.topic(saved_topic)?;
-        match saved {
+        let home = topic.and_then(|TopicPair { before, now }| match saved {
             Scope::Database(id) if id == before.database => Some(Scope::Database(now.database)),
             Scope::Namespace(id) if id == before.namespace => Some(Scope::Namespace(now.namespace)),
-            _ => {
-                tracing::warn!(group, "a group is not restored, because its database is not declared");
-                None
-            }
-        }
+            _ => None,
+        });
+        let name = group_name(&self.point.declarations, saved, group);
+        self.note(match home {
+            Some(home) => format!("the group {name} is now {}", group_name(self.catalog, home, group)),
+            None => format!("the group {name} is not restored, because its database or namespace is not declared"),
+        });
+        home
     }
 }

@@ -1,184 +1,323 @@
 //! Copies the runs of a point into the partitions of a restore.
+//!
+//! ```text
+//!   ends of the partitions --> order: spans of objects --> download, ahead --> commands, in order --> ranges
+//! ```
 
-use super::COMMAND_TIMEOUT;
-use crate::Backup;
+use super::download::{Download, DownloadedRun};
+use super::{COMMAND_TIMEOUT, order, space};
 use crate::error::{BackupError, Result, within};
 use crate::manifest::Run;
 use crate::point::{Point, SavedPartition};
+use crate::{Backup, RETRY_DELAY, blocking};
 use broker::decode_clock;
-use cluster::catalog::{Restore, RestoreSpec};
-use futures::TryStreamExt;
-use futures::future::OptionFuture;
-use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
-use partition_log::{Offset, StampedBatch, UNKNOWN_TIME};
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use cluster::catalog::{BackupCommand, LackingOffsets, Restore, RestoreReport, RestoreSpec};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use partition_log::{Offset, StampedBatch};
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
 use storage::ids::PartitionId;
-use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 
-const PARALLEL_PARTITIONS: usize = 64;
-/// The limit on the runs in memory. A partition holds the run that it stores, and the next one.
-const MEMORY_BYTES: u64 = 64 << 20;
 /// The size of the records in one command.
 const COMMAND_BYTES: usize = 1 << 20;
-/// Most skipped runs that the result names. The log names all.
-const MAX_SKIPPED: usize = 20;
+/// The limits on the commands that are submitted, and not yet applied.
+const MAX_PENDING_BYTES: usize = 16 << 20;
+const MAX_PENDING_COMMANDS: usize = 256;
 
-/// Returns what was left out because of damage.
-pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<Vec<String>> {
-    let memory = Semaphore::new(MEMORY_BYTES as usize);
-    let skipped = Mutex::default();
-    let mut copies = Vec::new();
+/// Repeats what fails for a reason that may pass. The end of the restore ends this.
+pub(super) async fn restore(backup: &Arc<Backup>, restore: &Restore, point: &Point) -> Result<()> {
+    let mut copier = Copier {
+        backup,
+        spec: &restore.spec,
+        targets: targets(restore, point),
+        pending: VecDeque::new(),
+        pending_bytes: 0,
+    };
+    backup.status.lock().restore.bytes = copier.targets.iter().map(|target| target.saved.bytes()).sum();
+    loop {
+        match copier.copy_rest().await {
+            Err(BackupError::Unavailable(why)) => backup.status.lock().restore.why = Some(why),
+            result => return result,
+        }
+        copier.forget_pending();
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+fn targets<'p>(restore: &Restore, point: &'p Point) -> Vec<Target<'p>> {
+    let mut targets = Vec::new();
     for &(from, to) in &restore.topics {
         let Some(topic) = point.declarations.topic_by_id(from) else {
             continue;
         };
         for index in 0..topic.partitions.len() as u32 {
-            let Some(saved) = point.partitions.get(&PartitionId { topic: from, index }) else {
-                continue;
-            };
-            copies.push(PartitionCopy {
-                backup,
-                spec: &restore.spec,
-                skipped: &skipped,
-                saved,
-                id: PartitionId { topic: to, index },
-                name: format!("partition {index} of {}", topic.full_name()),
-                done_bytes: AtomicU64::new(0),
-            });
+            if let Some(saved) = point.partitions.get(&PartitionId { topic: from, index }) {
+                targets.push(Target {
+                    saved,
+                    id: PartitionId { topic: to, index },
+                    topic: topic.full_name(),
+                    end: None,
+                    counted_runs: 0,
+                });
+            }
         }
     }
-    backup.status.lock().restore.bytes = copies.iter().map(|copy| copy.saved.bytes()).sum();
-    let mut running = FuturesUnordered::new();
-    for copy in &copies {
-        if running.len() == PARALLEL_PARTITIONS {
-            running.try_next().await?;
-        }
-        running.push(copy.run(&memory));
-    }
-    running.try_collect::<()>().await?;
-    Ok(Vec::from_iter(skipped.into_inner()))
+    targets
 }
 
-struct PartitionCopy<'r> {
-    backup: &'r Backup,
-    spec: &'r RestoreSpec,
-    skipped: &'r Mutex<BTreeSet<String>>,
-    saved: &'r SavedPartition,
-    /// In the store.
+/// A partition that is being restored.
+struct Target<'p> {
+    saved: &'p SavedPartition,
+    /// Its id in the store.
     id: PartitionId,
-    /// In the backup.
-    name: String,
-    done_bytes: AtomicU64,
+    /// The name of its topic in the backup.
+    topic: String,
+    /// Its end after the pending commands. `None`: its range must be asked.
+    end: Option<i64>,
+    /// The number of its runs that the progress includes.
+    counted_runs: usize,
 }
 
-impl PartitionCopy<'_> {
-    async fn run(&self, memory: &Semaphore) -> Result<()> {
-        let largest = self.saved.runs.iter().map(|run| run.bytes).max().unwrap_or(0);
-        let _reserved = memory.acquire_many(MEMORY_BYTES.min(2 * largest) as u32).await;
-        self.backup.repeat(|| self.copy_rest()).await
+impl Target<'_> {
+    fn name(&self) -> String {
+        format!("partition {} of {}", self.id.index, self.topic)
     }
 
-    async fn copy_rest(&self) -> Result<()> {
-        let SavedPartition { start, runs, .. } = self.saved;
-        // The first batch may begin before the start. So only a partition without records skips to its start now.
-        let mut end = self
-            .store(if runs.is_empty() { *start } else { 0 }, vec![Vec::new()])
-            .await?;
-        let (stored, mut rest) = runs.split_at(runs.partition_point(|run| run.to <= end));
-        let mut done_bytes = stored.iter().map(|run| run.bytes).sum();
-        self.report(done_bytes);
-        let mut next = self.read_first(rest).await;
-        while let Some((batches, run)) = next.zip(rest.split_off_first()) {
-            let from = end.max(*start);
-            if run.from > from {
-                return Err(BackupError::Invalid(format!(
-                    "the backup lacks the offsets {from}..{} of {}",
-                    run.from, self.name
-                )));
+    /// The runs that are known to be missing.
+    fn rest(&self) -> &[Run] {
+        let runs = &self.saved.runs;
+        &runs[runs.partition_point(|run| self.end.is_none_or(|end| run.to <= end))..]
+    }
+
+    /// The batches that take the partition to the end of a run. Fillers replace the records that the backup lacks.
+    fn continuation(&self, run: Run, mut batches: Vec<StampedBatch>) -> Vec<StampedBatch> {
+        let from = self.saved.start.max(self.end.unwrap_or(0));
+        batches.retain(|batch| batch.last_offset.0 >= from);
+        // Retention and searches by time need a time for the fillers, too.
+        let (gap_end, append_ms) = match (batches.first(), run.last) {
+            (Some(first), _) => (first.base_offset, first.append_ms),
+            (None, Some(last)) => (Offset(run.to), last.append_ms),
+            (None, None) => (Offset(run.to), decode_clock(&self.saved.clock).last_ms),
+        };
+        StampedBatch::fillers(Offset(from)..gap_end, append_ms)
+            .chain(batches)
+            .collect()
+    }
+}
+
+struct PendingCommand {
+    /// The place of its partition in [`Copier::targets`].
+    target: usize,
+    bytes: usize,
+    /// The end of its batches. `None` if it has none, and only asks for the partition's end.
+    end: Option<i64>,
+    response: BoxFuture<'static, Result<Offset>>,
+}
+
+struct Copier<'r> {
+    backup: &'r Arc<Backup>,
+    spec: &'r RestoreSpec,
+    targets: Vec<Target<'r>>,
+    pending: VecDeque<PendingCommand>,
+    pending_bytes: usize,
+}
+
+impl Copier<'_> {
+    async fn copy_rest(&mut self) -> Result<()> {
+        // A full disk refuses even these queries. That must end the restore, so the check comes before their error.
+        let queried = self.query_ends().await;
+        space::check_disks(self.backup, self.missing_bytes()).await?;
+        queried?;
+        let rest: Vec<Vec<Run>> = self.targets.iter().map(|target| target.rest().to_vec()).collect();
+        let spans = blocking(move || Ok(order::plan(&rest))).await?;
+        let mut download = Download::new(self.backup.clone(), spans);
+        let mut checked = Instant::now();
+        while let Some(runs) = self.next_runs(&mut download).await? {
+            if checked.elapsed() >= space::CHECK_INTERVAL {
+                space::check_disks(self.backup, self.missing_bytes()).await?;
+                checked = Instant::now();
             }
-            let mut batches = batches.or_else(|error| self.fill_if_damaged(from, run.to, error))?;
-            batches.retain(|batch| batch.last_offset.0 >= from);
-            let stored;
-            (stored, next) = tokio::join!(self.store(*start, into_commands(batches)), self.read_first(rest));
-            end = stored?;
-            if end < run.to {
-                return Err(BackupError::Unavailable(format!(
-                    "{} did not take all its records",
-                    self.name
-                )));
+            // The report comes first, because the next leader of the catalog does not read the stored runs again.
+            let lacks = self.lacks(&runs)?;
+            if !lacks.is_empty() {
+                let report = RestoreReport::new(lacks, Vec::new());
+                let id = self.spec.id;
+                self.backup
+                    .propose_step(BackupCommand::SkipDamaged { id, report })
+                    .await?;
             }
-            done_bytes += run.bytes;
-            self.report(done_bytes);
+            for DownloadedRun {
+                partition,
+                run,
+                batches,
+            } in runs
+            {
+                let batches = self.targets[partition].continuation(run, batches.unwrap_or_default());
+                for command in into_commands(batches) {
+                    self.submit(partition, command).await?;
+                }
+            }
+        }
+        self.settle_all().await
+    }
+
+    /// Settles commands while it waits, so that the progress is current even if the bucket hangs.
+    async fn next_runs(&mut self, download: &mut Download) -> Result<Option<Vec<DownloadedRun>>> {
+        let mut next = pin!(download.next());
+        tokio::select! {
+            biased;
+            runs = &mut next => return runs,
+            settled = self.settle_all() => settled?,
+        }
+        next.await
+    }
+
+    async fn query_ends(&mut self) -> Result<()> {
+        for place in 0..self.targets.len() {
+            if self.targets[place].end.is_none() {
+                self.submit(place, Vec::new()).await?;
+            }
+        }
+        self.settle_all().await?;
+        self.backup.status.lock().restore.why = None;
+        Ok(())
+    }
+
+    fn missing_bytes(&self) -> Vec<(PartitionId, u64)> {
+        let bytes = |target: &Target<'_>| target.rest().iter().map(|run| run.bytes).sum();
+        self.targets.iter().map(|target| (target.id, bytes(target))).collect()
+    }
+
+    /// The offsets of the damaged runs. Fails unless the restore may go on without them.
+    fn lacks(&self, runs: &[DownloadedRun]) -> Result<Vec<LackingOffsets>> {
+        let mut lacks = Vec::new();
+        for DownloadedRun {
+            partition,
+            run,
+            batches,
+        } in runs
+        {
+            let target = &self.targets[*partition];
+            match batches {
+                Ok(_) => {}
+                Err(damage @ BackupError::Damaged { .. }) => lacks.push(LackingOffsets {
+                    topic: target.topic.clone(),
+                    partition: target.id.index,
+                    from: run.from.max(target.saved.start).max(target.end.unwrap_or(0)),
+                    to: Some(run.to),
+                    why: damage.to_string(),
+                }),
+                Err(error) => return Err(error.clone()),
+            }
+        }
+        match lacks.first() {
+            Some(lack) if !self.spec.skips_damaged => Err(BackupError::Invalid(format!(
+                "{lack}. Restore another point, or add SKIP DAMAGED"
+            ))),
+            _ => Ok(lacks),
+        }
+    }
+
+    /// Submits a command behind the earlier ones, once the limits allow it.
+    async fn submit(&mut self, place: usize, batches: Vec<StampedBatch>) -> Result<()> {
+        while self.pending.len() >= MAX_PENDING_COMMANDS || self.pending_bytes >= MAX_PENDING_BYTES {
+            self.settle_oldest().await?;
+        }
+        let target = &mut self.targets[place];
+        let saved = target.saved;
+        let bytes = batches.iter().map(batch_bytes).sum();
+        let end = batches.last().map(|last| last.last_offset.0 + 1);
+        // The first batch may begin before the start. So a query skips to the start only if no batch will follow.
+        let start = if batches.is_empty() && !saved.runs.is_empty() {
+            0
+        } else {
+            saved.start
+        };
+        let clock = decode_clock(&saved.clock).truncated(Offset(saved.end()));
+        let name = target.name();
+        let archive = &self.backup.broker.archive;
+        let submitted = archive.restore_batches(target.id, Offset(start), self.spec.min_term, &clock, batches);
+        // A command that fails here may still be applied.
+        target.end = None;
+        let response = within(COMMAND_TIMEOUT, &name, submitted).await?;
+        target.end = end;
+        self.pending_bytes += bytes;
+        self.pending.push_back(PendingCommand {
+            target: place,
+            bytes,
+            end,
+            response: async move { within(COMMAND_TIMEOUT, &name, response).await }.boxed(),
+        });
+        Ok(())
+    }
+
+    async fn settle_all(&mut self) -> Result<()> {
+        while !self.pending.is_empty() {
+            self.settle_oldest().await?;
         }
         Ok(())
     }
 
-    async fn read_first(&self, runs: &[Run]) -> Option<Result<Vec<StampedBatch>>> {
-        OptionFuture::from(runs.first().map(|run| async { run.read(self.backup.bucket()?).await })).await
+    /// It may be cancelled. After an error, the command stays pending until [`Self::forget_pending`].
+    async fn settle_oldest(&mut self) -> Result<()> {
+        let Some(command) = self.pending.front_mut() else {
+            return Ok(());
+        };
+        let Offset(end) = (&mut command.response).await?;
+        let target = &mut self.targets[command.target];
+        match command.end {
+            None => target.end = Some(end),
+            Some(expected) if end < expected => {
+                return Err(BackupError::Unavailable(format!(
+                    "{} did not take all its records",
+                    target.name()
+                )));
+            }
+            Some(_) => {}
+        }
+        self.pending_bytes -= command.bytes;
+        self.pending.pop_front();
+        let mut status = self.backup.status.lock();
+        while let Some(run) = target.saved.runs.get(target.counted_runs)
+            && run.to <= end
+        {
+            target.counted_runs += 1;
+            status.restore.done_bytes += run.bytes;
+            status.restore.why = None;
+        }
+        Ok(())
     }
 
-    /// Fillers for the offsets of a damaged run, if the restore may go on without them.
-    fn fill_if_damaged(&self, from: i64, to: i64, error: BackupError) -> Result<Vec<StampedBatch>> {
-        if !matches!(error, BackupError::Damaged { .. }) {
-            return Err(error);
+    fn forget_pending(&mut self) {
+        for command in self.pending.drain(..) {
+            self.targets[command.target].end = None;
         }
-        let lost = format!("{error}, so the offsets {from} to {} of {} are lost", to - 1, self.name);
-        if !self.spec.skips_damaged {
-            return Err(BackupError::Invalid(format!(
-                "{lost}. Restore another point, or add SKIP DAMAGED"
-            )));
-        }
-        tracing::warn!("{lost}");
-        let mut skipped = self.skipped.lock();
-        if skipped.len() < MAX_SKIPPED {
-            skipped.insert(lost);
-        }
-        Ok(StampedBatch::fillers(Offset(from)..Offset(to), UNKNOWN_TIME).collect())
-    }
-
-    /// Submits all commands before it waits for any. Returns the end of the partition.
-    async fn store(&self, start: i64, commands: Vec<Vec<StampedBatch>>) -> Result<i64> {
-        let clock = decode_clock(&self.saved.clock).truncated(Offset(self.saved.end()));
-        let mut answers = Vec::new();
-        for batches in commands {
-            let submitted =
-                self.backup
-                    .broker
-                    .archive
-                    .restore_batches(self.id, Offset(start), self.spec.min_term, &clock, batches);
-            answers.push(within(COMMAND_TIMEOUT, &self.name, submitted).await?);
-        }
-        let mut end = 0;
-        for answer in answers {
-            end = within(COMMAND_TIMEOUT, &self.name, answer).await?.0;
-        }
-        Ok(end)
-    }
-
-    fn report(&self, done_bytes: u64) {
-        let progress = &mut self.backup.status.lock().restore;
-        let more = done_bytes.saturating_sub(self.done_bytes.fetch_max(done_bytes, Relaxed));
-        if more > 0 {
-            progress.done_bytes += more;
-            progress.why = None;
-        }
+        self.pending_bytes = 0;
     }
 }
 
+fn batch_bytes(batch: &StampedBatch) -> usize {
+    batch.head.len() + batch.rest.len()
+}
+
+/// Each command has at least one batch.
 fn into_commands(batches: Vec<StampedBatch>) -> Vec<Vec<StampedBatch>> {
     let mut commands = Vec::new();
     let mut command = Vec::new();
     let mut bytes = 0;
     for batch in batches {
+        bytes += batch_bytes(&batch);
+        command.push(batch);
         if bytes >= COMMAND_BYTES {
             commands.push(std::mem::take(&mut command));
             bytes = 0;
         }
-        bytes += batch.head.len() + batch.rest.len();
-        command.push(batch);
     }
-    commands.push(command);
+    if !command.is_empty() {
+        commands.push(command);
+    }
     commands
 }
