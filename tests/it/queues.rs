@@ -6,7 +6,7 @@
 //! * [`share`]: the share consumers of Java and librdkafka, and Kafka's tools.
 
 mod messages;
-mod ports;
+pub(crate) mod ports;
 mod redis;
 mod rights;
 mod share;

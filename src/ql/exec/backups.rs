@@ -1,6 +1,9 @@
 //! The statements about the backup. All need an owner of the store: the bucket has every tenant's records.
 
+mod consumers;
+
 use super::info::duration;
+use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use super::start::epoch_ms;
 use super::{Engine, Outcome, ScriptRun, audited, check_writable};
@@ -18,6 +21,8 @@ use uuid::Uuid;
 
 /// The shortest `EVERY`.
 const MIN_EVERY_MS: u64 = 100;
+/// How long a restore that is done waits for a restore point with its topics.
+const SAVE_WAIT: Duration = Duration::from_secs(3);
 
 type Fields = Vec<(&'static str, Value)>;
 
@@ -115,6 +120,10 @@ impl ScriptRun<'_> {
             skips_damaged: statement.skips_damaged,
         };
         let plan = self.while_wanted(backup.plan_restore(&request).boxed()).await??;
+        retry_without_leader(&self.engine.broker, || {
+            consumers::check_stopped(self.engine, &plan, rights)
+        })
+        .await?;
         match self
             .change(
                 plan.command.into(),
@@ -156,14 +165,18 @@ impl ScriptRun<'_> {
         match &restore.state {
             RestoreState::Failed(why) => return Err(ErrorKind::Backup(format!("the restore has failed: {why}"))),
             RestoreState::Running => progress = backup.status().await.unwrap_or_default().restore,
-            // As after any declaration, the other members should know the topics.
-            RestoreState::Done(_) => drop(
-                timeout(
+            RestoreState::Done => {
+                // As after any declaration, the other members should know the topics.
+                let _ = timeout(
                     MAX_WAIT,
                     broker.declarations.declare(CatalogCommand::ReadBarrier).boxed(),
                 )
-                .await,
-            ),
+                .await;
+                if catalog.backup_schedule().is_some() {
+                    // Until the next round, RESTORE STORE would lack the topics. Health reports a round that fails.
+                    let _ = timeout(SAVE_WAIT, backup.save(IfDiverged::Refuse).boxed()).await;
+                }
+            }
         }
         Ok(describe_restore(&restore, &catalog, &progress))
     }
@@ -262,10 +275,20 @@ fn describe_restore(restore: &Restore, catalog: &CatalogState, progress: &Restor
             ("why", progress.why.clone().into()),
         ],
         RestoreState::Running => vec![("state", "waiting".into())],
-        RestoreState::Done(skipped) if skipped.is_empty() => vec![("state", "done".into())],
-        RestoreState::Done(skipped) => vec![("state", "done".into()), ("skipped", texts(skipped))],
+        RestoreState::Done => vec![("state", "done".into())],
         RestoreState::Failed(why) => vec![("state", "failed".into()), ("why", why.as_str().into())],
     };
+    let report = &restore.report;
+    if !report.lacks.is_empty() {
+        let lacks = report.lacks.iter().map(|lack| Value::String(lack.to_string()));
+        fields.push(("skipped", Value::Array(lacks.collect())));
+    }
+    if !report.differences.is_empty() {
+        fields.push(("differs", texts(&report.differences)));
+    }
+    if report.unlisted > 0 {
+        fields.push(("unlisted", report.unlisted.into()));
+    }
     fields.push(("point", Value::from_millis(restore.spec.point_ms)));
     fields.push(("topic", restore.spec.topic.clone().into()));
     fields.push(("partial_until", restore.spec.partial_ms.map(Value::from_millis).into()));

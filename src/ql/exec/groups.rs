@@ -79,7 +79,7 @@ pub(super) fn listed_name(home: Scope, id: &str, rights: &Rights<'_>) -> String 
     rights.names.group_name(rights.state, rights.access.scope(), home, id)
 }
 
-fn list_error(why: GroupError) -> ErrorKind {
+pub(super) fn list_error(why: GroupError) -> ErrorKind {
     ErrorKind::NoLeader(format!("can't list the consumer groups: {why}"))
 }
 
@@ -397,7 +397,7 @@ fn may_know(group: &GroupSummary, rights: &Rights<'_>) -> bool {
 }
 
 /// How the members of a group name topics.
-fn member_names<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Cow<'s, TopicNames> {
+pub(super) fn member_names<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Cow<'s, TopicNames> {
     rights.names.for_scope(rights.state, home_of(group))
 }
 

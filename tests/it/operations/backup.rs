@@ -2,12 +2,15 @@
 //!
 //! * [`deletion`], [`progress`], [`redundancy`]: the rules of rounds and of the bucket;
 //! * [`faults`]: damaged, absent and foreign buckets, an operator's slips, and the cases from other systems;
+//! * [`restores`], [`declarations`]: a restore harms nobody, and says what it does not bring back;
 //! * [`s3`]: a real S3 server, and the loss of a whole cluster.
 
+mod declarations;
 mod deletion;
 mod faults;
 mod progress;
 mod redundancy;
+mod restores;
 mod s3;
 
 use crate::support::requests::{batch, fetch_one, large, list_offset, produce_one, records, topic_id};
@@ -216,7 +219,6 @@ fn a_store_returns_with_its_users_grants_and_quotas_and_only_reads_the_bucket() 
             .contains("without topics")
     );
     node.script_as("root", "r", "RESTORE TOPIC paid AS copy");
-    node.script_as("ada", "a", "READ FROM main.main.copy");
     assert_eq!(bucket.objects("manifest"), manifests);
 
     let next = Folder::new();

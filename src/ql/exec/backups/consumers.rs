@@ -1,0 +1,60 @@
+//! Refuses to set a topic back under a running consumer group.
+//!
+//! A member would keep its position in the dropped topic, commit it, and so skip new records. One check at the start is
+//! enough: a consumer that joins later reads the restored positions.
+
+use crate::error::ErrorKind;
+use crate::exec::Engine;
+use crate::exec::groups::{list_error, listed_name, member_names};
+use crate::exec::rights::Rights;
+use backup::RestorePlan;
+use cluster::catalog::Scope;
+use consumer_groups::{GroupSummary, GroupType, home_of};
+
+pub(super) async fn check_stopped(engine: &Engine, plan: &RestorePlan, rights: &Rights<'_>) -> Result<(), ErrorKind> {
+    // The catalog refuses a name that is taken, and its error is the more useful one.
+    if rights
+        .state
+        .topics()
+        .any(|topic| plan.topics.contains(&topic.full_name()))
+    {
+        return Ok(());
+    }
+    let mut pages = engine
+        .groups
+        .coordinator
+        .pages(Scope::Store, None)
+        .map_err(list_error)?;
+    while let Some(groups) = pages.next().await.map_err(list_error)? {
+        if let Some(group) = groups.iter().find(|group| is_affected(group, plan, rights)) {
+            return Err(ErrorKind::GroupHasMembers(listed_name(
+                home_of(group),
+                &group.group,
+                rights,
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn is_affected(group: &GroupSummary, plan: &RestorePlan, rights: &Rights<'_>) -> bool {
+    // The members of a share group have no positions of their own.
+    if group.members == 0 || group.group_type == GroupType::Share.name() {
+        return false;
+    }
+    let home = home_of(group);
+    let names = member_names(group, rights);
+    // A tenant may subscribe to any name, which must not block the restores of other tenants. But the users of the whole
+    // store have their groups in the default database.
+    let reads_everywhere = home == rights.names.group_home(rights.state, Scope::Store);
+    let own_prefix = rights
+        .state
+        .name_prefix(if reads_everywhere { Scope::Store } else { home });
+    let subscribes = group
+        .topics
+        .iter()
+        .filter_map(|name| names.parse(rights.state, name).ok())
+        .map(|path| [path.namespace, path.database, path.topic].join("."))
+        .any(|name| name.starts_with(&own_prefix) && plan.topics.contains(&name));
+    subscribes || plan.groups.contains(&(home, group.group.clone()))
+}

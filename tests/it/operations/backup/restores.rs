@@ -1,0 +1,195 @@
+//! A restore harms nobody, names what it lacks, and needs few requests.
+
+use super::{Folder, assert_fails, assert_says, offsets, save, until_says};
+use crate::storage::full_disk::on_a_disk;
+use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member};
+use crate::support::requests::{large, produce_one};
+use harness::install::run;
+use harness::process::Process;
+use harness::slow_bucket::SlowBucket;
+use harness::wait::until;
+use harness::wire::Wire;
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+fn write_megabytes(node: &Process, count: usize) {
+    let mut wire = Wire::connect(node.kafka);
+    let batch = large(1_000_000);
+    for _ in 0..count {
+        assert_eq!(produce_one(&mut wire, "paid", batch.clone()).0, 0);
+    }
+}
+
+/// Saves one more record in each of the partitions of `wide`.
+fn save_one_each(node: &Process, partitions: usize) {
+    let writes = (0..partitions).map(|index| format!("PRODUCE INTO wide {{ value: 'x', partition: {index} }};"));
+    node.script(&(String::from_iter(writes) + "ALTER STORE BACKUP EVERY 1h; BACKUP STORE"));
+}
+
+/// Makes reads of an object hang. Returns where its content is now.
+fn block(object: &Path) -> PathBuf {
+    let aside = object.with_extension("aside");
+    fs::rename(object, &aside).expect("an object");
+    run(Command::new("mkfifo").arg(object));
+    aside
+}
+
+#[test]
+fn a_copy_gets_no_grants() {
+    let bucket = Folder::new();
+    let node = bucket.node();
+    node.script("DEFINE TOPIC salaries; CREATE salaries = { n: 1 }; DEFINE USER root ROLE owner PASSWORD 'r'");
+    let as_root = |script| node.script_as("root", "r", script);
+    as_root("DEFINE USER ada ROLE none PASSWORD 'a'; GRANT READ ON paid TO ada; BACKUP STORE");
+    let answer = as_root("RESTORE TOPIC paid AS scratch");
+    as_root("DROP TOPIC scratch; RESTORE TOPIC salaries AS scratch");
+    node.script_as("ada", "a", "READ FROM main.main.paid");
+    assert_ne!(
+        node.try_script_as(Some(("ada", "a")), "READ FROM main.main.scratch").0,
+        200
+    );
+    assert!(answer.contains("the grants on main.main.paid do not apply"), "{answer}");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_restore_that_does_not_fit_leaves_the_disk_to_other_topics() {
+    let bucket = Folder::new();
+    let original = bucket.node();
+    write_megabytes(&original, 150);
+    save(&original);
+
+    let node = Process::start_by(&on_a_disk(800), &["--kafka-plain-names", "--bucket", &bucket.url()]);
+    node.script("DEFINE TOPIC other; CREATE other = { n: 1 }");
+    until("the write-ahead log is allocated", || {
+        node.metric("tessaridb_disk_free_bytes") < 780 << 20
+    });
+    let ballast = format!("/proc/{}/root{}/filler", node.pid(), node.data().display());
+    let mut file = fs::File::create(&ballast).expect("the node's disk");
+    let left = node.metric("tessaridb_disk_headroom_bytes") + (55 << 20);
+    let free = || node.metric("tessaridb_disk_free_bytes");
+    io::copy(&mut io::repeat(0).take(free() - left), &mut file).expect("room");
+    until("the node sees it", || free() <= left + (1 << 20));
+
+    assert_fails(&node, "RESTORE TOPIC paid", "does not fit");
+    node.script("CREATE other = { n: 2 }");
+    assert!(!node.log().contains("the disk is full"));
+    file.set_len(0).expect("a file");
+    assert_says(&node, "RESTORE TOPIC paid", "state: 'done'");
+}
+
+#[test]
+fn a_copy_does_not_use_up_a_storage_quota() {
+    let bucket = Folder::new();
+    let node = bucket.node();
+    write_megabytes(&node, 1);
+    node.script("BACKUP STORE; DEFINE NAMESPACE small; ALTER QUOTA FOR NAMESPACE small STORAGE 500000");
+    assert_fails(&node, "RESTORE TOPIC paid AS small.main.paid", "storage quota");
+    node.script("ALTER QUOTA FOR NAMESPACE small STORAGE 5000000; RESTORE TOPIC paid AS small.main.paid");
+}
+
+#[test]
+fn a_topic_is_not_set_back_under_a_running_consumer() {
+    for protocol in [("group.protocol", "classic"), CONSUMER_PROTOCOL] {
+        let bucket = Folder::new();
+        let node = bucket.node();
+        // The group has no position at this point.
+        let point = save(&node);
+        let ledger = Ledger::new(&node.bootstrap(), "paid");
+        let member = Member::start(&ledger, 0, &[("group.id", "billing"), protocol]);
+        until_says(&node, "INFO FOR GROUP 'billing'", "position: 3");
+        assert_says(&node, "BACKUP STORE; RESTORE TOPIC paid AS copy", "state: 'done'");
+
+        node.script("DROP TOPIC paid");
+        assert_fails(&node, &format!("RESTORE TOPIC paid AT {point}"), "billing has members");
+        assert_fails(&node, "RESTORE TOPIC paid", "billing has members");
+        member.stop();
+        until_says(&node, "RESTORE TOPIC paid", "state: 'done'");
+    }
+}
+
+#[test]
+fn the_partitions_in_an_object_share_its_requests() {
+    let bucket = SlowBucket::start();
+    let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
+    node.script("DEFINE TOPIC wide PARTITIONS 50");
+    for _ in 0..3 {
+        save_one_each(&node, 50);
+    }
+    drop(node);
+    let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
+    let before = bucket.requests("GET", "data/");
+    assert_says(&node, "RESTORE STORE", "state: 'done'");
+    let objects = bucket.path().join("data").read_dir().expect("a folder").count();
+    assert_eq!(bucket.requests("GET", "data/") - before, objects as u64);
+    assert_eq!(node.script("READ FROM wide PARTITION 49").lines().count(), 3);
+}
+
+#[test]
+fn the_objects_of_one_partition_are_read_in_parallel() {
+    let bucket = Folder::new();
+    let original = bucket.node();
+    for _ in 0..4 {
+        write_megabytes(&original, 1);
+        save(&original);
+    }
+    drop(original);
+    block(&bucket.objects("data")[0]);
+    let node = bucket.empty_node();
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.ask("RESTORE STORE"));
+        until("the later objects are read", || {
+            node.metric("tessaridb_bucket_read_bytes_total") > 4_000_000
+        });
+        node.script("CANCEL RESTORE");
+    });
+}
+
+#[test]
+fn every_skipped_offset_is_named_also_after_a_crash() {
+    let bucket = Folder::new();
+    let original = bucket.empty_node();
+    original.script("DEFINE TOPIC wide PARTITIONS 30");
+    save_one_each(&original, 30);
+    save_one_each(&original, 30);
+    drop(original);
+    let objects = bucket.objects("data");
+    fs::remove_file(&objects[0]).expect("an object");
+    let aside = block(&objects[1]);
+
+    let mut node = bucket.empty_node();
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.ask("RESTORE STORE SKIP DAMAGED"));
+        until("a gap is stored", || {
+            let info = node.script("INFO FOR BACKUP");
+            info.contains("bytes_done") && !info.contains("bytes_done: 0")
+        });
+        node.signal(libc::SIGKILL);
+    });
+    node.kill();
+    fs::rename(aside, &objects[1]).expect("an object");
+    node.restart();
+    until_says(&node, "INFO FOR BACKUP", "state: 'done'");
+    assert_eq!(
+        node.script("INFO FOR BACKUP")
+            .matches("offsets 0 to 0 of partition")
+            .count(),
+        30
+    );
+    assert_eq!(offsets(&node, "wide"), [0, 2]);
+}
+
+#[test]
+fn an_undone_drop_is_in_the_backup_without_a_new_upload() {
+    let bucket = Folder::new();
+    let mut node = bucket.node();
+    let objects = bucket.objects("data");
+    node.script("DROP TOPIC paid; BACKUP STORE; RESTORE TOPIC paid; BACKUP STORE");
+    node.wipe();
+    assert_eq!(bucket.objects("data"), objects);
+    let next = bucket.empty_node();
+    assert_says(&next, "RESTORE STORE", "state: 'done'");
+    assert_eq!(offsets(&next, "paid"), [0, 3]);
+}
