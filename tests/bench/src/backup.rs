@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use harness::process::http_get;
 use harness::seaweedfs::SeaweedFs;
+use harness::slow_bucket::SlowBucket;
 use serde_json::{Map, Value, json};
 use std::fs;
 use std::path::PathBuf;
@@ -17,6 +18,8 @@ const KAFKA: u16 = 23_000;
 const HTTP: u16 = 23_010;
 const RECORD_BYTES: u64 = 1000;
 const SAMPLE: Duration = Duration::from_millis(200);
+const QUIET_PARTITIONS: u32 = 2000;
+const QUIET_ROUNDS: u32 = 6;
 
 #[derive(Clone, Debug, Args)]
 pub struct Backup {
@@ -32,10 +35,18 @@ pub struct Backup {
     /// Records of 1,000 bytes in each step.
     #[arg(long, default_value_t = 5_000_000)]
     records: u64,
+    /// Measure only restores, from a built-in S3 server that delays each request by so many milliseconds.
+    #[arg(long, conflicts_with = "seaweedfs")]
+    latency_ms: Option<u64>,
 }
 
 impl Backup {
     pub fn run(&self) -> Result<()> {
+        if let Some(latency) = self.latency_ms.map(Duration::from_millis) {
+            self.restore_one_partition(latency)?;
+            self.restore_quiet_partitions(latency)?;
+            return Ok(fs::remove_dir_all(&self.dir)?);
+        }
         let folder = tempfile::tempdir()?;
         let server = self.seaweedfs.as_deref().map(SeaweedFs::start).transpose()?;
         let bucket = |prefix| match &server {
@@ -54,7 +65,7 @@ impl Backup {
             self.produce("with a backup", &node, half)?;
             self.script("BACKUP STORE")?;
         }
-        self.restore(&self.start(bucket("bulk"))?)?;
+        self.restore("restore", &self.start(bucket("bulk"))?)?;
         if let Some(server) = &server {
             let node = self.start(bucket("hung"))?;
             self.script("ALTER STORE BACKUP; BACKUP STORE")?;
@@ -102,23 +113,74 @@ impl Backup {
         })
     }
 
-    fn restore(&self, node: &Brokers) -> Result<()> {
-        let meter = Meter::start(&node.pids());
+    /// Returns the seconds from the statement to the end of the restore.
+    fn restore_store(&self) -> Result<f64> {
         let start = Instant::now();
         let mut answer = self.script("RESTORE STORE")?;
         while answer.contains("'running'") {
             sleep(SAMPLE);
             answer = self.script("INFO FOR BACKUP")?;
         }
-        ensure!(answer.contains("'done'"), "{answer}");
+        ensure!(answer.contains("'done'") && !answer.contains("skipped"), "{answer}");
+        Ok(start.elapsed().as_secs_f64())
+    }
+
+    /// Returns the rate in MB/s.
+    fn restore(&self, step: &str, node: &Brokers) -> Result<f64> {
+        let meter = Meter::start(&node.pids());
         let bytes = (self.records * RECORD_BYTES) as f64;
+        let mb_s = bytes / 1e6 / self.restore_store()?;
         let mut result = Map::new();
-        result.insert(
-            "mb_s".into(),
-            json!(round(bytes / 1e6 / start.elapsed().as_secs_f64(), 1)),
-        );
+        result.insert("mb_s".into(), json!(round(mb_s, 1)));
         meter.report(bytes, &mut result);
-        println!("restore: {}", Value::Object(result));
+        println!("{step}: {}", Value::Object(result));
+        Ok(mb_s)
+    }
+
+    /// Compares the rates without and with latency.
+    fn restore_one_partition(&self, latency: Duration) -> Result<()> {
+        let bucket = SlowBucket::start();
+        {
+            let node = self.start(bucket.variables())?;
+            self.script("ALTER STORE BACKUP; BACKUP STORE")?;
+            load(
+                &node,
+                &format!("--partitions=1 --size={RECORD_BYTES} --records={}", self.records),
+            )?;
+            self.script("BACKUP STORE")?;
+        }
+        let near = self.restore("one partition without latency", &self.start(bucket.variables())?)?;
+        bucket.set_latency(latency);
+        let far = self.restore("one partition with latency", &self.start(bucket.variables())?)?;
+        println!("share of the rate without latency: {}", round(far / near, 2));
+        Ok(())
+    }
+
+    /// Counts the requests for objects that each have a record of every partition.
+    fn restore_quiet_partitions(&self, latency: Duration) -> Result<()> {
+        let bucket = SlowBucket::start();
+        {
+            let node = self.start(bucket.variables())?;
+            self.script("ALTER STORE BACKUP EVERY 1h; BACKUP STORE")?;
+            for _ in 0..QUIET_ROUNDS {
+                load(
+                    &node,
+                    &format!("--partitions={QUIET_PARTITIONS} --size=100 --records={QUIET_PARTITIONS}"),
+                )?;
+                self.script("BACKUP STORE")?;
+            }
+        }
+        bucket.set_latency(latency);
+        let _node = self.start(bucket.variables())?;
+        let before = bucket.requests("GET", "data/");
+        let seconds = self.restore_store()?;
+        let result = json!({
+            "seconds": round(seconds, 2),
+            "objects": bucket.path().join("data").read_dir()?.count(),
+            "gets_of_objects": bucket.requests("GET", "data/") - before,
+            "all_requests": metric("tessaridb_bucket_requests_total"),
+        });
+        println!("a restore of {QUIET_PARTITIONS} quiet partitions: {result}");
         Ok(())
     }
 
