@@ -91,6 +91,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
     let mut retry_delay = RETRY_DELAY;
     while let Some(schedule) = backup.own_schedule() {
         let begun = Instant::now();
+        let catalog = backup.broker.catalog().view();
         let (requests, senders): (Vec<_>, Vec<_>) = backup
             .inbox
             .saves
@@ -116,6 +117,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
         tokio::select! {
             () = sleep(interval.saturating_sub(begun.elapsed())) => {}
             () = backup.inbox.changed.notified() => {}
+            () = backup.until_dropped(&catalog) => {}
             () = backup.wait_for(|| (backup.own_schedule() != Some(schedule)).then_some(())) => {}
         }
     }
@@ -182,7 +184,8 @@ impl Archiver {
             self.upkeep.damaged.extend(repair.objects);
             self.chain.needs_full = true;
         }
-        if !requests.is_empty() {
+        let has_drops = self.backup.broker.catalog().view().kept_topics().next().is_some();
+        if !requests.is_empty() || has_drops {
             self.chain.check_links().await?;
         }
         self.upkeep.collect(&mut self.chain);
@@ -207,6 +210,11 @@ impl Archiver {
         self.upkeep
             .start(&self.backup, &self.chain, schedule, self.horizon_ms());
         self.publish();
+        round
+            .drops
+            .release_saved(&self.backup, &self.chain.point)
+            .boxed()
+            .await?;
         if let Some(problem) = round.problem {
             return Err(BackupError::Unavailable(problem));
         }

@@ -101,7 +101,7 @@ impl Point {
             let why = match lag.end {
                 Some(end) if end <= from => continue,
                 Some(_) => "the backup had not saved them yet",
-                None => "the partition's leader did not respond to the backup",
+                None => "the partition was unreachable or deleted before the backup read its end",
             };
             lacks.push(Lack {
                 partition: lag.index,

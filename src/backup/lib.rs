@@ -14,6 +14,7 @@ mod chain;
 mod check;
 mod cleanup;
 mod declarations;
+mod drops;
 mod error;
 mod expiry;
 mod history;

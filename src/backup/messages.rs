@@ -1,11 +1,11 @@
 //! Gives each request between members the type of its response.
 
 use crate::proto::backup_request::Kind;
-pub(crate) use crate::proto::{DiskSpace, SaveRequest, SpaceQuery};
 use crate::proto::{
-    PartitionAddress, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery, StartList, StartsRequest,
-    StatusQuery, UploadRequest, Uploaded,
+    CloseRequest, CloseResponse, PartitionAddress, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery,
+    StartList, StartsRequest, StatusQuery, UploadRequest, Uploaded,
 };
+pub(crate) use crate::proto::{DiskSpace, SaveRequest, SpaceQuery};
 use crate::status::Status;
 use bytes::Bytes;
 use cluster::catalog::Topic;
@@ -41,6 +41,7 @@ calls! {
     Upload(UploadRequest) -> Uploaded;
     Rewrite(RewriteRequest) -> Uploaded;
     Run(RunQuery) -> Bytes;
+    Close(CloseRequest) -> CloseResponse;
     // The response is the time of the new point.
     Save(SaveRequest) -> i64;
     Status(StatusQuery) -> Status;

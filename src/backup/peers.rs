@@ -5,8 +5,8 @@ use crate::manifest::SavedReader;
 use crate::messages::Call;
 use crate::proto::backup_request::Kind;
 use crate::proto::{
-    BackupAnswer, BackupRequest, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery, SaveRequest,
-    SpaceQuery, StartsRequest, StatusQuery, UploadRequest,
+    BackupAnswer, BackupRequest, CloseRequest, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery,
+    SaveRequest, SpaceQuery, StartsRequest, StatusQuery, UploadRequest,
 };
 use crate::{Backup, upload};
 use broker::LedRange;
@@ -134,6 +134,7 @@ impl Backup {
                 Kind::Upload(request) => UploadRequest::respond(upload::upload(self, request).await?),
                 Kind::Rewrite(request) => RewriteRequest::respond(upload::rewrite(self, request).await?),
                 Kind::Run(query) => RunQuery::respond(upload::read_run(self, query).await?),
+                Kind::Close(request) => CloseRequest::respond(self.close_topics(request).await?),
                 Kind::Save(request) => SaveRequest::respond(self.request_round(request).await?),
                 Kind::Space(SpaceQuery {}) => SpaceQuery::respond(self.disk_space()),
                 Kind::Status(query) => {

@@ -6,14 +6,14 @@ use crate::manifest::{
     DroppedTopic, FullManifest, Header, Manifest, ObjectId, PartitionUpdate, QueueStart, Run, SavedReader,
     manifest_name,
 };
-use crate::proto::{Adoption, Lags, PartitionAddress, UploadTask};
+use crate::proto::{Adoption, ClosedTopic, Lags, PartitionAddress, UploadTask};
 use crate::status::Contents;
 use broker::AppendClockRow;
 use broker::StoredReader;
 use broker::queues::QueuePartition;
 use cluster::catalog::{Queue, SavedCatalog, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::{DatabaseId, PartitionId};
+use storage::ids::{DatabaseId, PartitionId, TopicId};
 
 /// Most dropped topics that a point lists. Those dropped earlier are found by a time.
 const MAX_DROPPED: usize = 10_000;
@@ -32,6 +32,7 @@ pub(crate) struct Point {
     pub kept: Vec<FullManifest>,
     /// The oldest first.
     pub dropped: Vec<DroppedTopic>,
+    pub closed: BTreeMap<TopicId, ClosedTopic>,
     pub lags: Lags,
     /// Each stays until the oldest kept manifest has its objects.
     pub adoptions: Vec<Adoption>,
@@ -132,6 +133,7 @@ impl Point {
                 ..Self::default()
             };
         }
+        self.apply_closed(manifest);
         if let Some(declarations) = declarations {
             self.declare(declarations);
         }
@@ -169,7 +171,7 @@ impl Point {
         self.queue_starts.retain(|target, _| {
             let topic = target.partition().topic;
             let queue = self.declarations.queue(topic, target.queue());
-            queue.is_some() && queue == before.queue(topic, target.queue())
+            self.closed.contains_key(&topic) || (queue.is_some() && queue == before.queue(topic, target.queue()))
         });
         self.readers.retain(|(database, _), reader| {
             reader.positions.retain(|id, _| !ids.contains(&id.topic));
@@ -179,6 +181,7 @@ impl Point {
             name: topic.full_name(),
             manifest: self.header.number,
             time_ms: self.header.time_ms,
+            closed: None,
         }));
         self.dropped.drain(..self.dropped.len().saturating_sub(MAX_DROPPED));
     }
@@ -188,11 +191,12 @@ impl Point {
         self.declarations
             .topic_by_id(topic.id)
             .is_some_and(|saved| saved.uuid == topic.uuid)
+            || self.closed_topic(topic).is_some()
     }
 
     pub fn update(&mut self, update: &PartitionUpdate) {
         let id = update.partition();
-        if self.declarations.topic_by_id(id.topic).is_some() {
+        if self.declarations.topic_by_id(id.topic).is_some() || self.closed.contains_key(&id.topic) {
             self.partitions.entry(id).or_default().apply(update);
         }
     }
@@ -245,6 +249,8 @@ impl Point {
             dropped: self.dropped.clone(),
             lags: self.lags.clone(),
             adoptions: self.adoptions.clone(),
+            released: Vec::new(),
+            closed: self.closed.values().cloned().collect(),
         }
     }
 
@@ -255,7 +261,7 @@ impl Point {
             newest_ms: self.header.complete_ms,
             bytes: self.runs().map(|run| run.bytes).sum(),
             topics: self.declarations.topics().map(|topic| topic.full_name()).collect(),
-            dropped: self.dropped.clone(),
+            dropped: self.dropped_topics(),
         }
     }
 }

@@ -158,7 +158,7 @@ impl Repair<'_> {
     }
 
     async fn read_log(&self, id: PartitionId, run: Run) -> Option<Bytes> {
-        let topic = self.backup.broker.catalog().view().topic_by_id(id.topic)?.clone();
+        let topic = self.backup.broker.catalog().view().stored_topic(id.topic)?.clone();
         let partition = PartitionAddress::all_of(&topic).nth(id.index as usize)?;
         let leader = self.backup.leader_of(RangeId(partition.range)).await.ok()?;
         self.backup.ask(leader, RunQuery { partition, run }).await.ok()

@@ -15,7 +15,7 @@ mod records;
 mod space;
 
 use crate::error::{BackupError, Result, within};
-use crate::history::{History, ReadPoint, datetime, read_point};
+use crate::history::{datetime, read_point};
 use crate::manifest::{MANIFESTS, manifest_name};
 use crate::point::Point;
 use crate::status::RestoreProgress;
@@ -73,7 +73,7 @@ pub struct TopicRestore {
 }
 
 impl TopicRestore {
-    fn find<'p>(&self, point: &'p Point) -> Option<&'p Arc<Topic>> {
+    pub(crate) fn find<'p>(&self, point: &'p Point) -> Option<&'p Arc<Topic>> {
         let [namespace, database, name] = &self.from;
         point.declarations.topic(namespace, database, name)
     }
@@ -85,7 +85,7 @@ impl Backup {
     /// # Errors
     /// The bucket has no such point or topic, or can't be read. A copy would use up a storage quota.
     pub async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan> {
-        let history = History::read(self.bucket()?).await?;
+        let history = self.history_for(request).await?;
         let min_term = history.last_header.term + TERM_MARGIN;
         let min_producer_id = history.newest.point.declarations.next_producer_id() + PRODUCER_ID_MARGIN;
         let read = self.find_point(history, request).await?;
@@ -128,8 +128,8 @@ impl Backup {
         };
         let earlier = read
             .point
-            .dropped
-            .iter()
+            .dropped_topics()
+            .into_iter()
             .rfind(|dropped| Some(&dropped.name) == spec.topic.as_ref());
         Ok(RestorePlan {
             id: spec.id,
@@ -138,21 +138,6 @@ impl Backup {
             groups,
             command: BackupCommand::BeginRestore { spec, saved, report },
         })
-    }
-
-    async fn find_point(&self, history: History, request: &RestoreRequest) -> Result<ReadPoint> {
-        let newest = &history.newest.point;
-        if request.at_ms.is_none()
-            && let Some(topic) = &request.topic
-            && topic.find(newest).is_none()
-            && let Some(dropped) = newest
-                .dropped
-                .iter()
-                .rfind(|dropped| dropped.name == topic.from.join("."))
-        {
-            return read_point(self.bucket()?, dropped.manifest).await;
-        }
-        history.at(request.at_ms).await
     }
 
     /// The restore that this member should carry out.
@@ -254,7 +239,11 @@ async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<Point> {
 /// Stores records and positions. Returns the command that ends the restore.
 async fn fill(backup: &Arc<Backup>, restore: &Restore) -> Result<BackupCommand> {
     let spec = &restore.spec;
-    let point = &backup.repeat(|| read_source(backup, spec)).await?;
+    let mut point = backup.repeat(|| read_source(backup, spec)).await?;
+    for (saved, _) in &restore.topics {
+        point.reopen(*saved)?;
+    }
+    let point = &point;
     records::restore(backup, restore, point).boxed().await?;
     let groups = backup.repeat(|| readers::restore(backup, restore, point)).await?;
     let mut differences = differences::of_declarations(restore, &point.declarations, &backup.broker.catalog().view());

@@ -13,6 +13,7 @@ mod positions;
 pub(crate) use leaders::upload_on_leaders;
 
 use crate::chain::Chain;
+use crate::drops::Drops;
 use crate::error::{BackupError, Result, within};
 use crate::peers::SILENCE_TIMEOUT;
 use crate::point::Point;
@@ -48,6 +49,7 @@ pub(crate) struct Round {
     pub problem: Option<String>,
     /// These partitions lag until they are uploaded as a whole.
     pub overtaken: Vec<PartitionAddress>,
+    pub drops: Drops,
 }
 
 impl Round {
@@ -88,6 +90,8 @@ impl Round {
             changes.declarations = changed_declarations(point, catalog.clone()).await?;
         }
 
+        let mut drops = Drops::close(backup, &catalog, &starts.failed_ranges).boxed().await;
+        drops.add_to(&mut changes, point, &catalog);
         let tasks = plan_uploads(chain, &topics, &mut changes).boxed().await?;
         let mode = if overwrites {
             UploadMode::Overwrite
@@ -111,6 +115,7 @@ impl Round {
 
         changes.header.term = changes.header.term.max(uploaded.term);
         uploaded.lags.extend(positions.failed_queues());
+        drops.note_lags(&mut uploaded, &mut positions.failed_homes);
         changes.lags = Lags::after(point, &topics, uploaded.lags, changes.header.elapsed_ms);
         changes.lags.homes = std::mem::take(&mut positions.failed_homes);
         let why = starts.problem.or(uploaded.problem).or_else(|| positions.problem.take());
@@ -132,6 +137,7 @@ impl Round {
         Ok(Self {
             changes,
             problem,
+            drops,
             overtaken: uploaded.overtaken,
         })
     }
@@ -142,12 +148,18 @@ impl Round {
         let completes = self.problem.is_none() && point.header.complete_ms != Some(point.header.time_ms);
         let has_positions = !changes.readers.is_empty() || !changes.queue_starts.is_empty();
         let has_content = changes.declarations.is_some() || !changes.partitions.is_empty() || has_positions;
-        completes || has_content || changes.lags != point.lags || changes.header.keep != point.header.keep
+        let has_drops = !changes.closed.is_empty() || !changes.released.is_empty();
+        completes || has_content || has_drops || changes.lags != point.lags || changes.header.keep != point.header.keep
     }
 }
 
 pub(crate) fn topics_to_save(catalog: &CatalogState) -> Topics {
-    catalog.topics().map(|topic| (topic.id, topic.clone())).collect()
+    let kept = catalog.kept_topics().map(|kept| &kept.topic);
+    catalog
+        .topics()
+        .chain(kept)
+        .map(|topic| (topic.id, topic.clone()))
+        .collect()
 }
 
 /// The catalog with all earlier changes. Fails unless this member leads it.

@@ -4,7 +4,7 @@ mod append_times;
 mod compaction;
 mod damage;
 mod files;
-mod full_disk;
+pub(crate) mod full_disk;
 mod headroom;
 mod kill;
 #[cfg(target_os = "linux")]

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::Read;
 
 /// Mounts a small file system on the node's folder, visible only to the node, and runs the node.
-pub(super) fn on_a_disk(mebibytes: u32) -> String {
+pub(crate) fn on_a_disk(mebibytes: u32) -> String {
     format!(
         r#"mkdir -p "$1" && exec unshare --mount --map-root-user \
         sh -c 'mount -t tmpfs -o size={mebibytes}m tmpfs "$1" && exec "$0" "$@"' "$0" "$@""#

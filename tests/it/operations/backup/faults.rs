@@ -215,8 +215,8 @@ fn a_stop_of_the_backup_does_not_shorten_keep() {
 fn a_topic_that_was_created_anew_does_not_hide_the_dropped_one() {
     let bucket = Folder::new();
     let node = bucket.node();
-    let point = save(&node);
     node.script("DROP TOPIC paid; DEFINE TOPIC paid; BACKUP STORE");
+    let point = super::drops::dropped_times(&node).remove(0);
     assert_fails(&node, "RESTORE TOPIC paid", &format!("needs AT {point}"));
     assert_says(
         &node,

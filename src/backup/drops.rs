@@ -1,0 +1,210 @@
+//! Saves dropped topics up to their last records.
+//!
+//! The catalog keeps such a topic. A round closes it in its ranges, and then uploads it like any other. Once a confirmed
+//! point has all of it, the archiver releases it, and its logs are deleted.
+
+mod closed;
+mod lookup;
+
+use crate::error::{BackupError, Result, within};
+use crate::peers::SILENCE_TIMEOUT;
+use crate::point::Point;
+use crate::proto::{
+    CloseRequest, CloseResponse, ClosedTopic, Manifest, PartitionAddress, QueueStart, SavedReader, TopicPositions,
+    Uploaded,
+};
+use crate::{Backup, declarations};
+use bytes::Bytes;
+use cluster::catalog::{CatalogState, KeptTopic, SavedRows, Scope};
+use consumer_groups::group_of_reader;
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage::ids::{DatabaseId, RangeId, TopicId};
+
+/// The kept topics of one round.
+#[derive(Default)]
+pub(crate) struct Drops {
+    kept: Vec<Arc<KeptTopic>>,
+    /// The ranges in which they are closed.
+    closed: BTreeSet<RangeId>,
+    positions: BTreeMap<u64, TopicPositions>,
+}
+
+impl Drops {
+    /// Closes the kept topics, except in the ranges that have `failed` in this round. Call it before their ends are read.
+    pub async fn close(backup: &Backup, catalog: &CatalogState, failed: &BTreeSet<RangeId>) -> Self {
+        let mut drops = Self {
+            kept: catalog.kept_topics().cloned().collect(),
+            ..Self::default()
+        };
+        // The groups of any namespace may read a topic.
+        let coordinators: BTreeSet<_> = catalog.namespaces().map(|namespace| namespace.coordinator).collect();
+        let mut by_range: BTreeMap<RangeId, Vec<u64>> = BTreeMap::new();
+        for kept in &drops.kept {
+            for range in kept
+                .ranges()
+                .union(&coordinators)
+                .filter(|range| !failed.contains(range))
+            {
+                by_range.entry(*range).or_default().push(kept.topic.id.0);
+            }
+        }
+        let calls = by_range.into_iter().map(|(range, topics)| async move {
+            let request = CloseRequest { range: range.0, topics };
+            Result::Ok((range, backup.ask(backup.leader_of(range).await?, request).await?))
+        });
+        for (range, response) in join_all(calls).await.into_iter().flatten() {
+            drops.closed.insert(range);
+            for (topic, found) in response.topics {
+                let positions = drops.positions.entry(topic).or_default();
+                positions.readers.extend(found.readers);
+                positions.queue_starts.extend(found.queue_starts);
+            }
+        }
+        drops
+    }
+
+    fn is_closed(&self, kept: &KeptTopic) -> bool {
+        kept.ranges().is_subset(&self.closed)
+    }
+
+    /// Adds the changes of the point's closed topics. It may raise the time of the manifest by a few milliseconds.
+    pub fn add_to(&mut self, changes: &mut Manifest, point: &Point, catalog: &CatalogState) {
+        for (id, closed) in &point.closed {
+            if catalog.kept_topic(*id).is_none_or(|kept| !closed.is(&kept.topic)) {
+                changes.released.push(id.0);
+            }
+        }
+        let first_ms = (changes.header.time_ms - 1).max(point.header.time_ms + 1);
+        let mut next_ms = BTreeMap::new();
+        for kept in &self.kept {
+            let topic = &kept.topic;
+            let TopicPositions { readers, queue_starts } = self.positions.remove(&topic.id.0).unwrap_or_default();
+            if let Some(saved) = point.closed_topic(topic) {
+                if self.is_closed(kept) && (saved.readers != readers || saved.queue_starts != queue_starts) {
+                    changes.closed.push(ClosedTopic {
+                        readers,
+                        queue_starts,
+                        ..saved.clone()
+                    });
+                }
+                continue;
+            }
+            // A name may have been dropped several times since the last round.
+            let time_ms = next_ms.entry(topic.full_name()).or_insert(first_ms);
+            changes.closed.push(ClosedTopic {
+                topic: topic.id.0,
+                uuid: topic.uuid.to_string(),
+                name: topic.full_name(),
+                time_ms: *time_ms,
+                declarations: declarations_of(kept, &readers, point, catalog),
+                readers,
+                queue_starts,
+            });
+            *time_ms += 1;
+            changes.header.time_ms = changes.header.time_ms.max(*time_ms);
+        }
+    }
+
+    /// Notes the partitions and the homes that may still change.
+    pub fn note_lags(&self, uploaded: &mut Uploaded, failed_homes: &mut Vec<u32>) {
+        for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
+            for partition in PartitionAddress::all_of(&kept.topic) {
+                if !self.closed.contains(&RangeId(partition.range)) {
+                    uploaded.note_lag(partition, None);
+                }
+            }
+            failed_homes.push(Scope::Namespace(kept.topic.namespace).storage_id().0);
+            uploaded.problem = Some(format!(
+                "a range of the dropped topic {} does not respond",
+                kept.topic.full_name()
+            ));
+        }
+    }
+
+    /// Releases the topics that `point` has in full. That must be the confirmed point of this round.
+    pub async fn release_saved(&self, backup: &Backup, point: &Point) -> Result<()> {
+        let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
+        let saved: BTreeSet<_> = closed
+            .map(|kept| kept.topic.id)
+            .filter(|id| !point.lags.has_topic(*id))
+            .collect();
+        if saved.is_empty() {
+            return Ok(());
+        }
+        within(
+            SILENCE_TIMEOUT,
+            "the deletion of a dropped topic",
+            backup.broker.archive.release(saved),
+        )
+        .await
+    }
+}
+
+/// The encoded declarations that a restore of a kept topic needs, even if its namespace is dropped.
+fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &Point, catalog: &CatalogState) -> Bytes {
+    let mut group_settings = kept.group_settings.clone();
+    for reader in readers {
+        let Some(group) = group_of_reader(&reader.name) else {
+            continue;
+        };
+        let home = Scope::of_storage_id(DatabaseId(reader.database));
+        let settings = if catalog.has_scope(home) {
+            catalog.group_settings(home, group)
+        } else {
+            point.declarations.group_settings(home, group)
+        };
+        if !settings.is_empty() {
+            group_settings.push(((home, group.to_owned()), settings));
+        }
+    }
+    let rows = SavedRows {
+        namespaces: vec![kept.namespace.as_ref().clone()],
+        databases: vec![kept.database.as_ref().clone()],
+        topics: vec![kept.topic.as_ref().clone()],
+        queues: kept.queues.iter().map(|queue| queue.as_ref().clone()).collect(),
+        group_settings,
+        ..SavedRows::default()
+    };
+    declarations::encode(&rows.into())
+}
+
+impl Backup {
+    /// Responds as the leader of the range.
+    pub(crate) async fn close_topics(&self, request: CloseRequest) -> Result<CloseResponse> {
+        let topics = request.topics.into_iter().map(TopicId).collect();
+        let lead = self.confirm_lead(RangeId(request.range)).await?;
+        within(SILENCE_TIMEOUT, "a range", lead.close_topics(&topics)).await?;
+        let found = lead
+            .final_positions(&topics)
+            .ok_or_else(|| BackupError::unavailable("a dropped topic was deleted"))?;
+        let mut response = CloseResponse::default();
+        for (database, name, reader) in found.readers {
+            for topic in BTreeSet::from_iter(reader.positions.keys().map(|id| id.topic)) {
+                let row = reader.only_in(&[topic].into()).unwrap_or_default().encode().into();
+                let positions = response.topics.entry(topic.0).or_default();
+                positions.readers.push(SavedReader {
+                    database: database.0,
+                    name: name.clone(),
+                    row,
+                });
+            }
+        }
+        for (target, offset) in found.queue_starts {
+            let positions = response.topics.entry(target.topic).or_default();
+            positions.queue_starts.push(QueueStart { target, offset });
+        }
+        Ok(response)
+    }
+
+    /// Resolves once a topic is kept that `before` did not keep.
+    pub(crate) async fn until_dropped(&self, before: &CatalogState) {
+        let find = |now: &CatalogState| {
+            now.kept_topics()
+                .find(|kept| before.kept_topic(kept.topic.id).is_none())
+                .map(drop)
+        };
+        self.broker.catalog().wait_for(find).await;
+    }
+}

@@ -1,0 +1,107 @@
+//! The closed topics of a point. They are not among its declarations, because their names may be in use again.
+
+use crate::declarations;
+use crate::error::{BackupError, Result};
+use crate::point::Point;
+use crate::proto::{ClosedTopic, DroppedTopic, Manifest, PartitionLag};
+use broker::StoredReader;
+use cluster::catalog::{SavedRows, Topic};
+use std::collections::BTreeSet;
+use storage::ids::{DatabaseId, TopicId};
+
+impl ClosedTopic {
+    /// A store that was set back to an old folder uses ids again, so the uuid must match, too.
+    pub(super) fn is(&self, topic: &Topic) -> bool {
+        self.topic == topic.id.0 && self.uuid == topic.uuid.to_string()
+    }
+
+    fn listed_in(&self, manifest: u64) -> DroppedTopic {
+        DroppedTopic {
+            name: self.name.clone(),
+            manifest,
+            time_ms: self.time_ms,
+            closed: Some(self.topic),
+        }
+    }
+}
+
+impl Point {
+    pub fn closed_topic(&self, topic: &Topic) -> Option<&ClosedTopic> {
+        self.closed.get(&topic.id).filter(|closed| closed.is(topic))
+    }
+
+    /// The dropped topics that this point or an earlier one has, the oldest first.
+    pub fn dropped_topics(&self) -> Vec<DroppedTopic> {
+        let mut dropped = self.dropped.clone();
+        dropped.extend(self.closed.values().map(|closed| closed.listed_in(self.header.number)));
+        dropped.sort_by_key(|topic| topic.time_ms);
+        dropped
+    }
+
+    /// Applies these fields of the next manifest, before all others.
+    pub fn apply_closed(&mut self, manifest: &Manifest) {
+        let released: BTreeSet<_> = manifest.released.iter().copied().map(TopicId).collect();
+        for closed in released.iter().filter_map(|id| self.closed.remove(id)) {
+            self.dropped.push(closed.listed_in(self.header.number));
+        }
+        if !released.is_empty() {
+            self.partitions.retain(|id, _| !released.contains(&id.topic));
+            self.queue_starts
+                .retain(|target, _| !released.contains(&target.partition().topic));
+            self.readers.retain(|_, reader| {
+                reader.positions.retain(|id, _| !released.contains(&id.topic));
+                !reader.is_empty()
+            });
+        }
+        self.closed.extend(
+            manifest
+                .closed
+                .iter()
+                .map(|closed| (TopicId(closed.topic), closed.clone())),
+        );
+    }
+
+    /// For a restore: declares a closed topic in place of all others. Does nothing if the topic is not closed.
+    pub fn reopen(&mut self, id: TopicId) -> Result<()> {
+        let Some(closed) = self.closed.remove(&id) else {
+            return Ok(());
+        };
+        let own = declarations::decode(&closed.declarations)?.saved_rows();
+        let rows = self.declarations.saved_rows();
+        // A later row replaces an earlier one of the same name.
+        let rows = SavedRows {
+            namespaces: [rows.namespaces, own.namespaces].concat(),
+            databases: [rows.databases, own.databases].concat(),
+            group_settings: [rows.group_settings, own.group_settings].concat(),
+            topics: own.topics,
+            queues: own.queues,
+            ..rows
+        };
+        self.declarations = rows.into();
+        for saved in closed.readers {
+            let reader = StoredReader::decode(&saved.row).map_err(|error| {
+                BackupError::Invalid(format!("the positions of {} can't be read: {error}", saved.name))
+            })?;
+            self.readers.insert((DatabaseId(saved.database), saved.name), reader);
+        }
+        self.queue_starts
+            .extend(closed.queue_starts.iter().map(|start| (start.target, start.offset)));
+        self.closed.retain(|_, other| other.time_ms < closed.time_ms);
+        self.dropped.retain(|other| other.time_ms < closed.time_ms);
+        Ok(())
+    }
+
+    /// For a restore: notes that a topic may have got more records between this point and its drop.
+    pub(super) fn note_unknown_ends(&mut self, topic: &Topic) {
+        let complete_ms = self.complete_ms(topic);
+        let lags = &mut self.lags.partitions;
+        lags.retain(|lag| lag.topic != topic.id.0);
+        lags.extend((0..topic.partitions.len() as u32).map(|index| PartitionLag {
+            topic: topic.id.0,
+            index,
+            complete_ms,
+            end: None,
+        }));
+        lags.sort_by_key(|lag| (lag.topic, lag.index));
+    }
+}

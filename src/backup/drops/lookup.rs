@@ -1,0 +1,91 @@
+//! Finds the point for the restore of a topic that may have been dropped.
+
+use crate::error::{BackupError, Result, within};
+use crate::history::{History, ReadPoint, read_point};
+use crate::{Backup, RestoreRequest};
+use cluster::catalog::Topic;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::TopicId;
+use tokio::time::timeout;
+
+/// How long a restore waits until its dropped topic is saved.
+const SAVE_WAIT: Duration = Duration::from_secs(20);
+
+impl Backup {
+    /// Reads the bucket for a restore. If that is of a kept topic, first waits until the topic is saved.
+    ///
+    /// # Errors
+    /// The members still have unsaved records. Ranges that do not respond are no error: they may be why it is restored.
+    pub(crate) async fn history_for(&self, request: &RestoreRequest) -> Result<History> {
+        let bucket = self.bucket()?;
+        // This member may not know of the drop yet.
+        within(SAVE_WAIT, "the catalog", self.broker.catalog().read_barrier()).await?;
+        let unsaved = match &request.topic {
+            Some(names) if request.at_ms.is_none() => self.wait_until_saved(&names.from.join(".")).await,
+            _ => None,
+        };
+        let history = History::read(bucket).await?;
+        if let Some(topic) = unsaved
+            && !request.skips_damaged
+        {
+            let point = &history.newest.point;
+            let is_uploading = point.lags.of_topic(topic.id).iter().any(|lag| lag.end.is_some());
+            if is_uploading || point.closed_topic(&topic).is_none() {
+                return Err(BackupError::Unavailable(format!(
+                    "the last records of the dropped topic {} are not saved yet, and INFO FOR BACKUP says why; \
+                     try again later, or add SKIP DAMAGED to restore it without them",
+                    topic.full_name()
+                )));
+            }
+        }
+        Ok(history)
+    }
+
+    /// Returns the last topic with this full name, if it is still kept after the wait.
+    async fn wait_until_saved(&self, name: &str) -> Option<Arc<Topic>> {
+        let catalog = self.broker.catalog();
+        let topic = catalog
+            .view()
+            .kept_topics()
+            .filter(|kept| kept.topic.full_name() == name)
+            .last()?
+            .topic
+            .clone();
+        let id = topic.id;
+        let released = catalog.wait_for(|now| now.is_deleted(id).then_some(()));
+        timeout(SAVE_WAIT, released).await.is_err().then_some(topic)
+    }
+
+    /// The requested point. A dropped topic is declared in it again.
+    pub(crate) async fn find_point(&self, history: History, request: &RestoreRequest) -> Result<ReadPoint> {
+        let Some(names) = &request.topic else {
+            return history.at(request.at_ms).await;
+        };
+        let name = names.from.join(".");
+        let newest = &history.newest.point;
+        let dropped = newest
+            .dropped_topics()
+            .into_iter()
+            .filter(|dropped| dropped.name == name)
+            .rfind(|dropped| match request.at_ms {
+                Some(at_ms) => at_ms == dropped.time_ms,
+                None => names.find(newest).is_none(),
+            });
+        let mut read = match &dropped {
+            Some(dropped) => read_point(self.bucket()?, dropped.manifest).await?,
+            None => history.at(request.at_ms).await?,
+        };
+        if let Some(id) = dropped.as_ref().and_then(|dropped| dropped.closed) {
+            read.point.reopen(TopicId(id))?;
+        } else if let Some(topic) = names.find(&read.point).cloned() {
+            // No round may have noticed the drop yet.
+            let catalog = self.broker.catalog().view();
+            let is_dropped_here = catalog.store() == read.point.declarations.store() && catalog.was_dropped(topic.id);
+            if dropped.is_some() || (is_dropped_here && request.at_ms.is_none()) {
+                read.point.note_unknown_ends(&topic);
+            }
+        }
+        Ok(read)
+    }
+}

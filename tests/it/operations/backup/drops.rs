@@ -1,0 +1,157 @@
+//! A dropped topic is hidden at once, and its logs stay until they are saved or the disk needs the space.
+
+use super::{Folder, assert_fails, assert_says, offsets, until_says};
+use crate::storage::full_disk::on_a_disk;
+use crate::support::requests::{batch, large, produce_one};
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::slow_bucket::SlowBucket;
+use harness::wait::until;
+use harness::wire::Wire;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::time::Duration;
+use std::{fs, thread};
+
+/// The literals by which a restore asks for the dropped topics, the oldest first.
+pub(super) fn dropped_times(node: &Process) -> Vec<String> {
+    let info = node.script("INFO FOR BACKUP");
+    let list = info.split("dropped: [").nth(1).and_then(|rest| rest.split(']').next());
+    let times = list.expect("dropped topics").split("datetime '").skip(1);
+    times
+        .map(|rest| format!("datetime '{}'", rest.split('\'').next().expect("a time")))
+        .collect()
+}
+
+/// A node with one saved record in the topic `paid`.
+fn node_on(bucket: &SlowBucket) -> Process {
+    let node = Process::start_by(
+        &bucket.launcher(),
+        &[
+            "--kafka-plain-names",
+            "--checkpoint-seconds=1",
+            "--retention-check-seconds=1",
+        ],
+    );
+    node.script("DEFINE TOPIC paid; CREATE paid = { n: 1 }; ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
+    node
+}
+
+fn has_logs(node: &Process) -> bool {
+    node.data()
+        .join("topics")
+        .read_dir()
+        .expect("the logs")
+        .next()
+        .is_some()
+}
+
+#[test]
+fn a_topic_that_is_dropped_under_its_producers_returns_with_all_acknowledged_records() {
+    let bucket = SlowBucket::start();
+    let launcher = bucket.launcher();
+    let cluster = Cluster::form_by(&[Some(launcher.as_str()); 3], &[]);
+    cluster.define_topic("paid", 1);
+    cluster.anywhere(&[0], "ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
+    bucket.set_latency(Duration::from_millis(75));
+    let end = &AtomicI64::new(0);
+    thread::scope(|scope| {
+        for node in &cluster.nodes {
+            let mut wire = Wire::connect(node.kafka);
+            scope.spawn(move || {
+                until("the topic is unknown", || {
+                    let (code, offset) = produce_one(&mut wire, "shop.orders.paid", batch(1));
+                    end.fetch_max(offset + 1, Relaxed);
+                    // UNKNOWN_TOPIC_OR_PARTITION.
+                    code == 3
+                });
+            });
+        }
+        until("the producers run", || end.load(Relaxed) > 10);
+        cluster.verdict(1, "DROP TOPIC shop.orders.paid");
+    });
+    let (_, answer) = cluster.verdict(2, "RESTORE TOPIC shop.orders.paid");
+    assert!(answer.contains("'done'") && !answer.contains("skipped"), "{answer}");
+    let [start, restored] = offsets(&cluster.nodes[2], "shop.orders.paid");
+    assert!(start == 0 && restored >= end.load(Relaxed), "{restored} of {end:?}");
+}
+
+#[test]
+fn records_and_positions_outlast_an_outage_a_crash_and_the_drop_of_their_namespace() {
+    let bucket = SlowBucket::start();
+    let mut node = node_on(&bucket);
+    bucket.set_away(true);
+    node.script(
+        "DEFINE NAMESPACE shop REPLICATION NONE; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
+         DEFINE TOPIC t; DEFINE GROUP 'jobs' ON TOPIC t ACK DEADLINE 1h; INSERT INTO t (n) VALUES (1), (2), (3); \
+         READ FROM t FOR CONSUMER 'jobs' LIMIT 1; ACK t FOR CONSUMER 'jobs' AT 1; \
+         READ FROM t FOR CONSUMER 'reports' LIMIT 2; DROP TOPIC t; DROP DATABASE orders; DROP NAMESPACE shop",
+    );
+    node.kill();
+    node.restart();
+    bucket.set_away(false);
+    assert_says(&node, "RESTORE TOPIC shop.orders.t", "state: 'done'");
+    assert_says(&node, "READ FROM shop.orders.t FOR CONSUMER 'reports' LIMIT 1", "n: 3");
+    assert_says(&node, "READ FROM shop.orders.t FOR CONSUMER 'jobs' LIMIT 1", "n: 2");
+}
+
+#[test]
+fn each_dropped_topic_of_one_name_is_saved_and_then_deleted() {
+    let bucket = SlowBucket::start();
+    let node = node_on(&bucket);
+    until("the record is in a file", || has_logs(&node));
+    bucket.set_away(true);
+    node.script("CREATE paid = { n: 2 }; DROP TOPIC paid");
+    assert_fails(&node, "READ FROM paid", "does not exist");
+    node.script("DEFINE TOPIC paid; CREATE paid = { n: 3 }; DROP TOPIC paid; DEFINE TOPIC paid");
+    bucket.set_away(false);
+    until("the logs are deleted", || !has_logs(&node));
+
+    let other = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
+    other.script("RESTORE STORE");
+    assert_eq!(offsets(&other, "paid"), [0, 0]);
+    let times = dropped_times(&node);
+    assert_eq!(times.len(), 2);
+    for (time, n) in times.iter().zip([2, 3]) {
+        assert_says(
+            &other,
+            &format!("RESTORE TOPIC paid AT {time} AS t{n}; READ FROM t{n}"),
+            &format!("n: {n}"),
+        );
+    }
+}
+
+#[test]
+fn a_stop_of_the_backup_deletes_dropped_topics_and_a_restore_names_the_lack() {
+    let bucket = SlowBucket::start();
+    let mut node = node_on(&bucket);
+    until("the record is in a file", || has_logs(&node));
+    bucket.set_away(true);
+    node.script("CREATE paid = { n: 2 }; DROP TOPIC paid; ALTER STORE BACKUP NONE");
+    until("the logs are deleted", || !has_logs(&node));
+    // This ends the round that still waits for the bucket.
+    node.kill();
+    node.restart();
+    bucket.set_away(false);
+    assert_says(&node, "RESTORE TOPIC paid AS early", "offsets from 1 on");
+    until_says(&node, "ALTER STORE BACKUP; BACKUP STORE", "point");
+    assert_says(&node, "RESTORE TOPIC paid", "offsets from 1 on");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_full_disk_does_not_wait_for_the_backup_of_a_dropped_topic() {
+    let bucket = Folder::new();
+    let node = Process::start_by(&on_a_disk(500), &["--kafka-plain-names", "--bucket", &bucket.url()]);
+    node.script("DEFINE TOPIC paid; CREATE paid = { n: 1 }; ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
+    let away = Folder::new();
+    fs::rename(bucket.0.path(), away.0.path()).expect("the bucket is moved");
+    let mut wire = Wire::connect(node.kafka);
+    let records = large(900_000);
+    while produce_one(&mut wire, "paid", records.clone()).0 == 0 {}
+    node.script("DROP TOPIC paid");
+    until("the disk has room", || {
+        node.metric("tessaridb_disk_free_bytes") > 300 << 20
+    });
+    fs::rename(away.0.path(), bucket.0.path()).expect("the bucket is back");
+    until_says(&node, "RESTORE TOPIC paid", "offsets from 1 on");
+}
