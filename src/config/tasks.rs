@@ -65,6 +65,10 @@ pub struct GiveUp {
     /// The last offset that may be given up.
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..i64::MAX))]
     pub to: i64,
+
+    /// The node's bucket. The command then says which of the records its backup has.
+    #[arg(long, value_name = "URL", env = "TESSARIDB_BUCKET", hide_env_values = true)]
+    pub bucket: Option<String>,
 }
 
 /// Continue a store from a stopped node, after most members were lost for good.

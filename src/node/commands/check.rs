@@ -94,12 +94,17 @@ fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
     let Some(topic) = catalog.topic_by_id(id.topic) else {
         return faults;
     };
+    let hint = if catalog.backup_schedule().is_some() {
+        "; the backup may have these records"
+    } else {
+        ""
+    };
     while from < end {
         let step = log.scrub(from);
         if let Some(damage) = step.damage {
             let (name, last) = (topic.full_name(), step.next - 1);
             faults.push(format!(
-                "{name}, partition {}, offsets {from} to {last}: {damage}",
+                "{name}, partition {}, offsets {from} to {last}: {damage}{hint}",
                 id.index
             ));
         }

@@ -7,6 +7,7 @@ use crate::node::folder::Folder;
 use crate::node::folder::open::Storage;
 use crate::node::{runtime, settings};
 use anyhow::{Context, bail, ensure};
+use backup::{SavedOffsets, find_saved, open_bucket};
 use partition_log::{Offset, PartitionLog, RepairStart};
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,8 +27,7 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
         let view: Arc<dyn storage::fs::FileSystem> = Arc::new(Overlay::new(folder.files.clone()));
         for files in [view, folder.files.clone()] {
             let storage = open_files(files, &folder.dir, &settings::store(config, &folder.dir)).await?;
-            let rewritten =
-                partition(&storage, what).and_then(|log| rewrite(&log, Offset(what.from)..Offset(what.to + 1)));
+            let rewritten = give_up_in(&storage, what).await;
             storage.close().await;
             report = rewritten?;
             ensure!(!report.is_empty(), "nothing is damaged at these offsets");
@@ -36,19 +36,51 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     })
 }
 
-fn partition(storage: &Storage, what: &GiveUp) -> anyhow::Result<Arc<PartitionLog>> {
+/// Returns the lines of the report.
+async fn give_up_in(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
     let topic = catalog.topics().find(|topic| topic.full_name() == what.topic);
-    let topic = topic.with_context(|| format!("there is no topic {}", what.topic))?.id;
-    let log = storage.logs.get(PartitionId {
-        topic,
-        index: what.partition,
-    });
-    log.with_context(|| format!("the folder has no records of partition {}", what.partition))
+    let topic = topic.with_context(|| format!("there is no topic {}", what.topic))?;
+    let log = storage.logs.get(PartitionId::new(topic.id.0, what.partition));
+    let log = log.with_context(|| format!("the folder has no records of partition {}", what.partition))?;
+    let mut report = Vec::new();
+    for gap in rewrite(&log, Offset(what.from)..Offset(what.to + 1), &mut report)? {
+        let offsets = format!("offsets {} to {}", gap.start, gap.end - 1);
+        match &what.bucket {
+            Some(url) => match find_saved(open_bucket(url)?, topic, what.partition, gap.start.0..gap.end.0).await {
+                Ok(saved) if saved.offsets.is_empty() => report.push(format!("the backup lacks {offsets}")),
+                Ok(saved) => report.extend(describe_saved(&saved, &what.topic)),
+                Err(error) => report.push(format!("can't tell whether the backup has {offsets}: {error}")),
+            },
+            None if catalog.backup_schedule().is_some() => report.push(format!(
+                "the backup may have {offsets}: start the node, and run RESTORE TOPIC {} AS another name",
+                what.topic
+            )),
+            None => {}
+        }
+    }
+    Ok(report)
 }
 
-fn rewrite(log: &Arc<PartitionLog>, named: Range<Offset>) -> anyhow::Result<Vec<String>> {
-    let (mut at, mut report) = (named.start.max(log.log_start()), Vec::new());
+fn describe_saved(saved: &SavedOffsets, topic: &str) -> impl Iterator<Item = String> {
+    saved.offsets.iter().map(move |offsets| {
+        format!(
+            "the backup has offsets {} to {}: start the node, and run RESTORE TOPIC {topic} AT {} AS another name",
+            offsets.start,
+            offsets.end - 1,
+            saved.point
+        )
+    })
+}
+
+/// Returns the offsets that it has given up.
+fn rewrite(
+    log: &Arc<PartitionLog>,
+    named: Range<Offset>,
+    report: &mut Vec<String>,
+) -> anyhow::Result<Vec<Range<Offset>>> {
+    let mut at = named.start.max(log.log_start());
+    let mut lost = Vec::new();
     while at < named.end.min(log.log_end()) {
         let step = log.scrub(at);
         if step.damage.is_some() {
@@ -68,8 +100,9 @@ fn rewrite(log: &Arc<PartitionLog>, named: Range<Offset>) -> anyhow::Result<Vec<
                 report.push(format!("wrote the index with offset {at} again; no record is lost"));
             }
             repair.commit()?;
+            lost.extend(gaps);
         }
         at = step.next;
     }
-    Ok(report)
+    Ok(lost)
 }

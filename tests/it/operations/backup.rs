@@ -10,6 +10,7 @@ mod declarations;
 mod deletion;
 mod drops;
 mod faults;
+mod gaps;
 mod progress;
 mod redundancy;
 mod restores;
