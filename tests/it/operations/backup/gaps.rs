@@ -39,7 +39,7 @@ fn consume_all(node: &Process, topic: &str) -> Vec<i64> {
 }
 
 /// Stops a node with one small partition after its first checkpoint, so that no replay writes its records again.
-fn stop_after_checkpoint(node: &mut Process) {
+pub(super) fn stop_after_checkpoint(node: &mut Process) {
     node.kill();
     node.add_argument("--checkpoint-seconds=1");
     node.restart();

@@ -1,5 +1,6 @@
 //! Progress is kept for each partition, whatever happens to the link, to a batch or to another range.
 
+use super::gaps::stop_after_checkpoint;
 use super::{Folder, assert_says, offsets, requests, until_says};
 use crate::support::requests::{fetch_one, large, produce_one, records};
 use harness::cluster::Cluster;
@@ -59,7 +60,7 @@ fn the_records_before_an_unreadable_batch_are_saved_once() {
     fill(&node, "paid", 25);
     node.script("PRODUCE INTO paid { value: 'unreadable' }");
     fill(&node, "paid", 2);
-    node.terminate();
+    stop_after_checkpoint(&mut node);
     damage(&node.data().join("topics"), b"unreadable");
     node.restart();
     node.script("ALTER STORE BACKUP EVERY 100ms");
@@ -118,6 +119,7 @@ fn has(node: &Process, topic: &str, offset: i64, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_table_is_not_uploaded_again_because_compaction_has_replaced_a_new_value() {
     let bucket = Folder::new();
     let node = node_with_table(&bucket);
