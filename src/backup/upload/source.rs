@@ -119,7 +119,7 @@ impl Source {
 }
 
 /// Fails only if the first batch is damaged, so that all batches before a damaged one are saved.
-fn read_intact(held: &HeldLog, offsets: Range<i64>, max_bytes: usize) -> Result<Vec<StampedBatch>> {
+fn read_intact(held: &HeldLog, offsets: Range<i64>, mut max_bytes: usize) -> Result<Vec<StampedBatch>> {
     let read = |max_bytes| -> io::Result<Vec<StampedBatch>> {
         let read_chunk = || {
             held.hold
@@ -127,7 +127,10 @@ fn read_intact(held: &HeldLog, offsets: Range<i64>, max_bytes: usize) -> Result<
         };
         decode_chunk(held.log.between_rewrites(read_chunk)?)?.1.collect()
     };
-    read(max_bytes)
-        .or_else(|_| read(1))
-        .map_err(|error| BackupError::Unavailable(format!("offset {} can't be read: {error}", offsets.start)))
+    let mut result = read(max_bytes);
+    while result.is_err() && max_bytes > 1 {
+        max_bytes = max_bytes.div_ceil(16);
+        result = read(max_bytes);
+    }
+    result.map_err(|error| BackupError::Unavailable(format!("offset {} can't be read: {error}", offsets.start)))
 }
