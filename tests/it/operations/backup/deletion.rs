@@ -28,7 +28,7 @@ fn each_record_of_a_pipeline_that_purges_is_in_its_input_or_its_output() {
     node.script("DEFINE TOPIC source; DEFINE TOPIC sink; ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
     let wire = &mut Wire::connect(node.kafka);
     assert_eq!(produce_one(wire, "source", batch(1)).0, 0);
-    bucket.set_latency(Duration::from_millis(75));
+    bucket.set_latency(Duration::from_millis(200));
     let points = std::thread::scope(|scope| {
         let saves = scope.spawn(|| [save(&node), save(&node), save(&node)]);
         while !saves.is_finished() {

@@ -43,10 +43,13 @@ pub(super) fn stop_after_checkpoint(node: &mut Process) {
     node.kill();
     node.add_argument("--checkpoint-seconds=1");
     node.restart();
-    until("the checkpoint has written the index", || {
-        let mut files = node.data().join("topics").read_dir().expect("the logs").flatten();
-        files.any(|file| file.path().extension().is_some_and(|kind| kind == "index"))
-    });
+    // The first checkpoint may have begun before the start had replayed all records.
+    let anchor = || fs::read(node.data().join("meta.anchor")).ok();
+    for number in 0..3 {
+        let before = anchor();
+        node.script(&format!("READ FROM paid FOR CONSUMER 'checkpoint{number}' LIMIT 1"));
+        until("a checkpoint is durable", || anchor() != before);
+    }
     assert!(node.terminate().success());
 }
 
