@@ -207,16 +207,29 @@ impl Archiver {
             // Members upload nothing while the last manifest is damaged.
             self.chain.check_confirmed().await?;
         }
+        let lost = round
+            .drops
+            .find_lost(&self.chain.bucket, &self.chain.point)
+            .boxed()
+            .await;
+        self.upkeep.damaged.extend(lost.iter().flatten());
         self.upkeep
             .start(&self.backup, &self.chain, schedule, self.horizon_ms());
         self.publish();
+        lost?;
         round
             .drops
-            .release_saved(&self.backup, &self.chain.point)
+            .release_saved(&self.backup, &self.chain.point, &self.upkeep.damaged)
             .boxed()
             .await?;
         if let Some(problem) = round.problem {
             return Err(BackupError::Unavailable(problem));
+        }
+        if let Some(object) = self.upkeep.damaged.first() {
+            return Err(BackupError::Unavailable(format!(
+                "the object {} is lost or damaged, and its records are not uploaded again yet",
+                object.name()
+            )));
         }
         self.backup.status.lock().saved_ms = Some(clock_ms);
         Ok(time_ms)

@@ -11,6 +11,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const PARALLEL_DELETES: usize = 8;
+const PARALLEL_PROBES: usize = 16;
+/// Up to this many objects are looked up one by one. For more, a list of all is quicker.
+const MAX_PROBES: usize = 512;
 
 /// What a clean-up needs to know of the last confirmed point.
 pub(crate) struct CleanUp {
@@ -67,12 +70,7 @@ impl CleanUp {
             };
             losses.has_manifest |= is_lost && number >= self.base;
         }
-        // An index follows the runs.
-        let lost = self
-            .needed
-            .iter()
-            .filter(|(id, bytes)| objects.get(&id.name()) <= Some(*bytes));
-        losses.objects = lost.map(|(id, _)| *id).collect();
+        losses.objects = lost_in(&objects, &self.needed);
         if let Some(first) = losses.objects.first() {
             let count = losses.objects.len();
             tracing::warn!(
@@ -122,6 +120,31 @@ impl CleanUp {
         }
         delete_all(bucket, unneeded).await
     }
+}
+
+/// The objects that are missing or cut short. `needed` has the sizes of their runs.
+pub(crate) async fn find_lost(bucket: &Bucket, needed: BTreeMap<ObjectId, u64>) -> Result<BTreeSet<ObjectId>> {
+    if needed.len() > MAX_PROBES {
+        return Ok(lost_in(&sizes(bucket.list(DATA).await?), &needed));
+    }
+    let probes = stream::iter(needed)
+        .map(|(id, bytes)| async move { (id, bucket.get(&id.name(), Some(bytes..bytes + 1)).await) });
+    let mut probes = probes.buffered(PARALLEL_PROBES);
+    let mut lost = BTreeSet::new();
+    while let Some((id, read)) = probes.next().await {
+        if separate_damage(read)?.unwrap_or_default().is_empty() {
+            lost.insert(id);
+        }
+    }
+    Ok(lost)
+}
+
+fn lost_in(listed: &BTreeMap<String, u64>, needed: &BTreeMap<ObjectId, u64>) -> BTreeSet<ObjectId> {
+    // An index follows the runs.
+    let lost = needed
+        .iter()
+        .filter(|(id, bytes)| listed.get(&id.name()) <= Some(*bytes));
+    lost.map(|(id, _)| *id).collect()
 }
 
 async fn delete_all(bucket: &Bucket, names: BTreeSet<String>) -> Result<()> {

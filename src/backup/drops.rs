@@ -6,14 +6,15 @@
 mod closed;
 mod lookup;
 
+use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, within};
 use crate::peers::SILENCE_TIMEOUT;
 use crate::point::Point;
 use crate::proto::{
-    CloseRequest, CloseResponse, ClosedTopic, Manifest, PartitionAddress, QueueStart, SavedReader, TopicPositions,
-    Uploaded,
+    CloseRequest, CloseResponse, ClosedTopic, Manifest, ObjectId, PartitionAddress, QueueStart, SavedReader,
+    TopicPositions, Uploaded,
 };
-use crate::{Backup, declarations};
+use crate::{Backup, cleanup, declarations};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, KeptTopic, SavedRows, Scope};
 use consumer_groups::group_of_reader;
@@ -123,13 +124,26 @@ impl Drops {
         }
     }
 
-    /// Releases the topics that `point` has in full. That must be the confirmed point of this round.
-    pub async fn release_saved(&self, backup: &Backup, point: &Point) -> Result<()> {
+    /// The topics that `point` has in full. That must be the confirmed point of this round.
+    fn saved_in(&self, point: &Point) -> BTreeSet<TopicId> {
         let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
-        let saved: BTreeSet<_> = closed
+        closed
             .map(|kept| kept.topic.id)
             .filter(|id| !point.lags.has_topic(*id))
-            .collect();
+            .collect()
+    }
+
+    /// The objects of the saved topics that the bucket has lost. Only the kept logs can still replace them.
+    pub async fn find_lost(&self, bucket: &Bucket, point: &Point) -> Result<BTreeSet<ObjectId>> {
+        let runs = self.saved_in(point).into_iter().flat_map(|id| point.runs_of(id));
+        let needed = runs.map(|run| (run.object, run.object_bytes)).collect();
+        cleanup::find_lost(bucket, needed).await
+    }
+
+    /// Releases the saved topics that need none of the `damaged` objects.
+    pub async fn release_saved(&self, backup: &Backup, point: &Point, damaged: &BTreeSet<ObjectId>) -> Result<()> {
+        let mut saved = self.saved_in(point);
+        saved.retain(|id| point.runs_of(*id).all(|run| !damaged.contains(&run.object)));
         if saved.is_empty() {
             return Ok(());
         }

@@ -205,6 +205,11 @@ impl Point {
         self.partitions.values().flat_map(|partition| &partition.runs)
     }
 
+    pub fn runs_of(&self, topic: TopicId) -> impl Iterator<Item = &Run> {
+        let ids = PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
+        self.partitions.range(ids).flat_map(|(_, partition)| &partition.runs)
+    }
+
     /// The objects that the point needs, with the sizes of their runs.
     pub fn objects(&self) -> BTreeMap<ObjectId, u64> {
         self.runs().map(|run| (run.object, run.object_bytes)).collect()

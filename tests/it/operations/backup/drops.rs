@@ -155,3 +155,15 @@ fn a_full_disk_does_not_wait_for_the_backup_of_a_dropped_topic() {
     fs::rename(away.0.path(), bucket.0.path()).expect("the bucket is back");
     until_says(&node, "RESTORE TOPIC paid", "offsets from 1 on");
 }
+
+#[test]
+fn a_dropped_topic_is_kept_until_its_lost_objects_are_replaced() {
+    let bucket = Folder::new();
+    let node = bucket.node();
+    node.script("CREATE paid = { n: 4 }; BACKUP STORE; CREATE paid = { n: 5 }; BACKUP STORE");
+    let objects = bucket.objects("data");
+    fs::remove_file(&objects[1]).expect("an object");
+    fs::write(&objects[2], b"cut").expect("an object");
+    node.script("DROP TOPIC paid; RESTORE TOPIC paid");
+    assert_eq!(node.script("READ FROM paid").lines().count(), 5);
+}
