@@ -184,7 +184,11 @@ impl Archiver {
             self.upkeep.damaged.extend(repair.objects);
             self.chain.needs_full = true;
         }
-        let has_drops = self.backup.broker.catalog().view().kept_topics().next().is_some();
+        // A dropped topic may lag for days, and the list of all manifests is too long for each round.
+        let catalog = self.backup.broker.catalog().view();
+        let has_drops = catalog
+            .kept_topics()
+            .any(|kept| !self.chain.point.lags.has_topic(kept.topic.id));
         if !requests.is_empty() || has_drops {
             self.chain.check_links().await?;
         }

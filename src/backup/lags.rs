@@ -2,7 +2,7 @@
 
 use crate::point::{Point, SavedPartition};
 use crate::proto::{Lags, NamespaceLag, PartitionLag};
-use cluster::catalog::{Scope, Topic};
+use cluster::catalog::{CatalogState, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
@@ -17,9 +17,11 @@ pub(crate) struct Lack {
 }
 
 impl Lags {
-    /// The lags of the point that follows `point`, at the elapsed time `now_ms`.
+    /// The lags of the point that follows `point`, at the elapsed time `now_ms`. A dropped topic does not make its
+    /// namespace wait: it may lag for good, and no restored store has it.
     pub(crate) fn after(
         point: &Point,
+        catalog: &CatalogState,
         topics: &BTreeMap<TopicId, Arc<Topic>>,
         mut partitions: Vec<PartitionLag>,
         now_ms: i64,
@@ -35,7 +37,9 @@ impl Lags {
                 Ok(at) => earlier[at].complete_ms,
                 Err(_) => point.has_topic(topic).then_some(point.header.time_ms),
             };
-            namespaces.insert(topic.namespace.0);
+            if catalog.kept_topic(topic.id).is_none() {
+                namespaces.insert(topic.namespace.0);
+            }
         }
         let namespaces = namespaces.into_iter().map(|namespace| NamespaceLag {
             namespace,

@@ -18,7 +18,8 @@ use crate::error::{BackupError, Result, within};
 use crate::peers::SILENCE_TIMEOUT;
 use crate::point::Point;
 use crate::proto::{
-    Lags, Manifest, PartitionAddress, PartitionUpdate, ReaderQuery, UploadMode, UploadRequest, UploadTask, Uploaded,
+    Lags, Manifest, PartitionAddress, PartitionLag, PartitionUpdate, ReaderQuery, UploadMode, UploadRequest,
+    UploadTask, Uploaded,
 };
 use crate::{Backup, blocking, declarations};
 use bytes::Bytes;
@@ -116,14 +117,18 @@ impl Round {
         changes.header.term = changes.header.term.max(uploaded.term);
         uploaded.lags.extend(positions.failed_queues());
         drops.note_lags(&mut uploaded, &mut positions.failed_homes);
-        changes.lags = Lags::after(point, &topics, uploaded.lags, changes.header.elapsed_ms);
+        let elapsed_ms = changes.header.elapsed_ms;
+        changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags.clone(), elapsed_ms);
+        let waiting = waiting_topics(&changes, &catalog);
+        uploaded
+            .lags
+            .extend(add_updates(&mut changes, uploaded.updates, &tasks, &waiting));
+        changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags, elapsed_ms);
         changes.lags.homes = std::mem::take(&mut positions.failed_homes);
         let why = starts.problem.or(uploaded.problem).or_else(|| positions.problem.take());
-        let waiting = waiting_topics(&changes, &topics);
         if changes.lags.is_empty() || !planted::has(Bug::PartialSavesNoPositions) {
             positions.add_to(&mut changes, point, &catalog, &waiting);
         }
-        add_updates(&mut changes, uploaded.updates, &tasks, &waiting);
 
         baseline.catalog_version = Some(catalog.version());
         let problem = if changes.lags.is_empty() {
@@ -240,27 +245,38 @@ async fn upload(
 }
 
 /// The topics whose starts and positions must not advance.
-fn waiting_topics(changes: &Manifest, topics: &Topics) -> BTreeSet<TopicId> {
+fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicId> {
     let horizon_ms = changes.header.keep.horizon_ms(changes.header.elapsed_ms);
     let waits = |topic: &&Arc<Topic>| changes.lags.since_ms(topic.namespace.0) > Some(horizon_ms);
-    topics.values().filter(waits).map(|topic| topic.id).collect()
+    catalog.topics().filter(waits).map(|topic| topic.id).collect()
 }
 
+/// Returns a lag for each waiting partition that ends with offsets which were deleted before a round could save them.
 fn add_updates(
     changes: &mut Manifest,
     updates: Vec<PartitionUpdate>,
     tasks: &BTreeMap<PartitionId, UploadTask>,
     waiting: &BTreeSet<TopicId>,
-) {
+) -> Vec<PartitionLag> {
+    let mut lags = Vec::new();
     for mut update in updates {
         let Some(task) = tasks.get(&update.partition()) else {
             continue;
         };
         if waiting.contains(&update.partition().topic) && !update.is_forced() {
+            if update.runs.is_empty() && update.start > task.saved_end {
+                lags.push(PartitionLag {
+                    topic: update.topic,
+                    index: update.index,
+                    complete_ms: None,
+                    end: Some(update.start),
+                });
+            }
             update.start = task.saved_start;
         }
         if update.start != task.saved_start || !update.runs.is_empty() || update.is_whole() {
             changes.partitions.push(update);
         }
     }
+    lags
 }

@@ -39,7 +39,12 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
 /// Returns the lines of the report.
 async fn give_up_in(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
-    let topic = catalog.topics().find(|topic| topic.full_name() == what.topic);
+    // Damage keeps a dropped topic from being saved.
+    let kept = catalog.kept_topics().map(|kept| &kept.topic);
+    let topic = catalog
+        .topics()
+        .chain(kept)
+        .find(|topic| topic.full_name() == what.topic);
     let topic = topic.with_context(|| format!("there is no topic {}", what.topic))?;
     let log = storage.logs.get(PartitionId::new(topic.id.0, what.partition));
     let log = log.with_context(|| format!("the folder has no records of partition {}", what.partition))?;

@@ -1,6 +1,6 @@
 //! The backup and its restores. Here the bucket is a folder.
 //!
-//! * [`deletion`], [`progress`], [`redundancy`]: the rules of rounds and of the bucket;
+//! * [`deletion`], [`progress`], [`lags`], [`redundancy`]: the rules of rounds and of the bucket;
 //! * [`faults`]: damaged, absent and foreign buckets, an operator's slips, and the cases from other systems;
 //! * [`restores`], [`declarations`]: a restore harms nobody, and says what it does not bring back;
 //! * [`drops`], [`gaps`]: the last records of dropped topics, and offsets whose records are lost;
@@ -11,6 +11,7 @@ mod deletion;
 mod drops;
 mod faults;
 mod gaps;
+mod lags;
 mod progress;
 mod redundancy;
 mod restores;

@@ -9,7 +9,7 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest, DeleteRecordsResponse};
 use std::time::Duration;
 
-fn delete_records(wire: &mut Wire, topic: &str, offset: i64) {
+pub(super) fn delete_records(wire: &mut Wire, topic: &str, offset: i64) {
     let partition = DeleteRecordsPartition::default().with_offset(offset);
     let topic = DeleteRecordsTopic::default()
         .with_name(topic_name(topic))

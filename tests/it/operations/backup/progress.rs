@@ -22,7 +22,7 @@ fn fill(node: &Process, topic: &str, batches: usize) {
 }
 
 /// Flips a bit of `text` in all files below a folder.
-fn damage(path: &Path, text: &[u8]) {
+pub(super) fn damage(path: &Path, text: &[u8]) {
     if let Ok(entries) = path.read_dir() {
         return entries.for_each(|entry| damage(&entry.expect("an entry").path(), text));
     }
