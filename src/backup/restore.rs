@@ -83,7 +83,7 @@ impl Backup {
     /// Finds the point of a restore. Changes nothing.
     ///
     /// # Errors
-    /// The bucket has no such point or topic, or can't be read. A copy would use up a storage quota.
+    /// The bucket has no such point or topic, or can't be read.
     pub async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan> {
         let history = self.history_for(request).await?;
         let min_term = history.last_header.term + TERM_MARGIN;
@@ -119,11 +119,7 @@ impl Backup {
         let report = differences::of_point(&read, &topics);
         let ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
         let groups = match &request.topic {
-            Some(copy) if copy.from != copy.to => {
-                let partitions = read.point.partitions.iter().filter(|(id, _)| ids.contains(&id.topic));
-                space::check_quotas(self, &copy.to, partitions.map(|(_, partition)| partition.bytes()).sum())?;
-                BTreeSet::new()
-            }
+            Some(copy) if copy.from != copy.to => BTreeSet::new(),
             _ => readers::groups_in(&read.point, &ids, &self.broker.catalog().view()),
         };
         let earlier = read
@@ -244,6 +240,7 @@ async fn fill(backup: &Arc<Backup>, restore: &Restore) -> Result<BackupCommand> 
         point.reopen(*saved)?;
     }
     let point = &point;
+    space::check_quotas(backup, restore, point).boxed().await?;
     records::restore(backup, restore, point).boxed().await?;
     let groups = backup.repeat(|| readers::restore(backup, restore, point)).await?;
     let mut differences = differences::of_declarations(restore, &point.declarations, &backup.broker.catalog().view());

@@ -3,7 +3,9 @@
 use crate::Backup;
 use crate::error::{BackupError, Result, within};
 use crate::messages::{DiskSpace, SpaceQuery};
-use cluster::catalog::{QuotaKind, Scope};
+use crate::point::Point;
+use broker::{OffsetQuery, PartitionQuery};
+use cluster::catalog::{CatalogState, QuotaKind, Restore, Scope};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +18,8 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// A member that takes longer is left out of a check. A restore may be needed because members are down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Most partitions in one query for their sizes.
+const MAX_QUERIES: usize = 1000;
 
 impl Backup {
     /// The space on this member's disk.
@@ -79,18 +83,30 @@ async fn check_disk(backup: &Backup, node: NodeId, bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a copy of `bytes` that would use up the storage quota of its database or namespace.
-pub(super) fn check_quotas(backup: &Backup, [namespace, database, _]: &[String; 3], bytes: u64) -> Result<()> {
+/// Fails with [`BackupError::Invalid`] if a restored topic would use up the storage quota of its database or namespace.
+/// Restores run one after another, so the topics of earlier ones count.
+pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Point) -> Result<()> {
     let catalog = backup.broker.catalog().view();
-    let scopes = [
-        catalog.namespace(namespace).map(|row| Scope::Namespace(row.id)),
-        catalog.database(namespace, database).map(|row| Scope::Database(row.id)),
-    ];
-    for scope in scopes.into_iter().flatten() {
-        let used = backup.broker.storage_use().bytes(scope).unwrap_or(0);
-        if let Some(quota) = catalog.scope_quota(QuotaKind::Storage, scope)
-            && used + bytes >= quota
-        {
+    // A store that is restored as a whole has no other topics.
+    let (Some(original), &[(from, to)]) = (&restore.spec.topic, &restore.topics[..]) else {
+        return Ok(());
+    };
+    let Some(topic) = catalog.topic_by_id(to) else {
+        return Ok(());
+    };
+    let partitions = point.partitions.iter().filter(|(id, _)| id.topic == from);
+    let bytes: u64 = partitions.map(|(_, saved)| saved.bytes()).sum();
+    for scope in [Scope::Database(topic.database), Scope::Namespace(topic.namespace)] {
+        let Some(quota) = catalog.scope_quota(QuotaKind::Storage, scope) else {
+            continue;
+        };
+        let others = size_queries(&catalog, scope);
+        // A topic that returns to a quota of its own stops nobody else.
+        if bytes == 0 || (others.is_empty() && topic.full_name() == *original) {
+            continue;
+        }
+        let used = stored_bytes(backup, scope, &others).await;
+        if used + bytes >= quota {
             return Err(BackupError::Invalid(format!(
                 "the restore does not fit: it has {bytes} bytes, and {}* uses {used} of its storage quota of {quota}. \
                  Raise the quota, or restore into another namespace",
@@ -99,4 +115,32 @@ pub(super) fn check_quotas(backup: &Backup, [namespace, database, _]: &[String; 
         }
     }
     Ok(())
+}
+
+/// A query for each partition that is served in a scope.
+fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
+    let mut queries = Vec::new();
+    for topic in catalog.topics() {
+        if catalog.is_within(Scope::Database(topic.database), scope) {
+            let indexes = 0..topic.partitions.len() as u32;
+            queries.extend(indexes.map(|index| PartitionQuery::new(topic, index, OffsetQuery::Unconfirmed)));
+        }
+    }
+    queries
+}
+
+/// Asks the leaders, because the broker's last measurement may be older than a drop or another restore. That
+/// measurement counts only if a leader does not answer.
+async fn stored_bytes(backup: &Backup, scope: Scope, partitions: &[PartitionQuery]) -> u64 {
+    let mut bytes = 0;
+    let mut measured = 0;
+    for queries in partitions.chunks(MAX_QUERIES) {
+        for answer in backup.broker.queries.query_offsets(queries.to_vec()).await {
+            match answer {
+                Ok(answer) => bytes += answer.offsets.size,
+                Err(_) => measured = backup.broker.storage_use().bytes(scope).unwrap_or(0),
+            }
+        }
+    }
+    u64::max(bytes, measured)
 }

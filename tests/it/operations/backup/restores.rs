@@ -111,6 +111,27 @@ fn a_topic_is_not_set_back_under_a_running_consumer() {
 }
 
 #[test]
+fn a_restore_leaves_room_in_the_storage_quota_for_other_topics() {
+    let bucket = Folder::new();
+    let node = bucket.node();
+    let quota = |bytes: u32| node.script(&format!("ALTER QUOTA FOR DATABASE main.main STORAGE {bytes}"));
+    write_megabytes(&node, 1);
+    quota(500_000);
+    assert_says(&node, "DROP TOPIC paid; RESTORE TOPIC paid", "state: 'done'");
+
+    quota(2_500_000);
+    node.script("RESTORE TOPIC paid AS first");
+    assert_fails(&node, "RESTORE TOPIC paid AS second", "storage quota");
+    assert_says(&node, "DROP TOPIC paid; RESTORE TOPIC paid", "state: 'done'");
+
+    quota(1_500_000);
+    assert_fails(&node, "DROP TOPIC paid; RESTORE TOPIC paid", "storage quota");
+    until("the other topic takes records", || {
+        node.try_script("CREATE first = { n: 4 }").0 == 200
+    });
+}
+
+#[test]
 fn the_partitions_in_an_object_share_its_requests() {
     let bucket = SlowBucket::start();
     let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
