@@ -12,12 +12,10 @@ use cluster::catalog::Scope;
 use consumer_groups::{GroupSummary, GroupType, home_of};
 
 pub(super) async fn check_stopped(engine: &Engine, plan: &RestorePlan, rights: &Rights<'_>) -> Result<(), ErrorKind> {
-    // The catalog refuses a name that is taken, and its error is the more useful one.
-    if rights
-        .state
-        .topics()
-        .any(|topic| plan.topics.contains(&topic.full_name()))
-    {
+    // The catalog refuses a name that is taken, and its error is the more useful one. The statement's own view is
+    // older than the plan, so it may have a topic that was dropped since.
+    let catalog = engine.broker.catalog().view();
+    if catalog.topics().any(|topic| plan.topics.contains(&topic.full_name())) {
         return Ok(());
     }
     let mut pages = engine

@@ -13,6 +13,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 fn write_megabytes(node: &Process, count: usize) {
     let mut wire = Wire::connect(node.kafka);
@@ -129,6 +130,27 @@ fn a_restore_leaves_room_in_the_storage_quota_for_other_topics() {
     until("the other topic takes records", || {
         node.try_script("CREATE first = { n: 4 }").0 == 200
     });
+}
+
+#[test]
+fn a_drop_during_the_search_for_the_point_does_not_hide_a_running_consumer() {
+    let bucket = SlowBucket::start();
+    let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
+    node.script("DEFINE TOPIC paid; CREATE paid = { n: 1 }; ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
+    node.script("ALTER STORE BACKUP NONE");
+    let member = Member::start(&Ledger::new(&node.bootstrap(), "paid"), 0, &[("group.id", "billing")]);
+    until_says(&node, "INFO FOR GROUP 'billing'", "position: 1");
+    bucket.set_latency(Duration::from_millis(500));
+    let before = bucket.requests("GET", "mirror/");
+    std::thread::scope(|scope| {
+        // If the drop comes too late, the name is taken, which is a conflict, too.
+        scope.spawn(|| assert_eq!(node.try_script("RESTORE TOPIC paid").0, 409));
+        until("the restore reads the bucket", || {
+            bucket.requests("GET", "mirror/") > before
+        });
+        node.script("DROP TOPIC paid");
+    });
+    member.stop();
 }
 
 #[test]
