@@ -2,6 +2,7 @@
 
 use crate::error::{BackupError, Result, within};
 use crate::history::{History, ReadPoint, read_point};
+use crate::point::Point;
 use crate::{Backup, RestoreRequest};
 use cluster::catalog::Topic;
 use std::sync::Arc;
@@ -60,7 +61,13 @@ impl Backup {
     /// The requested point. A dropped topic is declared in it again.
     pub(crate) async fn find_point(&self, history: History, request: &RestoreRequest) -> Result<ReadPoint> {
         let Some(names) = &request.topic else {
-            return history.at(request.at_ms).await;
+            let mut read = history.at(request.at_ms).await?;
+            for topic in read.point.declarations.clone().topics() {
+                if request.at_ms.is_none() && self.has_dropped(&read.point, topic) {
+                    read.point.note_unknown_ends(topic);
+                }
+            }
+            return Ok(read);
         };
         let name = names.from.join(".");
         let newest = &history.newest.point;
@@ -78,14 +85,17 @@ impl Backup {
         };
         if let Some(id) = dropped.as_ref().and_then(|dropped| dropped.closed) {
             read.point.reopen(TopicId(id))?;
-        } else if let Some(topic) = names.find(&read.point).cloned() {
-            // No round may have noticed the drop yet.
-            let catalog = self.broker.catalog().view();
-            let is_dropped_here = catalog.store() == read.point.declarations.store() && catalog.was_dropped(topic.id);
-            if dropped.is_some() || (is_dropped_here && request.at_ms.is_none()) {
-                read.point.note_unknown_ends(&topic);
-            }
+        } else if let Some(topic) = names.find(&read.point).cloned()
+            && (dropped.is_some() || (request.at_ms.is_none() && self.has_dropped(&read.point, &topic)))
+        {
+            read.point.note_unknown_ends(&topic);
         }
         Ok(read)
+    }
+
+    /// Whether this store has dropped a topic of the point. No round may have noticed that yet.
+    fn has_dropped(&self, point: &Point, topic: &Topic) -> bool {
+        let catalog = self.broker.catalog().view();
+        catalog.store() == point.declarations.store() && catalog.was_dropped(topic.id)
     }
 }

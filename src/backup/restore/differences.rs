@@ -24,6 +24,11 @@ pub(super) fn of_point(read: &ReadPoint, topics: &[&Arc<Topic>]) -> RestoreRepor
             differences.push(format!("the positions in {name} may be older than the restore point"));
         }
     }
+    if topics.is_empty() && !read.point.dropped_topics().is_empty() {
+        differences.push(
+            "all topics were dropped before the restore point; INFO FOR BACKUP lists them for RESTORE TOPIC".to_owned(),
+        );
+    }
     if let Some(damage) = &read.damage {
         differences.push(format!("all changes after the restore point are missing: {damage}"));
     }

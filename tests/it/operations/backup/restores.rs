@@ -154,6 +154,19 @@ fn a_drop_during_the_search_for_the_point_does_not_hide_a_running_consumer() {
 }
 
 #[test]
+fn the_restore_of_a_store_says_what_drops_have_taken() {
+    let bucket = Folder::new();
+    let node = bucket.node();
+    assert_says(
+        &node,
+        "DROP TOPIC paid; BACKUP STORE; RESTORE STORE",
+        "all topics were dropped",
+    );
+    node.script("RESTORE TOPIC paid; BACKUP STORE; ALTER STORE BACKUP NONE; CREATE paid = { n: 4 }; DROP TOPIC paid");
+    assert_says(&node, "RESTORE STORE", "any offsets from 3 on");
+}
+
+#[test]
 fn the_partitions_in_an_object_share_its_requests() {
     let bucket = SlowBucket::start();
     let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
