@@ -69,11 +69,11 @@ impl Round {
             since: baseline.readers_token,
             token: rand::random(),
         };
-        let mut positions = Positions::read(backup, &catalog, point, query, &starts.failed_ranges)
-            .boxed()
-            .await;
+        let (mut positions, catalog) =
+            Positions::read_with_catalog(backup, catalog, point, query, &starts.failed_ranges)
+                .boxed()
+                .await?;
 
-        let catalog = current_catalog(backup).await?;
         let topics = topics_to_save(&catalog);
         let mut changes = Manifest {
             header: chain.next_header(&catalog, clock_ms),

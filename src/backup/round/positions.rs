@@ -1,5 +1,6 @@
 //! Reads the positions of readers and queues for a round. A range that fails affects only its own.
 
+use super::current_catalog;
 use crate::Backup;
 use crate::error::{BackupError, Result};
 use crate::peers::SILENCE_TIMEOUT;
@@ -7,9 +8,10 @@ use crate::point::Point;
 use crate::proto::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
 use broker::StoredReader;
 use broker::queues::{Inspection, QueueError, QueuePartition};
-use cluster::catalog::CatalogState;
+use cluster::catalog::{CatalogState, RestoreState};
 use futures::future::{join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use storage::ids::{DatabaseId, RangeId, TopicId};
 use tokio::time::timeout;
 
@@ -25,6 +27,29 @@ pub(super) struct Positions {
 }
 
 impl Positions {
+    /// Reads the positions, and then the current catalog. It begins again if a restore has ended meanwhile, because the
+    /// point would have the restored topics without their groups.
+    pub async fn read_with_catalog(
+        backup: &Backup,
+        mut before: Arc<CatalogState>,
+        point: &Point,
+        query: ReaderQuery,
+        failed: &BTreeSet<RangeId>,
+    ) -> Result<(Self, Arc<CatalogState>)> {
+        let last_done = |catalog: &CatalogState| {
+            let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
+            done.last().map(|restore| restore.spec.id)
+        };
+        loop {
+            let positions = Self::read(backup, &before, point, query, failed).await;
+            let after = current_catalog(backup).await?;
+            if last_done(&after) == last_done(&before) {
+                return Ok((positions, after));
+            }
+            before = after;
+        }
+    }
+
     /// `query` is sent to each coordinator range that has not `failed` in this round.
     pub async fn read(
         backup: &Backup,
@@ -87,7 +112,9 @@ impl Positions {
                     return true;
                 }
                 let Some(earlier) = saved.and_then(|saved| saved.positions.get(id)) else {
-                    return false;
+                    // A restored topic enters the backup together with its groups.
+                    let topic = catalog.topic_by_id(id.topic);
+                    return topic.is_some_and(|topic| topic.restored_from.is_some() && !point.has_topic(topic));
                 };
                 if earlier.offset <= position.offset {
                     position.clone_from(earlier);
