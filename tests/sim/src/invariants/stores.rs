@@ -102,6 +102,11 @@ impl RestoredStore {
             _ => i64::MAX,
         };
         values.iter_mut().for_each(|value| *value = limit.min(*value));
+        if let Register::End(topic) = register {
+            // If a deletion has passed all saved records, the log ends at its start, which may be within a batch.
+            let start = self.read(Register::Start(topic));
+            values.push(start.max(values[0]));
+        }
         let found = self.read(register);
         check(NAME, values.contains(&found), || {
             format!("{register:?} is restored as {found}, but was {values:?} from {from} to {to}")
