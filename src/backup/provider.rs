@@ -130,7 +130,7 @@ impl ObjectStorage for Provider {
             WriteMode::Create => PutMode::Create,
             WriteMode::Overwrite => PutMode::Overwrite,
         };
-        self.spawn(&self.writes, async move {
+        self.run(&self.writes, async move {
             match store
                 .put_opts(&name.into(), parts.into_iter().collect(), mode.into())
                 .await
@@ -144,7 +144,7 @@ impl ObjectStorage for Provider {
 
     fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>> {
         let store = self.store.clone();
-        self.spawn(&self.others, async move {
+        self.run(&self.others, async move {
             match read(&*store, &name.into(), range).await {
                 Ok(bytes) => Ok(Some(bytes)),
                 Err(Error::NotFound { .. }) => Ok(None),
@@ -155,24 +155,24 @@ impl ObjectStorage for Provider {
 
     fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
         if let Some(root) = self.folder.clone() {
-            return self.spawn(&self.others, on_files(move || list_files(&root, folder)));
+            return self.run(&self.others, on_files(move || list_files(&root, folder)));
         }
         let objects = self.lists.list(Some(&folder.into())).map_ok(|meta| StoredObject {
             name: meta.location.into(),
             bytes: meta.size,
         });
-        self.spawn(&self.others, objects.err_into().try_collect())
+        self.run(&self.others, objects.err_into().try_collect())
     }
 
     fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>> {
         if let Some(root) = self.folder.clone() {
-            return self.spawn(
+            return self.run(
                 &self.others,
                 on_files(move || if_found(fs::remove_file(root.join(name))).map(drop)),
             );
         }
         let store = self.store.clone();
-        self.spawn(&self.others, async move {
+        self.run(&self.others, async move {
             if_found(store.delete(&name.into()).await.map_err(Into::into)).map(drop)
         })
     }
@@ -217,7 +217,7 @@ async fn on_files<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
 impl Provider {
     /// Runs a request, and holds one of `slots` that long. A request to a server ends when its caller gives up, which frees
     /// the link. One to a folder can't be interrupted.
-    fn spawn<T: Send + 'static>(
+    fn run<T: Send + 'static>(
         &self,
         slots: &Arc<Semaphore>,
         request: impl Future<Output = io::Result<T>> + Send + 'static,
