@@ -4,6 +4,7 @@ mod broker;
 mod commands;
 mod machine;
 mod members;
+mod pace;
 mod positions;
 mod producer_bound;
 mod producers;

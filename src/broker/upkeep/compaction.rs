@@ -146,7 +146,7 @@ impl Compactor {
 
     async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> RewriteResult<u64> {
         held.range.purge_first_entries().await;
-        let pace = self.pace.yielding(held);
+        let pace = self.pace.yielding(held, log.id());
         threads::blocking(move || log.compact(&rules, &pace)).await?
     }
 
@@ -167,7 +167,7 @@ impl Compactor {
             };
             let (rules, pace) = (
                 self.compaction_rules(&topic, offsets.end, Offset(0)),
-                self.pace.yielding(&held),
+                self.pace.yielding(&held, id),
             );
             let relocated = threads::blocking(move || log.relocate(offsets, rules, &pace)).await;
             if let Ok(Err(RewriteError::Failed(error))) = relocated {

@@ -5,6 +5,7 @@ use partition_log::{Logs, RewriteError, RewriteResult};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::PartitionId;
 use storage::threads;
 use tokio_util::sync::CancellationToken;
 
@@ -19,11 +20,19 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// Like [`Self::steady`], but also fails when new damage is found, so that its repair need not wait.
-    pub fn yielding(&self, held: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
+    ///
+    /// It fails as long as `partition` is damaged and another copy can repair it, too. A rewrite would replace a damaged
+    /// index by an intact one without the append times, and no repair would bring those back.
+    pub fn yielding(
+        &self,
+        held: &LocalRange,
+        partition: PartitionId,
+    ) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
         let (pace, logs) = (self.steady(held), self.logs.clone());
         let known = logs.damage_found();
+        let has_other_copies = held.range.members().len() > 1;
         move |bytes| {
-            if logs.damage_found() != known {
+            if logs.damage_found() != known || (has_other_copies && logs.is_damaged(partition)) {
                 return Err(RewriteError::Interrupted);
             }
             pace(bytes)

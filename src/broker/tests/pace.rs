@@ -1,0 +1,36 @@
+//! When compaction gives way to a repair.
+
+use super::store::{Store, batch_at, log_config, partitions, to};
+use crate::upkeep::pace::Pace;
+use partition_log::{Offset, RewriteError};
+use storage::fs::FileSystem;
+use storage::ids::{NodeId, PartitionId};
+
+/// Regression test: compaction replaced an index whose damage was known already. The copy lost its append times, and a
+/// Redis group stopped there for ever.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewrite_waits_for_known_damage_that_another_copy_can_repair() {
+    let store = Store::new().await;
+    let topic = store.topic("t", partitions(1)).await;
+    let id = PartitionId::new(topic.id.0, 0);
+    let batches = (0..100).map(|_| to(&topic, 0, batch_at(&[5]))).collect();
+    store.broker.appender.append(batches).await.await;
+    store.logs.sync_job(vec![id])().unwrap();
+    let index = format!("{id}-{:020}.index", 0);
+    store.files.remove(&log_config().dir.join(index)).unwrap();
+    assert!(store.logs.partition(id).scrub(Offset(0)).damage.is_some());
+
+    let pace = Pace {
+        logs: store.logs.clone(),
+        stop: Default::default(),
+    };
+    let held = store.broker.ranges.get(topic.partitions[0]).unwrap();
+    assert!(pace.yielding(&held, id)(0).is_ok(), "no repair comes for a sole copy");
+    store.host.add_learner(held.range.id(), NodeId(8)).await.unwrap();
+    // Raft publishes its members after it has responded.
+    while held.range.members().len() == 1 {
+        tokio::task::yield_now().await;
+    }
+    assert!(matches!(pace.yielding(&held, id)(0), Err(RewriteError::Interrupted)));
+    assert!(pace.yielding(&held, PartitionId { index: 1, ..id })(0).is_ok());
+}
