@@ -10,7 +10,7 @@ use crate::upkeep::repair::chunk_query;
 use bytes::Bytes;
 use cluster::peer::proto::ChunkQuery;
 use partition_log::Offset;
-use partition_log::{LogCheckpoint, Logs, PartitionLog};
+use partition_log::{LogCheckpoint, Logs, PartitionLog, has_lost_times};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::io;
@@ -21,6 +21,9 @@ use storage::machine::{BulkFetcher, BulkSource};
 
 /// Approximate bytes of batches in a chunk.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;
+
+/// So many chunks in a row are requested from the next member if they lack append times. Then no copy may have the times.
+const MAX_LOST_TIME_RETRIES: u32 = 4;
 
 /// Sends other members the batches of a range's partitions.
 pub(super) struct BatchSource {
@@ -82,6 +85,7 @@ impl Transfer {
     pub fn fetch_missing(&mut self, log: &Arc<PartitionLog>, wanted: &LogCheckpoint) -> io::Result<()> {
         let to = wanted.log_end;
         log.set_clock(wanted.clock.clone());
+        let mut retries = 0;
         while log.log_end() < to {
             let at = log.log_end();
             // The other copies may not know of the drop: the range may need this copy to commit it.
@@ -91,6 +95,14 @@ impl Transfer {
                 self.fetch.fetch(chunk_query(log.id(), at..to).encode_to_vec().into())?
             };
             let Some(chunk) = chunk else { continue };
+            if !has_lost_times(&chunk) {
+                retries = 0;
+            } else if retries < MAX_LOST_TIME_RETRIES {
+                retries += 1;
+                self.fetch
+                    .refuse(&io::Error::other("the sender has lost the append times"))?;
+                continue;
+            }
             self.unsaved.1 += chunk.len();
             // After an error, the batches before the malformed one were appended.
             match log.append_chunk(chunk, to) {

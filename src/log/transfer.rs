@@ -190,6 +190,12 @@ pub fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io
     Ok((Offset(log_start), batches))
 }
 
+/// Whether a chunk has records whose append times its sender has lost. Another copy may still have those times.
+pub fn has_lost_times(chunk: &Bytes) -> bool {
+    let is_lost = |sent: &ChunkBatch| sent.append_ms == super::UNKNOWN_TIME && sent.batch.len() > record::HEADER_LEN;
+    Chunk::decode(chunk.clone()).is_ok_and(|chunk| chunk.batches.iter().any(is_lost))
+}
+
 fn encode(log_start: Offset, batches: Vec<ChunkBatch>) -> Bytes {
     Chunk {
         log_start: log_start.0,

@@ -14,7 +14,7 @@ use cluster::catalog::Catalog;
 use cluster::forward::Forward;
 use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
 use metrics::BrokerMetrics;
-use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult};
+use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult, has_lost_times};
 use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
@@ -154,14 +154,17 @@ impl Repairer {
         replicas.into_iter().chain(others).collect()
     }
 
-    /// The answer of the first member that has the batches. Members that can't open their folders are asked last.
+    /// The answer of the first member that has the batches, if possible with their append times. Members that can't open
+    /// their folders are asked last.
     async fn fetch(&self, held: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let (mut refusals, mut absent) = (Vec::new(), Vec::new());
+        let mut without_times = None;
         for node in self.sources(held) {
             match self.forward.request(node, Request::Chunk(query), CHUNK_TIMEOUT).await {
                 Ok(Part::Chunk(chunk)) if chunk.is_empty() => {
                     refusals.push(format!("node {node} can't read it either"))
                 }
+                Ok(Part::Chunk(chunk)) if has_lost_times(&chunk) => without_times = without_times.or(Some(chunk)),
                 Ok(Part::Chunk(chunk)) => return Ok(chunk),
                 Ok(_) => refusals.push(format!("node {node}: an unexpected answer")),
                 Err(error) => {
@@ -169,6 +172,9 @@ impl Repairer {
                     absent.push(node);
                 }
             }
+        }
+        if let Some(chunk) = without_times {
+            return Ok(chunk);
         }
         let store = self.catalog.view().incarnation().unwrap_or_default();
         for node in absent {

@@ -1,0 +1,49 @@
+//! Snapshots whose senders have lost an index.
+
+use super::*;
+use partition_log::{Offset, UNKNOWN_TIME};
+use storage::fs::FileSystem;
+
+/// Asks the next source after each refusal.
+struct RotatingFetcher(Vec<BatchSource>);
+
+impl BulkFetcher for RotatingFetcher {
+    fn fetch(&mut self, query: Bytes) -> std::io::Result<Option<Bytes>> {
+        self.0[0].read(&query).map(Some)
+    }
+
+    fn refuse(&mut self, _why: &std::io::Error) -> std::io::Result<()> {
+        self.0.rotate_left(1);
+        Ok(())
+    }
+}
+
+/// Regression test: one damaged index cost the append times in each copy that fetched from its member.
+#[test]
+fn a_new_copy_gets_the_append_times_if_any_sender_has_them() {
+    let id = partition(1, 0);
+    let [damaged, mut intact] = [node(), node()].map(|mut node| {
+        node.append(1, vec![(id, batch(None, 1)); 100]);
+        node.checkpoint(b"marker").unwrap();
+        node.crash()
+    });
+    let index = format!("/data/partitions/{id}-{:020}.index", 0);
+    damaged.files.remove(Path::new(&index)).unwrap();
+    let snapshot = intact.machine.snapshot().unwrap();
+    let first_time = |senders: &[&Node]| {
+        let sources = senders.iter().map(|sender| BatchSource {
+            logs: sender.logs.clone(),
+            view: sender.machine.view(),
+            chunk_bytes: 700,
+        });
+        let fetcher = Box::new(RotatingFetcher(sources.collect()));
+        let mut copy = node();
+        copy.machine
+            .install(snapshot.clone(), b"marker".to_vec(), fetcher)
+            .unwrap()()
+        .unwrap();
+        copy.logs.partition(id).append_ms(Offset(0))
+    };
+    assert_eq!(first_time(&[&damaged]), Some(UNKNOWN_TIME));
+    assert_eq!(first_time(&[&damaged, &intact]), Some(5));
+}
