@@ -155,7 +155,7 @@ async fn respond(
 }
 
 impl Server {
-    /// Waits until the link has carried these bytes, behind those of earlier calls.
+    /// Waits until the link has transferred these bytes, behind those of earlier calls.
     async fn transmit(&self, bytes: usize) {
         let until = {
             let mut link = self.link.lock();

@@ -101,7 +101,7 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Poi
             continue;
         };
         let others = size_queries(&catalog, scope);
-        // A topic that returns to a quota of its own stops nobody else.
+        // A topic that returns to a quota of its own stops no other topic.
         if bytes == 0 || (others.is_empty() && topic.full_name() == *original) {
             continue;
         }

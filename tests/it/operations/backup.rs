@@ -2,7 +2,7 @@
 //!
 //! * [`deletion`], [`progress`], [`lags`], [`redundancy`]: the rules of rounds and of the bucket;
 //! * [`faults`]: damaged, absent and foreign buckets, an operator's slips, and the cases from other systems;
-//! * [`restores`], [`declarations`]: a restore harms nobody, and says what it does not bring back;
+//! * [`restores`], [`declarations`]: a restore harms no other topic or user, and says what it does not bring back;
 //! * [`drops`], [`gaps`]: the last records of dropped topics, and offsets whose records are lost;
 //! * [`s3`]: a real S3 server, and the loss of a whole cluster.
 

@@ -1,4 +1,4 @@
-//! A restore harms nobody, names what it lacks, and needs few requests.
+//! A restore harms no other topic or user, names what it lacks, and needs few requests.
 
 use super::{Folder, assert_fails, assert_says, offsets, save, until_says};
 use crate::storage::full_disk::on_a_disk;
