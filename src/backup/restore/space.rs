@@ -18,6 +18,8 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// A member that takes longer is left out of a check. A restore may be needed because members are down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the check of a quota waits for leaders. Each restore starts with an election in the ranges that it fills.
+const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Most partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
 
@@ -105,7 +107,7 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Poi
         if bytes == 0 || (others.is_empty() && topic.full_name() == *original) {
             continue;
         }
-        let used = stored_bytes(backup, scope, &others).await;
+        let used = stored_bytes(backup, scope, others).await;
         if used + bytes >= quota {
             return Err(BackupError::Invalid(format!(
                 "the restore does not fit: it has {bytes} bytes, and {}* uses {used} of its storage quota of {quota}. \
@@ -130,17 +132,28 @@ fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
 }
 
 /// Asks the leaders, because the broker's last measurement may be older than a drop or another restore. That
-/// measurement counts only if a leader does not answer.
-async fn stored_bytes(backup: &Backup, scope: Scope, partitions: &[PartitionQuery]) -> u64 {
+/// measurement counts only if a partition has no leader for [`LEADER_WAIT`].
+async fn stored_bytes(backup: &Backup, scope: Scope, mut partitions: Vec<PartitionQuery>) -> u64 {
+    let deadline = Instant::now() + LEADER_WAIT;
     let mut bytes = 0;
-    let mut measured = 0;
-    for queries in partitions.chunks(MAX_QUERIES) {
-        for answer in backup.broker.queries.query_offsets(queries.to_vec()).await {
-            match answer {
-                Ok(answer) => bytes += answer.offsets.size,
-                Err(_) => measured = backup.broker.storage_use().bytes(scope).unwrap_or(0),
+    loop {
+        let mut failed = Vec::new();
+        for queries in partitions.chunks(MAX_QUERIES) {
+            let answers = backup.broker.queries.query_offsets(queries.to_vec()).await;
+            for (query, answer) in queries.iter().zip(answers) {
+                match answer {
+                    Ok(answer) => bytes += answer.offsets.size,
+                    Err(_) => failed.push(query.clone()),
+                }
             }
         }
+        if failed.is_empty() {
+            return bytes;
+        }
+        if Instant::now() >= deadline {
+            return bytes.max(backup.broker.storage_use().bytes(scope).unwrap_or(0));
+        }
+        partitions = failed;
+        sleep(CHECK_INTERVAL).await;
     }
-    u64::max(bytes, measured)
 }
