@@ -3,12 +3,12 @@
 
 mod access;
 mod fresh_node;
-mod machine;
-mod report;
+pub mod machine;
+pub mod report;
 mod rounds;
 pub mod subject;
 mod warm_up;
-mod workloads;
+pub mod workloads;
 
 use crate::apache::{kafka_home, start_kafka};
 use crate::disk::DiskProbe;

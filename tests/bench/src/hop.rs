@@ -1,93 +1,121 @@
-//! What it costs to be answered by a member that does not lead.
+//! What it costs to be served by a member that does not lead, as most clients of a load balancer are. The table goes to
+//! standard output, and a line for each round to standard error.
 
-use crate::meter::{median, round};
-use crate::peer::{Brokers, node_id, script, start_tessaridb};
-use anyhow::{Context, Result, ensure};
+mod links;
+mod store;
+mod workloads;
+
+use crate::compare::report::{number, print_header, print_row};
+use crate::compare::subject::Kind;
+use crate::meter::median;
+use crate::partitions::Setup;
+use anyhow::{Context, Result};
 use clap::Args;
-use serde_json::Value;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
+use clap::builder::PossibleValuesParser;
+use std::path::PathBuf;
+use std::time::Duration;
+use store::{Entry, Store};
+use workloads::{WORKLOADS, Workload};
 
-const NODES: u16 = 3;
-const KAFKA: u16 = 19092;
-const HTTP: u16 = 19080;
-const TOPIC: &str = "USE NAMESPACE bench DATABASE bench;";
-
-/// Where and how long.
+/// What to measure, and for how long.
 #[derive(Clone, Debug, Args)]
 pub struct Hop {
-    /// The tessaridb binary (a release build).
-    #[arg(long, default_value = "target/release/tessaridb")]
-    pub tessaridb: PathBuf,
-    /// Scratch folder on the disk to measure; emptied.
-    #[arg(long, default_value = "target/bench")]
-    pub dir: PathBuf,
+    #[command(flatten)]
+    setup: Setup,
+    /// Another tessaridb binary to compare with, such as the previous build.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
+    /// What to run. Default: all.
+    #[arg(long, value_delimiter = ',', value_parser = workload_names())]
+    workloads: Vec<String>,
+    /// Milliseconds that are added to a round trip between members. Each workload runs with each value.
+    #[arg(long, value_delimiter = ',', default_value = "2,20")]
+    round_trip_ms: Vec<u64>,
     /// Rounds of each; the median counts.
     #[arg(long, default_value_t = 3)]
-    pub rounds: usize,
-    /// Records of 1 KiB a round.
-    #[arg(long, default_value_t = 400_000)]
-    pub records: u64,
+    rounds: usize,
+    /// Scales the number of records in a round.
+    #[arg(long, default_value_t = 1.0)]
+    scale: f64,
+}
+
+fn workload_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(WORKLOADS.iter().map(|workload| workload.id))
+}
+
+/// A column of the table.
+struct Column<'a> {
+    title: String,
+    store: &'a Store,
+    entry: Entry,
 }
 
 impl Hop {
-    /// Three members, one partition: produces to its leader, then hides the leader from clients so that another member
-    /// carries everything to it, in turn. Prints a line for each run, and how the medians compare.
+    /// Runs each workload at the leader and at another member, in alternating rounds.
     pub fn run(&self) -> Result<()> {
-        let _ = std::fs::remove_dir_all(&self.dir);
-        let binary = self.tessaridb.canonicalize().context("build tessaridb first")?;
-        let brokers = start_tessaridb(&binary, &self.dir, NODES, KAFKA, HTTP)?;
-        script(&binary, HTTP, &format!("{TOPIC} DEFINE TOPIC hop PARTITIONS 1 BY id"))?;
-        let (mut direct, mut forwarded) = (Vec::new(), Vec::new());
-        for _ in 0..self.rounds {
-            let leader = leader(&binary)?;
-            direct.push(self.produce(&brokers, "direct")?);
-            let row = |kafka: &str| script(&binary, HTTP, &format!("ALTER REPLICA m{leader} KAFKA {kafka}"));
-            row("NONE")?;
-            forwarded.push(self.produce(&brokers, "forwarded")?);
-            row(&format!("AT '127.0.0.1:{}'", KAFKA + leader))?;
+        let dir = &self.setup.dir;
+        let mut stores = vec![Store::start(Kind::Tessaridb, self.setup.prepare()?, dir)?];
+        if let Some(baseline) = &self.baseline {
+            stores.push(Store::start(Kind::Baseline, baseline.clone(), dir)?);
         }
-        let (direct, forwarded) = median(direct).zip(median(forwarded)).context("no rounds")?;
-        let percent = round(forwarded / direct * 100.0, 0);
-        println!("\ndirect {direct} MB/s, forwarded {forwarded} MB/s: {percent} %");
-        drop(brokers);
-        Ok(std::fs::remove_dir_all(&self.dir)?)
+        let mut columns = Vec::new();
+        for store in &stores {
+            for entry in [Entry::Leader, Entry::Follower] {
+                let title = format!("{} {}", store.kind.title(), entry.title());
+                columns.push(Column { title, store, entry });
+            }
+        }
+        let mut header = Vec::from(["workload", "round trip, ms", "figure"].map(String::from));
+        header.extend(columns.iter().map(|column| column.title.clone()));
+        print_header(&header);
+        for workload in WORKLOADS.iter().filter(|workload| self.is_chosen(workload)) {
+            let workload = Workload {
+                records: (workload.records as f64 * self.scale).ceil() as u64,
+                ..*workload
+            };
+            stores.iter().try_for_each(|store| store.prepare(&workload))?;
+            for &round_trip_ms in &self.round_trip_ms {
+                self.measure(&workload, round_trip_ms, &columns)?;
+            }
+        }
+        drop(stores);
+        Ok(std::fs::remove_dir_all(dir)?)
     }
 
-    fn produce(&self, brokers: &Brokers, how: &str) -> Result<f64> {
-        let mut command = Command::new(std::env::current_exe()?);
-        let (bootstrap, records) = (brokers.bootstrap(), self.records.to_string());
-        let load = [
-            "load",
-            "--mode",
-            "produce",
-            "--create",
-            "false",
-            "--topic",
-            "bench.bench.hop",
-        ];
-        let out = command
-            .args(load)
-            .args(["--bootstrap", &bootstrap, "--size", "1024", "--records", &records])
-            .output()?;
-        ensure!(out.status.success(), "{how}: {}", String::from_utf8_lossy(&out.stderr));
-        let reported: Value = serde_json::from_slice(&out.stdout)?;
-        println!("{how}: {reported}");
-        ensure!(reported["failed"] == 0, "{how}: records failed");
-        reported["mb_s"].as_f64().context("no rate")
+    fn is_chosen(&self, workload: &Workload) -> bool {
+        self.workloads.is_empty() || self.workloads.iter().any(|id| id == workload.id)
     }
-}
 
-/// Which member leads the partition.
-fn leader(binary: &Path) -> Result<u16> {
-    let start = Instant::now();
-    loop {
-        let reported = script(binary, HTTP, &format!("{TOPIC} INFO FOR TOPIC hop"))?;
-        if let Some(leader) = (0..NODES).find(|n| reported.contains(&format!("leader: '{}'", node_id(*n)))) {
-            return Ok(leader);
+    /// Runs the rounds of one workload, and prints a row for each figure.
+    fn measure(&self, workload: &Workload, round_trip_ms: u64, columns: &[Column<'_>]) -> Result<()> {
+        let mut results = vec![Vec::new(); columns.len()];
+        for round in 0..self.rounds {
+            // The order rotates, so that each column is first in turn.
+            for turn in 0..columns.len() {
+                let index = (round + turn) % columns.len();
+                let Column { title, store, entry } = &columns[index];
+                let name = format!("{}, {round_trip_ms} ms, {title}", workload.id);
+                let result = store
+                    .round(workload, *entry, Duration::from_millis(round_trip_ms))
+                    .with_context(|| name.clone())?;
+                eprintln!("{name}: {result}");
+                results[index].push(result);
+            }
         }
-        ensure!(start.elapsed() < Duration::from_secs(60), "no leader: {reported}");
-        std::thread::sleep(Duration::from_millis(50));
+        for figure in workload.figures {
+            let mut row = vec![
+                workload.title.to_owned(),
+                round_trip_ms.to_string(),
+                figure.label.to_owned(),
+            ];
+            for rounds in &results {
+                row.push(number(
+                    median(figure.values(rounds)).context("no rounds")?,
+                    figure.digits,
+                ));
+            }
+            print_row(&row);
+        }
+        Ok(())
     }
 }

@@ -29,6 +29,7 @@ mod partitions;
 mod peer;
 mod produce;
 mod queue;
+mod session;
 mod startup;
 mod workload;
 
@@ -55,7 +56,7 @@ enum Command {
     Partitions(partitions::Partitions),
     /// One node with and without a bucket, and a restore.
     Backup(backup::Backup),
-    /// Produce to the leader, and through a member that does not lead.
+    /// Writes and reads at the leader and at another member, with a delay between the members.
     Hop(hop::Hop),
     /// One appended 4 KiB pwrite + fdatasync at a time on the same disk.
     Disk(disk::DiskProbe),

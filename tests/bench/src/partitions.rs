@@ -56,6 +56,14 @@ pub fn until(what: &str, holds: impl Fn() -> Result<bool>) -> Result<f64> {
     Ok(start.elapsed().as_secs_f64())
 }
 
+/// The bytes that all processes have sent over the loopback device, with the headers of TCP and IP.
+fn loopback_bytes() -> Result<u64> {
+    let devices = std::fs::read_to_string("/proc/net/dev")?;
+    let counters = devices.lines().find_map(|line| line.trim().strip_prefix("lo:"));
+    let bytes = counters.and_then(|counters| counters.split_whitespace().next());
+    Ok(bytes.context("/proc/net/dev lists no loopback device")?.parse()?)
+}
+
 /// How many, and for how long.
 #[derive(Clone, Debug, Args)]
 pub struct Partitions {
@@ -90,8 +98,10 @@ impl Partitions {
                 .context("a member has ended")
         };
         let before = measure()?;
+        let bytes_before = loopback_bytes()?;
         std::thread::sleep(Duration::from_secs(self.seconds));
         let after = measure()?;
+        let bytes_per_second = (loopback_bytes()? - bytes_before) as f64 / self.seconds as f64;
         let percent = before
             .iter()
             .zip(&after)
@@ -111,6 +121,7 @@ impl Partitions {
         let report = json!({
             "partitions": count,
             "idle_cpu_percent": percent,
+            "idle_gb_per_day": round(bytes_per_second * 86_400.0 / 1e9, 2),
             "idle_rss_mb": after.iter().map(|usage| round(usage.rss_mb, 0)).collect::<Vec<_>>(),
             "failover_s": round(failover, 2),
             "restart_s": round(start.elapsed().as_secs_f64(), 2),

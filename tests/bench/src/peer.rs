@@ -111,8 +111,13 @@ pub fn start_nodes(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16)
 
 /// Makes the first `nodes` of [`start_nodes`] one store, and waits until they have their copies.
 pub fn add_members(binary: &Path, nodes: u16, http: u16) -> Result<()> {
-    for n in 0..nodes {
-        let (at, id) = (peer_address(http, n), node_id(n));
+    add_members_at(binary, &Vec::from_iter((0..nodes).map(|n| peer_address(http, n))), http)
+}
+
+/// Like [`add_members`], for members that reach each other at these addresses.
+pub fn add_members_at(binary: &Path, addresses: &[String], http: u16) -> Result<()> {
+    for (n, at) in (0..).zip(addresses) {
+        let id = node_id(n);
         script(
             binary,
             http,
@@ -120,7 +125,7 @@ pub fn add_members(binary: &Path, nodes: u16, http: u16) -> Result<()> {
         )?;
     }
     let start = Instant::now();
-    while script(binary, http, "INFO FOR NODE")?.matches("'voting'").count() < nodes.into() {
+    while script(binary, http, "INFO FOR NODE")?.matches("'voting'").count() < addresses.len() {
         ensure!(start.elapsed() < TIMEOUT, "the members do not come together");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -148,7 +153,8 @@ pub fn node_id(n: u16) -> String {
     format!("{:032x}", 0xbe_0000 + u32::from(n))
 }
 
-fn peer_address(http: u16, n: u16) -> String {
+/// Where the member started as number `n` listens for other members.
+pub fn peer_address(http: u16, n: u16) -> String {
     format!("127.0.0.1:{}", http + 100 + n)
 }
 

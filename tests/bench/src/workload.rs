@@ -1,7 +1,7 @@
 //! What to do to a broker.
 
 use crate::client::{Client, TopicHandle};
-use crate::{consume, e2e, failover, latency, neighbour, produce, startup};
+use crate::{consume, e2e, failover, latency, neighbour, produce, session, startup};
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 
@@ -22,6 +22,8 @@ pub enum Mode {
     E2e,
     /// The same, while a second topic is written at full speed.
     Neighbour,
+    /// One record at a time to a consumer that has all partitions in a fetch session.
+    Session,
     /// From process start to the first acknowledged record.
     Startup,
     /// From `kill -9` of a leader to the next acknowledged record. Needs a `--pid` for each address of `--bootstrap`.
@@ -72,6 +74,9 @@ pub struct Load {
     /// Broker address.
     #[arg(long, default_value = "127.0.0.1:9092")]
     pub bootstrap: String,
+    /// The producer's broker, if it is not the consumer's (session).
+    #[arg(long)]
+    pub produce_at: Option<String>,
     /// Topic.
     #[arg(long, default_value = "load")]
     pub topic: String,
@@ -99,7 +104,7 @@ pub struct Load {
     /// How records find their partitions (produce).
     #[arg(long, value_enum, default_value_t = Spread::Any)]
     pub spread: Spread,
-    /// Records a second (e2e).
+    /// Records a second (e2e), or the most of them (session).
     #[arg(long, default_value_t = 1000)]
     pub rate: u64,
     /// Most megabytes a second (produce).
@@ -132,6 +137,7 @@ impl Load {
             Mode::Latency => latency::run(self),
             Mode::E2e => e2e::run(self),
             Mode::Neighbour => neighbour::run(self),
+            Mode::Session => session::run(self),
             Mode::Startup => startup::run(self),
             Mode::Failover => failover::run(self),
             Mode::Queue | Mode::QueueFailover => crate::queue::run(self),

@@ -27,7 +27,8 @@ impl Figure {
     }
 }
 
-const fn figure(key: &'static str, label: &'static str, digits: usize) -> Figure {
+/// A figure with these fields.
+pub const fn figure(key: &'static str, label: &'static str, digits: usize) -> Figure {
     Figure { key, label, digits }
 }
 
@@ -35,9 +36,11 @@ const fn figure(key: &'static str, label: &'static str, digits: usize) -> Figure
 pub const THROUGHPUT: Figure = figure("mb_s", "MB/s", 0);
 /// CPU time of the brokers in one round.
 pub const CPU: Figure = figure("broker_cpu_s", "CPU s", 2);
-const CPU_PER_GB: Figure = figure("broker_cpu_s_per_gb", "CPU s/GB", 2);
+/// CPU time of the brokers for each GB of values.
+pub const CPU_PER_GB: Figure = figure("broker_cpu_s_per_gb", "CPU s/GB", 2);
 const RATE: Figure = figure("records_s", "records/s", 0);
-const CPU_PER_RECORD: Figure = figure("broker_cpu_us_per_record", "CPU us/record", 0);
+/// CPU time of the brokers for each record.
+pub const CPU_PER_RECORD: Figure = figure("broker_cpu_us_per_record", "CPU us/record", 0);
 const BUSY: Figure = figure("busy_mb_s", "busy topic, MB/s", 0);
 const READ_PER_BYTE: Figure = figure("read_per_byte", "bytes read per byte", 2);
 const WRITTEN: Figure = figure("device_per_byte", "bytes written per byte", 2);
@@ -45,8 +48,10 @@ const WRITES: Figure = figure("device_writes_s", "disk writes/s", 0);
 /// The rate of all copies, divided by what the disk synced just before the round.
 pub const DISK_SHARE: Figure = figure("disk_share", "share of the disk's synced rate", 2);
 const MEMORY: Figure = figure("peak_rss_mb", "memory, MB", 0);
-const P50: Figure = figure("p50_us", "p50, us", 0);
-const P99: Figure = figure("p99_us", "p99, us", 0);
+/// The median time of a record.
+pub const P50: Figure = figure("p50_us", "p50, us", 0);
+/// The time that one record in a hundred exceeds.
+pub const P99: Figure = figure("p99_us", "p99, us", 0);
 const PAUSE: Figure = figure("pause_ms", "longest pause, ms", 0);
 const NEXT_ACK: Figure = figure("next_ack_ms", "next acknowledgement, ms", 0);
 
@@ -145,6 +150,15 @@ const QUEUE: Workload = Workload {
     args: &["--workers=20", "-Xbatch.size=16384"],
     records: (1_000_000, 600_000),
     default_for: &[3],
+    ..SMALL
+};
+
+const SESSION: Workload = Workload {
+    mode: Mode::Session,
+    figures: &[CPU_PER_RECORD, P50],
+    records: (500, 300),
+    default_for: &[1],
+    with_kafka: false,
     ..SMALL
 };
 
@@ -334,6 +348,18 @@ pub const WORKLOADS: &[Workload] = &[
         default_for: &[1],
         with_kafka: false,
         ..BULK
+    },
+    Workload {
+        id: "session-10",
+        title: "a fetch session of 10 partitions",
+        partitions: 10,
+        ..SESSION
+    },
+    Workload {
+        id: "session-4000",
+        title: "a fetch session of 4,000 partitions",
+        partitions: 4000,
+        ..SESSION
     },
     Workload {
         id: "queue-failover",
