@@ -95,6 +95,18 @@ pub enum Bug {
     SkipsExpired,
     /// The child of a split begins without the progress of its queues.
     SplitForgetsWindows,
+    /// A follower takes each entry that it receives for committed, so its consumers read uncommitted records.
+    AppliesUncommitted,
+    /// Some appends wake no waiting fetch.
+    SilentAppend,
+    /// A fetch session misses a change between two of its fetches.
+    LostWakeup,
+    /// A follower takes the end of its copy for the end of the partition.
+    TrustsOwnEnd,
+    /// A follower serves records without knowing whether the leader has deleted them.
+    TrustsOwnStart,
+    /// A tombstone's time counts from the compaction of one copy, although another one still has the deleted value.
+    TombstoneExpiresAlone,
 }
 
 /// Whether this process has the bug.

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::PartitionId;
 use storage::machine::{EntryPosition, Payload, StoredParts};
+use storage::planted::{self, Bug};
 use storage::wal::Extent;
 
 /// What the batches of one command have in common.
@@ -125,7 +126,8 @@ impl PartitionMachine {
             let stamped = batch.stamp(base_offset, context.leader_epoch, append_ms, &mut context.heads);
             partition.log.append(stamped);
         }
-        if self.to_wake.last() != Some(&id) {
+        let is_silent = planted::has(Bug::SilentAppend) && rand::random_ratio(1, 4);
+        if self.to_wake.last() != Some(&id) && !is_silent {
             self.to_wake.push(id);
         }
         BatchVerdict::Stored {

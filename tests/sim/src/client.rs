@@ -5,9 +5,11 @@ mod connection;
 pub mod coverage;
 mod library;
 mod requests;
+mod session;
 
-pub use library::Library;
+pub use library::{Library, Reaction};
 pub use requests::{ModelRequest, group_id, topic_name};
+pub use session::FetchSession;
 
 use crate::node::{BALANCER, host_of, id_of, kafka_address};
 use crate::workload::Clients;
@@ -16,7 +18,6 @@ use connection::Connection;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, GroupId, MetadataRequest, TopicName};
-use library::Reaction;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -71,6 +72,7 @@ pub struct Client {
     pub library: Library,
     /// The member that gets all requests, whatever the metadata says.
     pub pinned: Option<usize>,
+    pub request_timeout: Duration,
     /// By host.
     connections: BTreeMap<String, Connection>,
     hosts: BTreeMap<Route, String>,
@@ -89,6 +91,7 @@ impl Client {
             name: name.into(),
             library: clients.endpoints.pick(&[Library::Java, Library::Librdkafka]),
             pinned: None,
+            request_timeout: Duration::from_millis(clients.plan.request_timeout),
             connections: BTreeMap::new(),
             hosts: BTreeMap::new(),
             epochs: BTreeMap::new(),
@@ -274,14 +277,13 @@ impl Client {
             self.failed = Some(host);
             return not_sent(requests);
         };
-        let usual = Duration::from_millis(self.clients.plan.request_timeout);
         let outcomes = connection
             .exchange(
                 requests,
                 if awaits_rebalance(R::API) {
                     REBALANCE_TIMEOUT
                 } else {
-                    usual
+                    self.request_timeout
                 },
             )
             .await;

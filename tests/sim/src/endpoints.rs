@@ -59,6 +59,17 @@ impl Endpoints {
         self.lives.lock().len()
     }
 
+    /// The nodes that are open, for a check that must know their state.
+    pub fn open(&self) -> Vec<Life> {
+        let lives = self.lives.lock();
+        lives
+            .iter()
+            .flatten()
+            .filter(|life| life.node.get().is_some())
+            .cloned()
+            .collect()
+    }
+
     /// A number for clients, below `below`.
     pub fn any(&self, below: u64) -> u64 {
         self.random.lock().random_range(0..below)

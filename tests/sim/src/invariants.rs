@@ -3,6 +3,7 @@
 pub mod acknowledged;
 mod catalog;
 pub mod compaction;
+pub mod fetches;
 mod identity;
 mod leaders;
 pub mod ledger;
@@ -19,6 +20,7 @@ mod replicas;
 pub mod restores;
 pub mod scrubbed;
 pub mod stores;
+mod tombstones;
 pub mod watermarks;
 
 pub use liveness::{FORMING, HEALING, NAME as LIVENESS};
@@ -43,6 +45,7 @@ pub struct Invariants {
     pub promises: promises::Promises,
     pub queues: queues::Queues,
     pub replicas: replicas::Replicas,
+    pub tombstones: tombstones::Tombstones,
     pub watermarks: watermarks::Watermarks,
 }
 

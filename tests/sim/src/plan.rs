@@ -230,6 +230,8 @@ pub struct Plan {
     pub pause: u64,
     /// The number of records after which the compacted topic is altered to keep all.
     pub compacted_records: Option<i64>,
+    /// How long the compacted topic keeps tombstones.
+    pub tombstone_ms: u64,
     /// Whether the topics are declared on the first member alone. Two more join before the faults, the others during
     /// them.
     pub grows: bool,
@@ -272,6 +274,7 @@ impl Plan {
             slow_sync: *pick(r, &[0, 2, 10, 40]),
             pause: *pick(r, &[20, 60, 200]),
             compacted_records: r.random_bool(0.3).then(|| r.random_range(20..150)),
+            tombstone_ms: if seed % 7 < 3 { 2_500 } else { 0 },
             grows: seed.is_multiple_of(2),
             has_racks: seed.is_multiple_of(3),
             awaits_removals: seed.is_multiple_of(8),
@@ -405,6 +408,25 @@ impl Plan {
     /// The longest time that a client may wait for a final response. `None` if the faults may take the majority away.
     pub fn longest_pause(&self) -> Option<u64> {
         self.absent.map(|_| self.request_timeout + 4_000)
+    }
+
+    /// The longest time from an acknowledgement to the end of a fetch that waits, once the faults are over. Only after
+    /// an absence has the store had time to recover.
+    pub fn longest_wakeup(&self) -> u64 {
+        if self.absent.is_some() { 500 } else { 5_000 }
+    }
+
+    /// How long a consumer surely finds the tombstone of a value that it has read. The time counts from the start of a
+    /// pass of compaction, by the clock of its member, and the value is served until the pass ends. A copy that is lost
+    /// holds no tombstone back.
+    pub fn promised_tombstone_ms(&self) -> u64 {
+        use Fault::{Clock, Damage, Pause, Replace, Slip, Stall, Wipe};
+        let shifts_time = self.has(|fault| matches!(fault, Pause { .. } | Stall { .. } | Clock { .. }));
+        let loses_copy = self.has(|fault| matches!(fault, Wipe { .. } | Replace { .. } | Damage { .. } | Slip { .. }));
+        if shifts_time || loses_copy {
+            return 0;
+        }
+        self.tombstone_ms.saturating_sub(500)
     }
 
     /// Pause of an administrator between its requests, at most.

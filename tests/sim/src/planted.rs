@@ -33,7 +33,12 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::SkippedAppend | Bug::SweptExtent | Bug::TrustsDisk | Bug::RepairsWithoutCopy => "replicas",
         Bug::KeepsOldest | Bug::DeletesAlone => "compaction",
         Bug::UnevenStamp => "offsets",
-        Bug::ReadWithoutLead | Bug::UnconfirmedOffsets => "watermarks",
+        Bug::AppliesUncommitted => "offsets:differs",
+        Bug::UnconfirmedOffsets => "watermarks",
+        Bug::ReadWithoutLead | Bug::TrustsOwnEnd | Bug::LostWakeup => "fetches:acknowledged",
+        Bug::TrustsOwnStart => "fetches:deleted",
+        Bug::SilentAppend => "wakeups",
+        Bug::TombstoneExpiresAlone => "tombstones",
         Bug::UnsavedPositions => "positions",
         Bug::SkippedDeclaration => "catalog",
         Bug::UnconfirmedCatalog | Bug::ComparesLocally => "registers",
@@ -96,7 +101,10 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             is_absent(|fault| matches!(fault, Fault::Cut { .. }))
         }
         Bug::UnconfirmedOffsets => is_absent(|fault| matches!(fault, Fault::Stall { .. })),
-        Bug::WaitsForSilentLeader => plan.absent.is_some(),
+        Bug::WaitsForSilentLeader | Bug::SilentAppend => plan.absent.is_some(),
+        Bug::TombstoneExpiresAlone => {
+            plan.promised_tombstone_ms() > 0 && plan.compacted_records.is_none() && plan.absent.is_some()
+        }
         _ if plan.is_pair || plan.backup.lasting.is_some() || plan.absent.is_some() => false,
         Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
@@ -106,6 +114,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         // The member must come back behind the log that the others keep.
         Bug::DeletesAlone => {
             plan.keep_bytes < 2048
+                && plan.tombstone_ms == 0
                 && plan.has(|fault| {
                     matches!(
                         fault,
@@ -115,6 +124,14 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
                         }
                     )
                 })
+        }
+        // An entry that a follower has received is lost only if the leader has not synced it either.
+        Bug::AppliesUncommitted => {
+            let begins_with_blackout = plan
+                .episodes
+                .first()
+                .is_some_and(|first| first.fault == Fault::Blackout);
+            begins_with_blackout && plan.slow_sync >= 40
         }
         Bug::SweptExtent => !plan.damages(),
         _ => true,

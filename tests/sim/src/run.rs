@@ -14,7 +14,9 @@ use crate::node::id_of;
 use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
 use crate::trace::Trace;
-use crate::workload::{Clients, Operator, Shared, Stage, Working, change_roles, declare, pause_moves, scratch, split};
+use crate::workload::{
+    Clients, Operator, Shared, Stage, Working, change_roles, declare, pause_moves, scratch, split, wake_all,
+};
 use crate::world::{Motion, World};
 use cluster::catalog::Topic;
 use partition_log::{PartitionLog, Slice};
@@ -156,6 +158,8 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     };
     let probed = || probes.iter().all(tokio::task::JoinHandle::is_finished);
     work(world, "a partition takes no records through a node", &|_| probed())?;
+    let waiters = world.clients.spawn(wake_all(clients.clone()));
+    work(world, "a waiting consumer gets no records", &|_| waiters.is_finished())?;
     stage.send_replace(Stage::Produced);
     work(world, "readers have not come to the end", &|_| working.have_read())?;
     let is_settled = |world: &World| world.now.is_multiple_of(SOUND) && copies::unsettled(world, plan).is_none();

@@ -3,7 +3,9 @@
 
 mod admin;
 mod backups;
+mod consumer;
 mod declare;
+mod fetches;
 mod groups;
 mod members;
 pub mod pipeline;
@@ -38,6 +40,7 @@ use tokio::task::JoinHandle;
 
 pub use admin::alter_around_absence;
 pub use backups::{DROPPED, Operator, SCHEDULE};
+pub use consumer::wake_all;
 pub use declare::{BACKLOG, declare, declare_backlog};
 pub use producer::probe;
 pub use ranges::{scratch, split};
@@ -127,6 +130,12 @@ impl Clients {
         for partition in 0..self.plan.partitions {
             working.readers.push(tokio::spawn(reader::run(self.clone(), partition)));
         }
+        for requests in [consumer::Requests::Full, consumer::Requests::Incremental] {
+            working
+                .readers
+                .push(tokio::spawn(consumer::run(self.clone(), requests)));
+        }
+        working.readers.push(tokio::spawn(table::read(self.clone())));
         for group in 0..self.plan.groups {
             working.producers.push(tokio::spawn(groups::run(self.clone(), group)));
         }

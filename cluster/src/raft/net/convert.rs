@@ -10,6 +10,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use std::io;
 use storage::ids::RangeId;
 use storage::machine::Payload;
+use storage::planted::{self, Bug};
 use storage::wal;
 use tonic::Status;
 
@@ -95,11 +96,15 @@ pub(super) fn append_from(request: proto::AppendRequest) -> Result<AppendEntries
     {
         return Err(Status::invalid_argument("entries must be consecutive"));
     }
+    let leader_commit = match entries.last() {
+        Some(last) if planted::has(Bug::AppliesUncommitted) => Some(last.log_id),
+        _ => log_id_from(request.committed),
+    };
     Ok(AppendEntriesRequest {
         vote: vote_from(request.vote)?,
         prev_log_id: prev,
         entries,
-        leader_commit: log_id_from(request.committed),
+        leader_commit,
     })
 }
 

@@ -1,4 +1,4 @@
-//! The requests of the model clients. Each names one partition, group or other object, so its response has one error.
+//! The requests of the model clients. Most name one partition, group or other object, so their response has one error.
 
 use cluster::catalog::Topic;
 use kafka_protocol::messages::*;
@@ -30,7 +30,7 @@ macro_rules! requests {
 
 requests! {
     Produce, ProduceRequest, 10, |r| r.responses[0].partition_responses[0].error_code;
-    Fetch, FetchRequest, 12, |r| r.error_code, r.responses[0].partitions[0].error_code;
+    Fetch, FetchRequest, 12, |r| r.error_code, single_fetch_error(r);
     ListOffsets, ListOffsetsRequest, 7, |r| r.topics[0].partitions[0].error_code;
     Metadata, MetadataRequest, 12, |r| r.topics[0].error_code;
     OffsetCommit, OffsetCommitRequest, 9, |r| r.topics[0].partitions[0].error_code;
@@ -61,6 +61,14 @@ requests! {
     DescribeShareGroupOffsets, DescribeShareGroupOffsetsRequest, 0, |r| r.groups[0].error_code;
     AlterShareGroupOffsets, AlterShareGroupOffsetsRequest, 0, |r| r.error_code, r.responses[0].partitions[0].error_code;
     DeleteShareGroupOffsets, DeleteShareGroupOffsetsRequest, 0, |r| r.error_code, r.responses[0].error_code;
+}
+
+/// A consumer with a session or with several partitions handles the errors of partitions itself.
+fn single_fetch_error(response: &FetchResponse) -> i16 {
+    match &response.responses[..] {
+        [topic] if response.session_id == 0 && topic.partitions.len() == 1 => topic.partitions[0].error_code,
+        _ => 0,
+    }
 }
 
 pub fn topic_name(topic: &Topic) -> TopicName {

@@ -9,10 +9,15 @@ use std::collections::BTreeMap;
 
 const NAME: &str = "compaction";
 
-/// Key and value of the record at an offset. Keys go out of use, so old records must survive.
+/// The key of the record at an offset. Keys go out of use, so old records must survive.
+pub fn key(offset: i64) -> i64 {
+    offset / 17 + offset * offset % 7
+}
+
+/// Key and value of the record at an offset.
 pub fn record(offset: i64) -> (String, Option<String>) {
     let value = (offset % 3 != 0).then(|| format!("{offset:>300}"));
-    ((offset / 17 + offset * offset % 7).to_string(), value)
+    (key(offset).to_string(), value)
 }
 
 /// Checks a copy that has all records so far. From `kept_from` on, they were written after compaction was switched off.

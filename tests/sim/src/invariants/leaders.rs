@@ -12,6 +12,12 @@ pub struct Leaders {
 }
 
 impl Leaders {
+    /// The latest term of a range that has had a leader.
+    pub fn latest_term(&self, range: RangeId) -> u64 {
+        let latest = self.of.range((range, 0)..=(range, u64::MAX)).next_back();
+        latest.map_or(0, |((_, term), _)| *term)
+    }
+
     /// `reporter` says that `leader` leads.
     pub fn report(&mut self, reporter: NodeId, range: RangeId, term: u64, leader: NodeId) -> Checked {
         let (known, first) = *self.of.entry((range, term)).or_insert((leader, reporter));

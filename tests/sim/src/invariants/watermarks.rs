@@ -1,9 +1,6 @@
 //! The start and the end of a partition are linearizable: ListOffsets names at least what any client was shown or
 //! acknowledged before. No offset between them is out of range.
 //!
-//! The offsets in a fetch response are no claim about the present. They never go back within a leader epoch, nor from one
-//! epoch to a later one.
-//!
 //! A log begins no later than where a client had it cut off: all records are younger than what the topic keeps,
 //! whatever time a node's clock shows.
 
@@ -20,10 +17,8 @@ pub enum Bound {
 
 #[derive(Default)]
 pub struct Watermarks {
-    /// By partition and epoch: the largest high watermark and log start shown.
-    shown: BTreeMap<(u32, i32), (i64, i64)>,
-    /// The largest offsets that ListOffsets has named.
-    listed: BTreeMap<(u32, Bound), i64>,
+    /// The largest offsets that ListOffsets or a fetch has named.
+    shown: BTreeMap<(u32, Bound), i64>,
     /// The end of what was acknowledged, by partition.
     acknowledged: BTreeMap<u32, i64>,
     /// Requested log starts.
@@ -35,16 +30,21 @@ pub struct Watermarks {
 impl Watermarks {
     /// The least offset that a query may find if it begins now.
     pub fn least(&self, partition: u32, bound: Bound) -> i64 {
-        let acknowledged = (self.acknowledged(partition), self.starts(partition)[0]);
-        let known = self.before(partition).into_values().chain([acknowledged]);
-        let known = known.map(|(end, start)| if bound == Bound::End { end } else { start });
-        known.fold(self.listed.get(&(partition, bound)).copied().unwrap_or(0), i64::max)
+        let acknowledged = match bound {
+            Bound::Start => self.starts(partition)[0],
+            Bound::End => self.acknowledged(partition),
+        };
+        acknowledged.max(self.shown.get(&(partition, bound)).copied().unwrap_or(0))
+    }
+
+    fn note_shown(&mut self, partition: u32, bound: Bound, offset: i64) {
+        let shown = self.shown.entry((partition, bound)).or_default();
+        *shown = offset.max(*shown);
     }
 
     /// ListOffsets has named an offset.
     pub fn list(&mut self, partition: u32, bound: Bound, least: i64, offset: i64) -> Checked {
-        let listed = self.listed.entry((partition, bound)).or_default();
-        *listed = offset.max(*listed);
+        self.note_shown(partition, bound, offset);
         let [_, requested] = self.starts(partition);
         check(
             NAME,
@@ -61,21 +61,8 @@ impl Watermarks {
         })
     }
 
-    /// What a look must find that begins now: by epoch.
-    pub fn before(&self, partition: u32) -> BTreeMap<i32, (i64, i64)> {
-        let shown = self.shown.range((partition, i32::MIN)..=(partition, i32::MAX));
-        shown.map(|((_, epoch), offsets)| (*epoch, *offsets)).collect()
-    }
-
-    /// A look that began when `before` was shown found these.
-    pub fn show(
-        &mut self,
-        partition: u32,
-        before: &BTreeMap<i32, (i64, i64)>,
-        epoch: i32,
-        high_watermark: i64,
-        log_start: i64,
-    ) -> Checked {
+    /// A fetch has named these offsets.
+    pub fn show(&mut self, partition: u32, high_watermark: i64, log_start: i64) -> Checked {
         check(NAME, log_start <= high_watermark, || {
             format!("partition {partition}: log start {log_start} above high watermark {high_watermark}")
         })?;
@@ -83,15 +70,8 @@ impl Watermarks {
         check(NAME, log_start <= requested, || {
             format!("partition {partition}: log start {log_start} above requested log start {requested}")
         })?;
-        for (was, (high, start)) in before.range(..=epoch) {
-            check(NAME, high_watermark >= *high && log_start >= *start, || {
-                format!(
-                    "partition {partition}: {log_start}..{high_watermark} in epoch {epoch}, after {start}..{high} in epoch {was}"
-                )
-            })?;
-        }
-        let shown = self.shown.entry((partition, epoch)).or_default();
-        *shown = (shown.0.max(high_watermark), shown.1.max(log_start));
+        self.note_shown(partition, Bound::Start, log_start);
+        self.note_shown(partition, Bound::End, high_watermark);
         Ok(())
     }
 

@@ -144,7 +144,7 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
         cleanup: Cleanup {
             policy: CleanupPolicy::Compact,
             min_dirty_ratio: Some(0.1),
-            tombstone_ms: Some(0),
+            tombstone_ms: Some(plan.tombstone_ms),
             segment_ms: Some(200),
             ..Cleanup::default()
         },

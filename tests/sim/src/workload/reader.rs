@@ -1,5 +1,6 @@
 //! The reader of a partition. It reads all of it, and now and then asks for its start and its end.
 
+use super::fetches::{check_answer, expected, fetch_request};
 use super::{Clients, Stage};
 use crate::client::{Client, Failure, Route, topic_name};
 use crate::invariants::watermarks::Bound;
@@ -7,12 +8,10 @@ use anyhow::Context;
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use kafka_protocol::ResponseError::{KafkaStorageError, OffsetOutOfRange};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use record::{RecordReader, split_batches};
-use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 /// Most bytes of one read.
@@ -73,7 +72,7 @@ pub async fn ask_twice(clients: Clients, node: usize, partition: u32, idle: u64)
     {
         let (route, request) = (
             Route::leader(&clients.topic, partition),
-            fetch_request(&clients.topic, partition, -1, end),
+            fetch_request(&clients.topic, -1, BYTES, [(partition, end)]),
         );
         if let Err(Failure::Error(OffsetOutOfRange)) = client.send(&route, &request, &[OffsetOutOfRange]).await {
             clients
@@ -82,21 +81,6 @@ pub async fn ask_twice(clients: Clients, node: usize, partition: u32, idle: u64)
                 .report(|i| i.watermarks.out_of_range(partition, end));
         }
     }
-}
-
-fn fetch_request(topic: &Topic, partition: u32, epoch: i32, from: i64) -> FetchRequest {
-    let wanted = FetchPartition::default()
-        .with_partition(partition as i32)
-        .with_current_leader_epoch(epoch)
-        .with_fetch_offset(from)
-        .with_partition_max_bytes(BYTES);
-    let wanted = FetchTopic::default()
-        .with_topic(topic_name(topic))
-        .with_partitions(vec![wanted]);
-    FetchRequest::default()
-        .with_max_wait_ms(200)
-        .with_min_bytes(1)
-        .with_topics(vec![wanted])
 }
 
 /// Asks once for the start or the end of a partition. Like an admin client, it names no leader epoch.
@@ -170,12 +154,10 @@ impl Reader {
             ..
         } = self.client.clients.clone();
         let (history, partition) = (&endpoints.history, self.partition);
-        let before = history
-            .report(|i| Ok(i.watermarks.before(partition)))
-            .unwrap_or_default();
+        let expected = expected(&self.client.clients, partition);
         // Some fetches repeat what was read already.
         let from = (self.position - endpoints.pick(&[0, 0, 0, 10])).max(0);
-        let request = fetch_request(&topic, partition, epoch, from);
+        let request = fetch_request(&topic, epoch, BYTES, [(partition, from)]);
         // Any member must serve a fetch. Where pauses are bounded, the reader follows the metadata.
         let strays = plan.longest_pause().is_none() && endpoints.any(2) == 0;
         self.client.pinned = strays.then(|| endpoints.some());
@@ -184,10 +166,9 @@ impl Reader {
         match outcome {
             Ok(response) => {
                 let found = &response.responses[0].partitions[0];
-                history.report(|i| {
-                    i.watermarks
-                        .show(partition, &before, epoch, found.high_watermark, found.log_start_offset)
-                });
+                if check_answer(&self.client, expected, from, found) == from {
+                    history.report(|_| expected.empty(from));
+                }
                 if let Err(error) = self.take(found.records.clone().unwrap_or_default()) {
                     self.client.wrong(format!("from {from}: {error:#}"));
                 }
@@ -207,10 +188,6 @@ impl Reader {
         let (history, partition) = (&self.client.clients.endpoints.history, self.partition);
         for batch in split_batches(batches) {
             let (header, batch) = batch?;
-            let mut hasher = DefaultHasher::new();
-            hasher.write(&batch);
-            history.report(|i| i.offsets.stamp(partition, header.base_offset.0, header.leader_epoch));
-            history.report(|i| i.offsets.read(partition, header.base_offset.0, hasher.finish()));
             let mut records = RecordReader::new(&batch, 1 << 20)?;
             while let Some(record) = records.next()? {
                 if record.offset.0 >= self.position {

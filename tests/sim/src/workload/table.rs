@@ -1,12 +1,14 @@
-//! The producer of the compacted topic: one batch at a time, sent again until it is acknowledged. It may switch
-//! compaction off on its way.
+//! The clients of the compacted topic. Its producer sends one batch at a time, again until it is acknowledged, and may
+//! switch compaction off on its way. Its consumer changes between members.
 
-use super::Clients;
 use super::admin::set_config;
+use super::fetches::fetch_request;
 use super::producer::{base_offset, producer_id, request};
+use super::{Clients, Stage};
 use crate::client::{Client, Route, topic_name};
 use crate::invariants::compaction::record;
-use record::{BatchBuilder, NewRecord};
+use bytes::Bytes;
+use record::{BatchBuilder, NewRecord, RecordReader, split_batches};
 
 /// Sends until the faults are over.
 pub async fn run(clients: Clients) {
@@ -45,4 +47,47 @@ pub async fn run(clients: Clients) {
         *clients.shared.table_end.lock() = next;
         endpoints.pause(100).await;
     }
+}
+
+/// Reads the topic from its start again and again, each part at another member, until all is produced.
+pub async fn read(clients: Clients) {
+    let endpoints = &clients.endpoints;
+    let mut client = Client::new(&clients, "rebuilder");
+    let mut position = 0;
+    while *clients.stage.borrow() < Stage::Produced {
+        client.pinned = Some(endpoints.some());
+        let max_bytes = endpoints.pick(&[4 << 10, 64 << 10]);
+        let request = fetch_request(&clients.table, -1, max_bytes, [(0, position)]);
+        let sent = endpoints.history.now();
+        if let Ok(response) = client.send(&Route::Any, &request, &[]).await {
+            let answer = &response.responses[0].partitions[0];
+            match check_records(&clients, position, answer.records.clone().unwrap_or_default(), sent) {
+                Ok(next) if next < answer.high_watermark => position = next,
+                Ok(_) => position = 0,
+                Err(error) => return client.wrong(format!("from {position}: {error:#}")),
+            }
+        }
+        endpoints.pause(250).await;
+    }
+}
+
+/// Reports the records and the gaps in the response to a fetch from `next`. Returns the offset after them.
+fn check_records(clients: &Clients, mut next: i64, batches: Bytes, sent: u64) -> anyhow::Result<i64> {
+    let (history, promised) = (&clients.endpoints.history, clients.plan.promised_tombstone_ms());
+    let skip = |offset| {
+        history.report(|i| i.tombstones.skip(offset, history.now(), promised));
+    };
+    for batch in split_batches(batches) {
+        let (header, batch) = batch?;
+        let mut records = RecordReader::new(&batch, 1 << 20)?;
+        while let Some(found) = records.next()? {
+            (next..found.offset.0).for_each(skip);
+            history.report(|i| i.tombstones.read(found.offset.0, (found.key, found.value), sent));
+            next = next.max(found.offset.0 + 1);
+        }
+        let end = header.base_offset.0 + header.offset_count();
+        (next..end).for_each(skip);
+        next = end;
+    }
+    Ok(next)
 }

@@ -1,11 +1,13 @@
 //! Clients that delete records.
 
+use super::fetches::{check_answer, expected, fetch_request};
 use super::reader::list_offset;
 use super::{Clients, producer};
 use crate::client::{Client, Route, topic_name};
 use crate::invariants::registers;
 use crate::invariants::watermarks::Bound;
 use cluster::catalog::Topic;
+use kafka_protocol::ResponseError::OffsetOutOfRange;
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use record::BatchBuilder;
@@ -13,10 +15,12 @@ use record::BatchBuilder;
 /// Stands for the end of the partition.
 const END: i64 = -1;
 
-/// Now and then deletes records that were read, until the faults are over.
+/// Now and then deletes records that were read, until the faults are over. A consumer at some member reads them as a
+/// backlog just before, and tries again right after.
 pub async fn run(clients: Clients) {
     let endpoints = &clients.endpoints;
     let mut client = Client::new(&clients, "trimmer");
+    let mut witness = Client::new(&clients, "witness");
     while !clients.is_over() {
         endpoints.pause(3_000).await;
         let partition = endpoints.any(clients.plan.partitions.into()) as u32;
@@ -25,13 +29,29 @@ pub async fn run(clients: Clients) {
         if to <= 0 {
             continue;
         }
+        witness.pinned = Some(endpoints.some());
+        let is_served = read_batch(&mut witness, partition, to - 1).await;
         endpoints.history.record(|i| i.watermarks.ask(partition, to));
         let start = delete(&mut client, &clients.topic, partition, to).await;
         if start < to {
             client.wrong(format!("partition {partition} begins at {start} after a trim to {to}"));
         }
         endpoints.history.record(|i| i.watermarks.trim(partition, start));
+        if is_served {
+            read_batch(&mut witness, partition, to - 1).await;
+        }
     }
+}
+
+/// Fetches one batch, and checks the answer. Returns whether there is one without an error.
+async fn read_batch(client: &mut Client, partition: u32, from: i64) -> bool {
+    let expected = expected(&client.clients, partition);
+    let request = fetch_request(&client.clients.topic, -1, 1, [(partition, from)]);
+    let Ok(response) = client.send(&Route::Any, &request, &[OffsetOutOfRange]).await else {
+        return false;
+    };
+    check_answer(client, expected, from, &response.responses[0].partitions[0]);
+    true
 }
 
 /// Empties a partition again and again. The record that it writes after each purge must stay until the next one.
