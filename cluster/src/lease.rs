@@ -119,7 +119,7 @@ impl Leases {
     }
 
     /// A token that is cancelled when the lease from `node` expires next.
-    pub(crate) fn expiry(&self, node: NodeId) -> CancellationToken {
+    pub fn expiry(&self, node: NodeId) -> CancellationToken {
         // A call may go to a new member before the renewals have begun.
         self.held_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }

@@ -15,6 +15,7 @@
 
 mod change;
 mod checkpoint;
+mod commits;
 mod config;
 mod disk;
 mod down;

@@ -91,7 +91,8 @@ pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Ty
 
 /// Lets a follower apply its log up to an entry that another member knows to be committed. A member that installs a
 /// snapshot does not vote until it has fetched the records. If the snapshot's sender has ended, there may thus be no
-/// leader to report the commit to the only member that has them.
+/// leader to report the commit to the only member that has them. A follower's readers also learn of commits before
+/// Raft does.
 ///
 /// Message: a heartbeat of the leader that this node follows.
 ///

@@ -1,7 +1,7 @@
 //! Lets the next entries of a busy range carry its commit index.
 //!
 //! After each commit, openraft sends a request without entries. Such requests would be half of a range's messages.
-//! Only a follower's readers wait for them, and every later request has the commit index, too. openraft matches answers
+//! A follower's readers get their own notices, and every later request has the commit index. openraft matches answers
 //! by their log ids, so a request without entries may be left out.
 
 use super::super::Types;
