@@ -43,7 +43,7 @@ pub struct Compaction {
     pub max_lag_ms: Option<u64>,
     /// The time from which the tombstones that this pass meets first may be removed.
     pub delete_horizon_ms: i64,
-    /// The least [`PartitionLog::compacted_end`] of all copies of the partition. Later tombstones stay.
+    /// The least of this copy's compacted end and each other one's [`PartitionLog::expired_end`]. Later tombstones stay.
     pub compacted_everywhere: Offset,
     /// Segments are merged up to this size, and at most up to the size of a segment.
     pub merge_bytes: Option<u64>,

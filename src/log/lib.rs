@@ -38,6 +38,7 @@ mod segment;
 mod shared;
 mod tail;
 mod times;
+mod tombstones;
 mod transfer;
 mod writer;
 

@@ -6,6 +6,7 @@ use super::format::{FileId, FileKind, SegmentId};
 use super::segment::Segment;
 use super::shared::{LogContext, Removal};
 use super::tail::{Tail, TailBatch};
+use super::tombstones::TombstoneExpiry;
 use super::{AppendClock, COMPACTED_SEGMENT_BYTES, LogCheckpoint, Offset, StampedBatch, UNKNOWN_TIME};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -68,6 +69,7 @@ pub(super) struct PartitionLogState {
     pub purged_end: Offset,
     /// The records below it are from before the log was opened, or from another member.
     pub inherited_end: Offset,
+    pub expiry: TombstoneExpiry,
     pub epochs: Epochs,
     pub clock: AppendClock,
     /// Contiguous; all but the last are closed.

@@ -1,0 +1,74 @@
+//! Finds how far the tombstones of a copy have expired.
+//!
+//! A consumer may read a value at one copy just before that is compacted, and continue at another one. It must still find
+//! the tombstone there. So no copy removes a tombstone before its delete horizon has passed in all copies.
+
+use super::Offset;
+use super::partition::{PartitionLog, PartitionLogState};
+use super::rewrite::{OnRead, RewriteError, RewriteResult};
+use record::split_batches;
+use std::io;
+
+/// Bytes per read.
+const READ_BYTES: usize = 256 << 10;
+
+/// How far the search has come. It begins again after a restart: the horizons are in the batches.
+#[derive(Clone, Copy, Default)]
+pub(super) struct TombstoneExpiry {
+    /// All tombstones below this offset have expired.
+    end: Offset,
+    /// The horizon that has stopped the search, in milliseconds since the epoch.
+    due_ms: i64,
+}
+
+impl PartitionLogState {
+    /// The first offset that is not compacted, or that may have a tombstone which has not expired.
+    fn expired_end(&self) -> Offset {
+        let (from, compacted_end) = (self.expiry.end.max(self.log_start), self.compacted_end());
+        let mut later = self.segments.iter().skip(self.segment_of(from).unwrap_or(0));
+        let marked = later.find(|segment| segment.marks.tombstone.is_some());
+        marked.map_or(compacted_end, |segment| segment.base.max(from).min(compacted_end))
+    }
+}
+
+impl PartitionLog {
+    /// Below this offset, the log is compacted, and [`Self::find_expired`] has seen all its tombstones expire.
+    pub fn expired_end(&self) -> Offset {
+        self.state.lock().expired_end()
+    }
+
+    /// Whether [`Self::find_expired`] has work. Reads no file.
+    pub fn may_have_expired(&self, now_ms: i64) -> bool {
+        let state = &mut *self.state.lock();
+        let compacted_end = state.compacted_end();
+        // A repair may have brought old records back.
+        state.expiry.end = state.expiry.end.min(compacted_end);
+        state.expiry.due_ms <= now_ms && state.expired_end() < compacted_end
+    }
+
+    /// Raises [`Self::expired_end`] to the first batch whose horizon is after `now_ms`. Reads only segments with tombstones,
+    /// and continues where the last call ended. Blocks; it must not overlap with a compaction.
+    ///
+    /// # Errors
+    /// Those of `pace`, or the log can't be read.
+    pub fn find_expired(&self, now_ms: i64, pace: OnRead<'_>) -> RewriteResult<()> {
+        while self.may_have_expired(now_ms) {
+            let from = self.expired_end();
+            let slice = self.read(from, READ_BYTES).map_err(io::Error::other)?;
+            if slice.next <= from {
+                return Err(RewriteError::Interrupted);
+            }
+            pace(slice.bytes)?;
+            let (mut end, mut due_ms) = (slice.next, 0);
+            for batch in split_batches(slice.load()?) {
+                let (header, _) = batch.map_err(io::Error::other)?;
+                if let Some(horizon_ms) = header.delete_horizon().filter(|horizon_ms| *horizon_ms > now_ms) {
+                    (end, due_ms) = (header.base_offset, horizon_ms);
+                    break;
+                }
+            }
+            self.state.lock().expiry = TombstoneExpiry { end, due_ms };
+        }
+        Ok(())
+    }
+}
