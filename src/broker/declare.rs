@@ -10,6 +10,7 @@
 //! exists".) Until a member knows the declaration, it answers retriable errors (3, 5 or 6).
 
 use super::BrokerParts;
+use super::copies::READ_LEASE;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
 use cluster::peer::proto::{self, peer_answer::Part, peer_request::Request};
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use storage::machine::LogIndex;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Lists the members heard of recently, maybe with this node: they should know a declaration before it is answered.
 pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
@@ -132,6 +133,7 @@ impl Declarations {
     /// Waits until every live member knows the declaration, at most `MEMBER_TIMEOUT`.
     pub async fn wait_for_members(&self, declared: DeclarationTarget) {
         let others = (self.live)();
+        let leases_expired = Instant::now() + READ_LEASE;
         let DeclarationTarget { index, topics } = &declared;
         let requests = others.into_iter().filter(|node| *node != self.node).map(|node| {
             let request = Request::Declaration(proto::DeclarationTarget {
@@ -140,10 +142,12 @@ impl Declarations {
             });
             async move {
                 match self.forward.request(node, request, MEMBER_TIMEOUT).await {
-                    Ok(Part::Known(true)) => {}
+                    Ok(Part::Known(true)) => return,
                     Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
                     Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
                 }
+                // A member that is cut off may still serve its copies, by the rights and topics that it knows.
+                sleep_until(leases_expired).await;
             }
         });
         let (_, known) = tokio::join!(join_all(requests), self.wait_until_applied(declared.clone()));

@@ -20,7 +20,7 @@ pub struct Deleter {
 
 impl Deleter {
     /// Raises the log start to `to` (`None`: the high watermark) and returns the new log start. Above the high
-    /// watermark: `ReadError::OutOfRange`.
+    /// watermark: `ReadError::OutOfRange`. Once it returns, no copy serves the deleted records.
     pub async fn delete_records(
         &self,
         topic: &Arc<Topic>,
@@ -39,11 +39,11 @@ impl Deleter {
         }
         let partition = PartitionId { topic: topic.id, index };
         let range = self.ranges.current(partition).ok_or(AccessError::NotLeader)?;
-        let log_starts = self.ranges.trim(range, vec![(partition, to)]).await?;
-        match log_starts.first() {
-            Some(Some(log_start)) => Ok(*log_start),
-            _ => Err(DeleteError::Access(AccessError::NotLeader)),
-        }
+        let (entry, log_starts) = self.ranges.trim(range, vec![(partition, to)]).await?;
+        let log_start = log_starts[0].ok_or(AccessError::NotLeader)?;
+        let copies = &self.queries.copies;
+        Box::pin(copies.announce_deletion(range, entry, partition, log_start)).await;
+        Ok(log_start)
     }
 
     /// Drops a topic: first the catalog row, then its data and positions in each range. If a range can't be reached,

@@ -24,6 +24,7 @@ mod append;
 mod archive;
 mod checkpoint;
 mod command;
+mod copies;
 mod declare;
 mod deleter;
 pub mod entry_ids;
@@ -79,6 +80,7 @@ pub use append::{AppendTotals, Appender};
 pub use archive::{ArchiveAccess, ChangedReaders, LedRange};
 pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_checkpoints, range_marker, replay_trims};
 pub use cluster::peer::proto::{AppendClockRow, GroupMetadata, Position, StoredBatch};
+pub use copies::{Copies, CopyWatch};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
 pub use deleter::Deleter;
 pub use hosting::Hosting;
@@ -337,6 +339,7 @@ pub struct Broker {
     pub producer_ids: ProducerIds,
     pub local: Arc<LocalReader>,
     pub remote: RemoteReader,
+    pub copies: Arc<Copies>,
     pub queries: Queries,
     pub positions: Arc<PositionStore>,
     pub queues: Arc<Queues>,
@@ -377,7 +380,9 @@ impl Broker {
         let ranges = Arc::new(Ranges::new(&parts));
         let local = Arc::new(LocalReader::new(ranges.clone(), &machines));
         let remote = RemoteReader::new(ranges.clone(), parts.forward.clone());
+        let copies = Arc::new(Copies::new(remote.clone(), parts.forward.clone(), &machines));
         let queries = Queries {
+            copies: copies.clone(),
             local: local.clone(),
             remote: remote.clone(),
         };
@@ -386,6 +391,7 @@ impl Broker {
         let server = MemberServer {
             catalog: catalog.clone(),
             local: local.clone(),
+            copies: copies.clone(),
             positions: positions.clone(),
             declarations: declarations.clone(),
             stop: stop.clone(),
@@ -400,12 +406,13 @@ impl Broker {
                 declarations: declarations.clone(),
             },
             archive: ArchiveAccess { ranges: ranges.clone() },
-            queues: Queues::open(&parts, &machines, local.clone()),
+            queues: Queues::open(&parts, &machines, local.clone(), copies.clone()),
             hosting: Hosting::new(ranges.clone(), catalog.clone(), machines),
             scrub_progress: Arc::default(),
             _server: server.open(&parts.forward),
             local,
             remote,
+            copies,
             queries,
             positions,
             declarations,

@@ -12,6 +12,7 @@
 
 mod candidates;
 mod command;
+mod from_copy;
 mod leader;
 mod led;
 mod messages;
@@ -41,7 +42,7 @@ pub use waiting::Turn;
 pub(crate) use window::Window;
 
 use crate::machine::MachineParts;
-use crate::{BrokerParts, LocalReader};
+use crate::{BrokerParts, Copies, LocalReader};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError};
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
@@ -107,6 +108,7 @@ impl From<ProposeError> for QueueError {
 /// partitions, and each succeeds or fails by itself. A change is durable before its method returns.
 pub struct Queues {
     leader: QueueLeader,
+    copies: Arc<Copies>,
     forward: Forward,
     routes: Routes,
     waiting: WaitingLines,
@@ -114,7 +116,12 @@ pub struct Queues {
 
 impl Queues {
     /// Starts to answer other members.
-    pub(crate) fn open(parts: &BrokerParts, machines: &MachineParts, local: Arc<LocalReader>) -> Arc<Self> {
+    pub(crate) fn open(
+        parts: &BrokerParts,
+        machines: &MachineParts,
+        local: Arc<LocalReader>,
+        copies: Arc<Copies>,
+    ) -> Arc<Self> {
         let leader = QueueLeader {
             local,
             clock: parts.clock.clone(),
@@ -124,6 +131,7 @@ impl Queues {
         };
         let queues = Arc::new(Self {
             leader,
+            copies,
             forward: parts.forward.clone(),
             routes: parts.routes.clone(),
             waiting: WaitingLines::default(),

@@ -2,6 +2,7 @@
 
 use super::BrokerParts;
 use super::command::{RangeAnswer, RangeCommand};
+use super::copies::{CopyState, GrantedReadLeases};
 use super::machine::RangeView;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -10,13 +11,14 @@ use cluster::forward::{CommandCheck, Forward};
 use cluster::raft::{Applied, Leadership, ProposeError, Range};
 use cluster::routes::Routes;
 use futures::TryFutureExt;
+use parking_lot::Mutex;
 use partition_log::{LogHealth, Logs, Offset};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 use storage::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
-use storage::machine::Payload;
+use storage::machine::{LogIndex, Payload};
 use storage::planted::{self, Bug};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -28,6 +30,8 @@ pub(super) struct LocalRange {
     pub(super) range: Range,
     leadership: watch::Receiver<Leadership>,
     pub(super) view: Arc<RangeView>,
+    pub(super) copy: Mutex<CopyState>,
+    pub(super) read_leases: Mutex<GrantedReadLeases>,
 }
 
 impl LocalRange {
@@ -78,6 +82,8 @@ impl Ranges {
             range,
             leadership,
             view,
+            copy: Mutex::default(),
+            read_leases: Mutex::default(),
         });
         self.change(|ranges| drop(ranges.insert(held.range.id(), held.clone())));
         // Only now: a declaration is answered once the routes name a leader, and the range must serve by then.
@@ -130,12 +136,22 @@ impl Ranges {
 
     /// This node's copy of a partition's range, if that follows a leader and is in sync with it.
     pub(super) fn followed(&self, id: PartitionId) -> Option<Arc<LocalRange>> {
-        let range = self.current(id)?;
+        let (_, held) = self.followed_range(self.current(id)?)?;
+        let has_moved = held.view.moved.load().contains(&id);
+        (!has_moved).then_some(held)
+    }
+
+    /// A range's leader and this node's copy, if that is in sync with it.
+    pub(super) fn followed_range(&self, range: RangeId) -> Option<(NodeId, Arc<LocalRange>)> {
         let (held, table) = (self.get(range)?, self.routes.table());
         let leader = table.range(range).filter(|leader| leader.node != self.node)?;
         let is_current = held.leadership().term == leader.epoch && table.members().is_in_sync(range, self.node);
-        let has_partition = !held.view.is_installing.load(Acquire) && !held.view.moved.load().contains(&id);
-        (is_current && has_partition).then_some(held)
+        (is_current && !held.view.is_installing.load(Acquire) && !held.lags()).then_some((leader.node, held))
+    }
+
+    /// Whether another member leads the range, and this node's copy can serve reads in its place.
+    pub fn follows(&self, range: RangeId) -> bool {
+        self.followed_range(range).is_some()
     }
 
     pub(super) fn all(&self) -> Arc<HashMap<RangeId, Arc<LocalRange>>> {
@@ -272,24 +288,25 @@ impl Ranges {
     }
 
     /// Proposes a deletion, which is safe to repeat. A range that can't commit must not hold up deletions in the others.
-    async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Bytes, ProposeError> {
-        let answer = timeout(self.wait + DELETE_TIMEOUT, self.propose(id, command)).await;
+    async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
+        let answer = timeout(self.wait + DELETE_TIMEOUT, self.propose_at(id, command)).await;
         answer.unwrap_or(Err(ProposeError::Unknown("no majority of the range answered in time")))
     }
 
-    /// Raises log starts in a range. Returns each partition's log start, `None` for one that the range no longer has.
+    /// Raises log starts in a range. Returns the command's index and each partition's log start, `None` for one that the
+    /// range no longer has.
     pub(super) async fn trim(
         &self,
         range: RangeId,
         trims: Vec<(PartitionId, Offset)>,
-    ) -> Result<Vec<Option<Offset>>, ProposeError> {
+    ) -> Result<(LogIndex, Vec<Option<Offset>>), ProposeError> {
         let count = trims.len();
-        let answer = self.delete(range, RangeCommand::TrimLogStart(trims)).await?;
+        let Applied { index, answer } = self.delete(range, RangeCommand::TrimLogStart(trims)).await?;
         let log_starts = RangeAnswer::decode(&answer).log_starts;
         if log_starts.len() != count {
             return Err(ProposeError::Unknown("the range's answer cannot be read"));
         }
-        Ok(log_starts)
+        Ok((index, log_starts))
     }
 
     /// Removes a dropped topic's data and positions from a range. Only closes the topic while the backup needs it.

@@ -4,8 +4,8 @@
 //!   Queries, PositionStore, a fetch --> RemoteReader --> Forward::request --> MemberServer on the leader --> its logs
 //! ```
 //!
-//! Only the leader reads; a local replica never answers in its place. If the leader is unknown, unreachable or deposed,
-//! the answer is "not leader", which every client retries.
+//! Records take this way only if no [copy](crate::Copies) here can serve them. If the leader is unknown, unreachable or
+//! deposed, the answer is "not leader", which every client retries.
 
 mod messages;
 mod serve;
@@ -31,16 +31,20 @@ use cluster::peer::proto::{
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use messages::PartitionResult;
+use parking_lot::Mutex;
 use partition_log::{Offset, Piece};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, PartitionId, RangeId};
+use tokio::time::Instant;
 
 /// Deadline for an answer that does not wait for records. The member may have to search a cold log by time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Deadline for a fetch, on top of its own wait.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
+/// See [`RemoteReader::note_silent`].
+const SILENT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A fetch of partitions that one other member leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,15 +116,36 @@ impl RemoteFetch {
 pub struct RemoteReader {
     pub(super) ranges: Arc<Ranges>,
     forward: Forward,
+    /// The members that were just found silent, and when.
+    silent: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl RemoteReader {
     pub(super) fn new(ranges: Arc<Ranges>, forward: Forward) -> Self {
-        Self { ranges, forward }
+        Self {
+            ranges,
+            forward,
+            silent: Arc::default(),
+        }
+    }
+
+    /// Lets reads at `node` fail for a moment. A reader that has waited in vain for its commits falls back to the same
+    /// member, and must not wait a second time.
+    pub(super) fn note_silent(&self, node: NodeId) {
+        self.silent.lock().insert(node, Instant::now());
+    }
+
+    fn is_silent(&self, node: NodeId) -> bool {
+        let mut silent = self.silent.lock();
+        silent.retain(|_, at| at.elapsed() < SILENT_PAUSE);
+        silent.contains_key(&node)
     }
 
     /// Sends a fetch to `node`, which leads its partitions.
     pub async fn fetch(&self, node: NodeId, requested: RemoteFetchRequest) -> Result<RemoteFetch, ForwardError> {
+        if self.is_silent(node) {
+            return Err(ForwardError::NotSent(format!("node {node} is silent")));
+        }
         let (count, within) = (requested.parts.len(), requested.wait.saturating_add(FETCH_GRACE));
         let answer = self
             .forward
@@ -195,6 +220,7 @@ impl RemoteReader {
         for (place, (topic, index, message)) in partitions.into_iter().enumerate() {
             if matches!(answers[place], Err(AccessError::NotLeader))
                 && let Some(node) = self.ranges.remote_leader(topic, index)
+                && !self.is_silent(node)
             {
                 leaders.entry(node).or_default().extend([(place, message)]);
             }
@@ -209,8 +235,8 @@ impl RemoteReader {
         answers
     }
 
-    /// The offsets up to which `node` has compacted its copies of these partitions. `None` if it does not answer.
-    pub(super) async fn compacted_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
+    /// How far the tombstones have expired in the copies of these partitions at `node`. `None` if it does not answer.
+    pub(super) async fn expired_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
         let (topics, indexes) = to_columns(partitions);
         let request = Request::Compaction(CompactionQuery { topics, indexes });
         match self.forward.request(node, request, ANSWER_TIMEOUT).await {

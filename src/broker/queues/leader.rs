@@ -54,6 +54,19 @@ impl QueueLeader {
 
     /// Returns a response for each target.
     pub async fn serve(&self, request: QueueRequest) -> Vec<PartitionResponse> {
+        let (targets, has_copy) = (request.targets.clone(), request.has_copy.clone());
+        let mut responses = self.execute(request).await;
+        for (place, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
+            if has_copy.get(place) == Some(&true) {
+                response.omit_batches();
+            } else if let Some(records) = response.records() {
+                self.local.count_sent(target.partition(), records.bytes());
+            }
+        }
+        responses
+    }
+
+    async fn execute(&self, request: QueueRequest) -> Vec<PartitionResponse> {
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let targets = request.targets;
         match request.operation {
@@ -106,12 +119,6 @@ impl QueueLeader {
                 .map(|applied| async move { until(deadline, applied?).await }),
         )
         .await;
-        for (target, answer) in targets.iter().zip(&answers) {
-            self.local.count_sent(
-                target.partition(),
-                answer.as_ref().map_or(0, |answer| answer.records.bytes()),
-            );
-        }
         answers.resize_with(targets.len(), || Ok(Default::default()));
         answers
     }

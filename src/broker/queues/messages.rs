@@ -44,6 +44,7 @@ macro_rules! leader_request {
                 let outcome = result.map_or_else(|error| Outcome::Error(error.into()), Outcome::$variant);
                 Self {
                     outcome: Some(outcome),
+                    omitted_bytes: None,
                 }
             }
         }

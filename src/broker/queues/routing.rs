@@ -71,10 +71,11 @@ impl Queues {
         let request = QueueRequest {
             targets: part.targets,
             operation: Some(request.into_operation()),
+            has_copy: Vec::new(),
         };
         let responses = match part.node {
             None => Ok(Box::pin(self.leader.serve(request)).await),
-            Some(node) => Box::pin(self.ask_member(node, request)).await,
+            Some(node) => Box::pin(self.ask_leader(node, request)).await,
         };
         let places = part.places.into_iter();
         match responses {
@@ -83,7 +84,7 @@ impl Queues {
         }
     }
 
-    async fn ask_member(&self, node: NodeId, request: QueueRequest) -> QueueResult<Vec<PartitionResponse>> {
+    pub(super) async fn ask_member(&self, node: NodeId, request: &QueueRequest) -> QueueResult<Vec<PartitionResponse>> {
         let bytes = request.encode_to_vec().into();
         let (encoded, within, unanswered) = match request.operation {
             Some(Operation::Acquire(_) | Operation::Change(_)) => {

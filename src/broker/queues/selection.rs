@@ -1,4 +1,4 @@
-//! Finds the records with given offsets in the leader's log, and the offsets that have no record any more.
+//! Finds the records with given offsets in a log, and the offsets that have no record any more.
 
 use super::{AcquireLimits, FoundRecords, MAX_RECORDS, OffsetRun, QueueError, QueueResult, Records, Span};
 use crate::StoredBatch;

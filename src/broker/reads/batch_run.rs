@@ -1,15 +1,16 @@
-//! Reads stored batches with their append times from the partitions' leaders. For readers that decode records.
+//! Reads stored batches with their append times, for readers that decode records.
 
 use crate::entry_ids::with_times;
-use crate::reads::local::storage;
+use crate::reads::local::{ServedPartition, storage};
 use crate::{AccessError, LocalReader, PartitionOffsets, StoredBatch};
 use bytes::Bytes;
 use cluster::catalog::Topic;
-use partition_log::{Offset, ReadError};
+use partition_log::{DiskAccess, Offset, ReadError, ReadLimit, Slice};
 use record::{BatchHeader, split_batches};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use storage::ids::PartitionId;
+use storage::ids::{PartitionId, RangeId};
 
 /// A read of consecutive batches in one partition.
 #[derive(Clone, Debug)]
@@ -38,39 +39,99 @@ pub struct BatchRun {
     pub batches: Vec<StoredBatch>,
 }
 
+impl BatchQuery {
+    pub(crate) fn id(&self) -> PartitionId {
+        PartitionId::new(self.topic.id.0, self.index)
+    }
+}
+
+impl BatchRun {
+    fn bytes(&self) -> usize {
+        self.batches.iter().map(|batch| batch.bytes.len()).sum()
+    }
+
+    /// The offset from which on the log has had no effect on this result of `query`.
+    pub(crate) fn end(&self, query: &BatchQuery) -> Offset {
+        let last = self
+            .batches
+            .last()
+            .and_then(|batch| BatchHeader::parse(&batch.bytes).ok());
+        let end = last.map_or(self.from, |header| header.base_offset + header.offset_count());
+        end.max(query.offset)
+    }
+}
+
 impl LocalReader {
-    /// Runs reads on partitions that this node leads. Blocks: it may read from disk.
+    /// Runs reads on partitions that this node leads, or follows in the ranges `copies`. Blocks: it may read from disk.
     pub(crate) fn read_batch_runs(
         &self,
         queries: Vec<Result<BatchQuery, AccessError>>,
+        copies: &BTreeSet<RangeId>,
     ) -> Vec<Result<BatchRun, AccessError>> {
         let wanted = queries.iter().flatten().map(|query| query.max_bytes);
         let mut left = wanted.fold(1, usize::saturating_add);
         let mut read = |query: BatchQuery| -> Result<BatchRun, AccessError> {
-            if left == 0 {
-                return Ok(BatchRun {
-                    offsets: self.offsets(&query.topic, query.index)?,
-                    from: query.offset,
-                    batches: Vec::new(),
-                });
-            }
-            let (topic, index) = (query.topic.id, query.index);
-            let run = match self.logs.get(PartitionId { topic, index }) {
-                // A batch that compaction removes after it was read has no append time any more.
-                Some(log) => log.between_rewrites(|| self.read_batches(&query))?,
-                None => self.read_batches(&query)?,
+            let run = match self.led_partition(&query.topic, query.index) {
+                Ok(led) => {
+                    let run = self.read_run(&led, &query, left);
+                    // The log of a range that has left this node meanwhile looks empty.
+                    self.led_partition(&query.topic, query.index).and(run)?
+                }
+                Err(error) => self.read_followed_run(&query, copies, left).ok_or(error)?,
             };
-            let bytes: usize = run.batches.iter().map(|batch| batch.bytes.len()).sum();
-            left = left.saturating_sub(bytes);
+            left = left.saturating_sub(run.bytes());
             Ok(run)
         };
         queries.into_iter().map(|query| read(query?)).collect()
     }
 
-    fn read_batches(&self, query: &BatchQuery) -> Result<BatchRun, AccessError> {
-        let (topic, index) = (&query.topic, query.index);
+    /// [`Self::count_sent`] for the runs of these partitions.
+    pub(crate) fn count_runs(
+        &self,
+        ids: impl IntoIterator<Item = PartitionId>,
+        runs: &[Result<BatchRun, AccessError>],
+    ) {
+        for (id, run) in ids.into_iter().zip(runs) {
+            self.count_sent(id, run.as_ref().map_or(0, BatchRun::bytes));
+        }
+    }
+
+    /// `None`: the leader must answer.
+    fn read_followed_run(&self, query: &BatchQuery, copies: &BTreeSet<RangeId>, left: usize) -> Option<BatchRun> {
+        let id = query.id();
+        if !copies.contains(&self.ranges.current(id)?) {
+            return None;
+        }
+        let run = self.read_run(&self.followed_partition(id)?, query, left).ok()?;
+        let has_times = run.batches.iter().all(|batch| batch.id_ms.is_some());
+        (has_times && self.followed_partition(id).is_some()).then_some(run)
+    }
+
+    /// Returns no batches if no bytes are `left`.
+    fn read_run(&self, partition: &ServedPartition, query: &BatchQuery, left: usize) -> Result<BatchRun, AccessError> {
+        if left == 0 {
+            return Ok(BatchRun {
+                offsets: partition.offsets(),
+                from: query.offset,
+                batches: Vec::new(),
+            });
+        }
+        match &partition.log {
+            // A batch that compaction removes after it was read has no append time any more.
+            Some(log) => log.between_rewrites(|| self.read_batches(partition, query)),
+            None => self.read_batches(partition, query),
+        }
+    }
+
+    fn read_slice(&self, partition: &ServedPartition, from: Offset, max_bytes: usize) -> Result<Slice, AccessError> {
+        let read = self.read_within(partition, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
+        // `DiskAccess::Wait` always gives a result.
+        read.map(|(_, slice)| slice).ok_or(AccessError::NotLeader)
+    }
+
+    fn read_batches(&self, partition: &ServedPartition, query: &BatchQuery) -> Result<BatchRun, AccessError> {
         'read: loop {
-            let offsets = self.offsets(topic, index)?;
+            let offsets = partition.offsets();
             let (start, end) = if query.backwards {
                 (offsets.log_start, query.offset.min(offsets.high_watermark))
             } else {
@@ -84,21 +145,19 @@ impl LocalReader {
                 });
             }
             let bytes = if query.backwards {
-                self.read_up_to(query, start..end, &offsets)
+                self.read_up_to(partition, query, start..end, &offsets)
             } else {
-                self.read(topic, index, start, query.max_bytes)
-                    .and_then(|(_, slice)| Ok(slice.load().map_err(|why| storage(start, why))?))
+                self.read_slice(partition, start, query.max_bytes)
+                    .and_then(|slice| Ok(slice.load().map_err(|why| storage(start, why))?))
             };
             let bytes = match bytes {
                 // Retention moved the log start during the read. Try again from there.
-                Err(AccessError::Read(ReadError::OutOfRange { .. }))
-                    if self.offsets(topic, index)?.log_start > start =>
-                {
+                Err(AccessError::Read(ReadError::OutOfRange { .. })) if partition.offsets().log_start > start => {
                     continue;
                 }
                 bytes => bytes?,
             };
-            let log = self.led_partition(topic, index)?.log.ok_or(AccessError::NotLeader)?;
+            let log = partition.log.as_ref().ok_or(AccessError::NotLeader)?;
             let (mut from, mut batches) = (start, Vec::new());
             for batch in split_batches(bytes) {
                 let (header, batch) = batch.map_err(|why| storage(start, why))?;
@@ -108,9 +167,11 @@ impl LocalReader {
                 if query.backwards && batches.is_empty() {
                     from = start.max(header.base_offset);
                 }
-                match with_times(&log, &header, batch) {
+                match with_times(log, &header, batch) {
                     Some(batch) => batches.push(batch),
-                    None => continue 'read,
+                    // The batch was deleted after the read.
+                    None if log.log_start() > offsets.log_start => continue 'read,
+                    None => return Err(AccessError::NotLeader),
                 }
             }
             return Ok(BatchRun { offsets, from, batches });
@@ -120,6 +181,7 @@ impl LocalReader {
     /// Batches up to the last one in `range`, and maybe more behind it.
     fn read_up_to(
         &self,
+        partition: &ServedPartition,
         query: &BatchQuery,
         mut range: Range<Offset>,
         offsets: &PartitionOffsets,
@@ -130,7 +192,7 @@ impl LocalReader {
         loop {
             count = count.clamp(1, stored);
             let from = (range.end - count as i64).max(range.start);
-            let (_, slice) = self.read(&query.topic, query.index, from, query.max_bytes)?;
+            let slice = self.read_slice(partition, from, query.max_bytes)?;
             if slice.next < range.end && count > 1 {
                 count /= 2;
                 continue;

@@ -1,4 +1,4 @@
-//! Fetches that a follower serves, for consumers in its rack (KIP-392).
+//! Fetches that a follower serves from its copy. [`Copies`](crate::Copies) says when their results may be sent.
 //!
 //! A copy has only committed records, so whatever it returns is right. But it may be behind, so it never decides that
 //! an offset is out of range or that an epoch diverges: either would reset the consumer. The leader answers those.
@@ -9,9 +9,14 @@ use crate::{AccessError, DiskAccess, FetchFrom, Fetched, LocalReader, ReadLimit}
 use storage::ids::PartitionId;
 
 impl LocalReader {
+    /// This node's copy of a partition that another member leads, unless it lags, is damaged or is moving.
+    pub(crate) fn followed_partition(&self, id: PartitionId) -> Option<ServedPartition> {
+        let held = self.ranges.followed(id)?;
+        (!self.logs.is_damaged(id)).then(|| ServedPartition::new(self.logs.get(id), held.leadership().term))
+    }
+
     fn followed(&self, id: PartitionId, from: &FetchFrom) -> Option<ServedPartition> {
-        let held = self.ranges.followed(id).filter(|_| !self.logs.is_damaged(id))?;
-        let partition = ServedPartition::new(self.logs.get(id), held.leadership().term);
+        let partition = self.followed_partition(id)?;
         let offsets = partition.offsets();
         let has_offset = (offsets.log_start..=offsets.log_end).contains(&from.offset);
         (has_offset && matches!(check_epochs(&partition, from), Ok(None))).then_some(partition)

@@ -1,17 +1,22 @@
 //! Reads from any partition: each query is tried here first, and then sent to the member that leads its partition.
 
+use crate::entry_ids::{EntryId, first_from};
 use crate::{
-    AccessError, BatchQuery, BatchRun, LocalReader, OffsetQuery, OffsetQueryResult, PartitionQuery, RemoteReader,
+    AccessError, BatchQuery, BatchRun, Copies, LocalReader, OffsetMatch, OffsetQuery, OffsetQueryResult,
+    PartitionQuery, RemoteReader,
 };
 use cluster::catalog::Topic;
 use partition_log::{Offset, ReadError};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
+use storage::ids::{PartitionId, RangeId};
 
 /// Reads offsets and batches, whichever member leads their partitions. Cheap to clone.
 #[derive(Clone)]
 pub struct Queries {
     pub(crate) local: Arc<LocalReader>,
+    pub(crate) copies: Arc<Copies>,
     pub(crate) remote: RemoteReader,
 }
 
@@ -55,18 +60,77 @@ impl Queries {
         index: u32,
         query: OffsetQuery,
     ) -> Result<OffsetQueryResult, AccessError> {
+        if let OffsetQuery::UnconfirmedFromId(id) = query
+            && let Some(found) = self.find_in_copy(PartitionId { topic: topic.id, index }, id).await
+        {
+            return Ok(found);
+        }
         let mut answers = self.query_offsets(vec![PartitionQuery::new(topic, index, query)]).await;
         answers.pop().unwrap_or(Err(AccessError::NotLeader))
     }
 
-    /// Runs reads on the leaders of their partitions, with one request to each of them. Returns the results in order.
-    /// Once a leader has read more bytes than all its reads ask for, the rest of them returns no batches, though there
+    /// The first offset whose id is at least `id`, if this node follows the partition and has such a record.
+    async fn find_in_copy(&self, partition: PartitionId, id: EntryId) -> Option<OffsetQueryResult> {
+        let copy = self.local.followed_partition(partition)?;
+        let (offsets, log) = (copy.offsets(), copy.log?);
+        let offset = storage::threads::blocking(move || first_from(&log, id))
+            .await
+            .ok()?
+            .ok()?;
+        let found = Some(OffsetMatch {
+            offset,
+            timestamp: None,
+            leader_epoch: None,
+        });
+        let is_served = self.local.followed_partition(partition).is_some();
+        (is_served && offset < offsets.log_end).then_some(OffsetQueryResult { offsets, found })
+    }
+
+    /// Runs reads on this node's copies, and the rest on the leaders, with one request to each of them. Returns the results
+    /// in order. Once a member has read more bytes than the reads ask for, the rest of them returns no batches, though there
     /// are some.
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
-        let (local, all) = (self.local.clone(), queries.iter().cloned().map(Ok).collect());
-        let answers = storage::threads::blocking(move || local.read_batch_runs(all)).await;
-        let answers = answers.unwrap_or_else(|error| all_failed(queries.len(), &error));
+        let answers = self.read_current(&queries).await;
+        self.local.count_runs(queries.iter().map(BatchQuery::id), &answers);
         self.remote.read_batch_runs(&queries, answers).await
+    }
+
+    /// Reads the partitions that this node leads, and those whose copies are current enough.
+    async fn read_current(&self, queries: &[BatchQuery]) -> Vec<Result<BatchRun, AccessError>> {
+        let followed: BTreeSet<RangeId> = queries
+            .iter()
+            .filter_map(|query| Some(self.local.ranges.followed(query.id())?.range.id()))
+            .collect();
+        if followed.iter().all(|range| self.copies.has_lease(*range)) {
+            let answers = self.read_here(queries, followed.clone()).await;
+            if followed.is_empty() || self.use_leases(queries, &answers) {
+                return answers;
+            }
+        }
+        let current = Box::pin(self.copies.catch_up(&followed)).await;
+        let answers = self.read_here(queries, current).await;
+        // The next reads of a backlog need no round trip then.
+        self.use_leases(queries, &answers);
+        answers
+    }
+
+    /// Whether read leases cover all answers from followed copies. Requests those that are missing or old.
+    fn use_leases(&self, queries: &[BatchQuery], answers: &[Result<BatchRun, AccessError>]) -> bool {
+        let mut is_covered = true;
+        for (query, answer) in queries.iter().zip(answers) {
+            let Ok(run) = answer else { continue };
+            let led = self.local.offsets(&query.topic, query.index);
+            if !led.is_ok_and(|led| led.leader_epoch == run.offsets.leader_epoch) {
+                is_covered &= self.copies.covers(query.id(), &run.offsets, run.end(query));
+            }
+        }
+        is_covered
+    }
+
+    async fn read_here(&self, queries: &[BatchQuery], copies: BTreeSet<RangeId>) -> Vec<Result<BatchRun, AccessError>> {
+        let (local, all) = (self.local.clone(), queries.iter().cloned().map(Ok).collect());
+        let answers = storage::threads::blocking(move || local.read_batch_runs(all, &copies)).await;
+        answers.unwrap_or_else(|error| all_failed(queries.len(), &error))
     }
 
     /// [`Self::read_batch_runs`] for the batches of one partition from `offset` on.

@@ -7,8 +7,8 @@ use crate::declare::DeclarationTarget;
 use crate::reads::batch_run::BatchQuery;
 use crate::reads::fetch::Fetched;
 use crate::reads::offset_query::PartitionQuery;
-use crate::upkeep::compaction::compacted_end;
-use crate::{AccessError, Declarations, LocalReader, PositionStore, ReadPass, read_chunk};
+use crate::upkeep::compaction::expired_end;
+use crate::{AccessError, Copies, Declarations, LocalReader, PositionStore, ReadPass, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{AnswerSender, Forward, ForwardEndpoint, HandlerError};
@@ -17,6 +17,7 @@ use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList};
 use partition_log::Offset;
 use partition_log::{Piece, ReadLimit};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
@@ -33,6 +34,7 @@ const MIN_UNCOMBINED_BYTES: usize = 64 << 10;
 pub(crate) struct MemberServer {
     pub catalog: Catalog,
     pub local: Arc<LocalReader>,
+    pub copies: Arc<Copies>,
     pub positions: Arc<PositionStore>,
     pub declarations: Arc<Declarations>,
     pub stop: CancellationToken,
@@ -57,6 +59,14 @@ impl MemberServer {
         let unknown = || HandlerError("the request was sent by a newer version".into());
         let part = match request {
             Request::Fetch(fetch) => return self.answer_fetch(fetch.into(), answer).await,
+            Request::Commits(query) => {
+                self.copies.answer(&query, answer).await;
+                return Ok(());
+            }
+            Request::Deletion(notice) => {
+                self.copies.note_deletion(notice);
+                Part::Known(true)
+            }
             Request::Offsets(offsets) => {
                 let queries = offsets.queries.into_iter();
                 let queries =
@@ -86,7 +96,14 @@ impl MemberServer {
                             backwards: read.backwards,
                         })
                     };
-                    server.local.read_batch_runs(reads.into_iter().map(query).collect())
+                    let ids: Vec<_> = reads
+                        .iter()
+                        .map(|read| PartitionId::new(read.topic, read.index))
+                        .collect();
+                    let queries = reads.into_iter().map(query).collect();
+                    let runs = server.local.read_batch_runs(queries, &BTreeSet::new());
+                    server.local.count_runs(ids, &runs);
+                    runs
                 };
                 self.read_partitions(read).await?
             }
@@ -106,7 +123,7 @@ impl MemberServer {
             }
             Request::Compaction(query) => {
                 let ends = from_columns(query.topics, query.indexes)
-                    .map(|id| compacted_end(&self.local.logs, &self.local.ranges, id));
+                    .map(|id| expired_end(&self.local.logs, &self.local.ranges, id));
                 Part::Compacted(CompactedEnds {
                     offsets: ends.map(|end| end.0).collect(),
                 })

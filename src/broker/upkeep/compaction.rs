@@ -3,7 +3,8 @@
 //! Every member compacts its own copy, so copies may have different gaps. Only tombstones need coordination. A member
 //! that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the deleted
 //! key for ever. So a tombstone stays until every copy is compacted past it. That includes the copy of a member
-//! that has left the range and not yet deleted it, because that member may return.
+//! that has left the range and not yet deleted it, because that member may return. Consumers change between copies, so
+//! the tombstone must also have expired in each of them.
 //!
 //! Raft logs have old records, too. A copy that replays a key, and then continues with a snapshot, would lack its
 //! tombstone. So a member that may still replay counts as a copy, and new copies begin with a snapshot.
@@ -72,6 +73,9 @@ impl Compactor {
         let catalog = self.catalog.view();
         let compacted = partitions_of(&catalog, range, |topic| topic.cleanup.policy.compacts());
         let logs: Vec<_> = compacted.filter_map(|(_, id)| Some((id, self.logs.get(id)?))).collect();
+        for (_, log) in &logs {
+            self.find_expired(log, held).await;
+        }
         let expired = logs
             .iter()
             .filter(|(_, log)| log.has_expired_tombstones(self.clock.surely_passed_ms()));
@@ -135,6 +139,18 @@ impl Compactor {
                     }
                 }
             }
+        }
+    }
+
+    /// Finds how far a copy's tombstones have expired, for the other members to ask.
+    async fn find_expired(&self, log: &Arc<PartitionLog>, held: &LocalRange) {
+        let (id, now_ms) = (log.id(), self.clock.surely_passed_ms());
+        if !log.may_have_expired(now_ms) || self.ranges.other_replicas(held).is_empty() {
+            return;
+        }
+        let (log, pace) = (log.clone(), self.pace.yielding(held, id));
+        if let Ok(Err(error)) = threads::blocking(move || log.find_expired(now_ms, &pace)).await {
+            tracing::debug!(partition = %id, %error, "can't search for expired tombstones, will retry");
         }
     }
 
@@ -205,8 +221,8 @@ impl Compactor {
         }
     }
 
-    /// The offsets up to which all copies of these partitions are compacted. Empty if a member does not
-    /// answer.
+    /// The offsets up to which all copies of these partitions are compacted, and the other copies' tombstones have
+    /// expired. Empty if a member does not answer.
     async fn compacted_everywhere(
         &self,
         held: &LocalRange,
@@ -220,7 +236,7 @@ impl Compactor {
         let own = partitions.iter().map(|id| compacted_end(&self.logs, &self.ranges, *id));
         let mut least: Vec<Offset> = own.collect();
         for node in queried {
-            let Some(ends) = self.remote.compacted_ends(node, &partitions).await else {
+            let Some(ends) = self.remote.expired_ends(node, &partitions).await else {
                 return HashMap::new();
             };
             for (least, end) in least.iter_mut().zip(ends) {
@@ -243,6 +259,14 @@ pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Of
         Some(log) => log.compacted_end(),
         None if may_replay(ranges, id) => Offset(0),
         None => NO_COPY,
+    }
+}
+
+/// See [`PartitionLog::expired_end`]. Without a log, the same as [`compacted_end`].
+pub(crate) fn expired_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
+    match logs.get(id) {
+        Some(log) => log.expired_end(),
+        None => compacted_end(logs, ranges, id),
     }
 }
 

@@ -1,0 +1,189 @@
+//! Decides when a follower's copy may serve a read, so that records cross the link between members only once.
+//!
+//! A copy has only committed records. It can't know whether there are newer ones, or whether some were deleted since.
+//!
+//! ```text
+//!   the read ends before the copy does, under a read lease  --> serve it                             leases.rs
+//!   any other read --> get the leader's commit --> apply it --> serve it                             catch_up
+//!   the read waits --> the leader pushes its commits        --> the copy wakes the reader            watch.rs
+//!   the copy does not apply a commit in time                --> the leader sends the records
+//! ```
+
+mod leader;
+mod leases;
+mod watch;
+
+pub(crate) use leader::GrantedReadLeases;
+pub(crate) use leases::READ_LEASE;
+pub use watch::CopyWatch;
+
+use crate::RemoteReader;
+use crate::machine::MachineParts;
+use crate::ranges::{LocalRange, Ranges};
+use crate::reads::wakeups::Wakeups;
+use cluster::forward::Forward;
+use cluster::peer::proto::commit_query::Purpose;
+use cluster::peer::proto::peer_answer::Part;
+use cluster::peer::proto::peer_request::Request;
+use cluster::peer::proto::{CommitQuery, RangeCommit};
+use futures::future::join_all;
+use leases::{Deletions, ReadLease};
+use parking_lot::Mutex;
+use partition_log::Logs;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage::ids::{NodeId, PartitionId, RangeId};
+use storage::machine::LogIndex;
+use storage::wal::LogId;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use watch::Watchers;
+
+/// How long a reader waits for a copy to apply what the leader has committed.
+pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
+/// A copy that has lagged serves no reads for at least this long, so that a slow disk delays few of them.
+const LAG_PAUSE: Duration = Duration::from_millis(250);
+/// A leader that does not name its commits within this time counts as lost.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a follower knows about its copy of a range. It ends with the copy.
+#[derive(Default)]
+pub(crate) struct CopyState {
+    /// The last commit that the copy did not apply in time, and when that was noticed.
+    missed: Option<(LogIndex, Instant)>,
+    lease: ReadLease,
+    /// Set while the leader pushes its commits.
+    watchers: Weak<Watchers>,
+}
+
+impl LocalRange {
+    /// Whether readers must use the leader, because this copy has not kept up with it.
+    pub(crate) fn lags(&self) -> bool {
+        let missed = &mut self.copy.lock().missed;
+        missed.take_if(|(index, at)| at.elapsed() >= LAG_PAUSE && self.range.has_applied(*index));
+        missed.is_some()
+    }
+}
+
+/// Keeps the copies that this node follows current enough for their readers.
+pub struct Copies {
+    ranges: Arc<Ranges>,
+    logs: Arc<Logs>,
+    wakeups: Arc<Wakeups>,
+    remote: RemoteReader,
+    forward: Forward,
+    deletions: Mutex<Deletions>,
+    stop: CancellationToken,
+}
+
+impl Copies {
+    pub(crate) fn new(remote: RemoteReader, forward: Forward, machines: &MachineParts) -> Self {
+        Self {
+            ranges: remote.ranges.clone(),
+            logs: machines.logs.clone(),
+            wakeups: machines.wakeups.clone(),
+            remote,
+            forward,
+            deletions: Mutex::default(),
+            stop: machines.stop.clone(),
+        }
+    }
+
+    /// Returns those of the ranges whose copies now have all that their leaders had committed at this call. The catalog
+    /// is as new as that of these leaders, too. The other ranges must be read at their leaders.
+    ///
+    /// It takes one round trip. Calls share no request: one that is under way may miss an acknowledged record.
+    pub async fn catch_up(&self, ranges: &BTreeSet<RangeId>) -> BTreeSet<RangeId> {
+        let mut leaders: BTreeMap<NodeId, Vec<Arc<LocalRange>>> = BTreeMap::new();
+        for (leader, held) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
+            leaders.entry(leader).or_default().push(held);
+        }
+        let mut calls = Vec::new();
+        for (leader, copies) in leaders {
+            calls.push(self.catch_up_with(leader, copies));
+        }
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    async fn catch_up_with(&self, leader: NodeId, copies: Vec<Arc<LocalRange>>) -> Vec<RangeId> {
+        let ranges: Vec<RangeId> = copies.iter().map(|held| held.range.id()).collect();
+        let commits = self.commits_at(leader, &ranges, Purpose::Read).await;
+        let mut waits = Vec::new();
+        for held in copies {
+            let range = held.range.id();
+            let commit = commits.iter().find(|commit| commit.range == range.0);
+            waits.push(async move { self.keeps_up(&held, commit).await.then_some(range) });
+        }
+        join_all(waits).await.into_iter().flatten().collect()
+    }
+
+    /// The commits of those ranges that `leader` leads. Empty if it does not answer.
+    async fn commits_at(&self, leader: NodeId, ranges: &[RangeId], purpose: Purpose) -> Vec<RangeCommit> {
+        let query = self.query(ranges, purpose);
+        if leader == self.ranges.node {
+            return self.commits(&query).await;
+        }
+        let (sent, expiry) = (Instant::now(), self.forward.leases().expiry(leader));
+        match self
+            .forward
+            .request(leader, Request::Commits(query), ANSWER_TIMEOUT)
+            .await
+        {
+            Ok(Part::Commits(answer)) => return answer.commits,
+            Ok(_) => tracing::warn!(%leader, "another member's answer can't be read"),
+            Err(error) => tracing::debug!(%leader, %error, "a request for commits failed"),
+        }
+        if expiry.is_cancelled() || sent.elapsed() >= ANSWER_TIMEOUT {
+            self.remote.note_silent(leader);
+        }
+        Vec::new()
+    }
+
+    fn query(&self, ranges: &[RangeId], purpose: Purpose) -> CommitQuery {
+        CommitQuery {
+            ranges: ranges.iter().map(|range| range.0).collect(),
+            purpose: purpose.into(),
+            sender: self.ranges.node.to_string(),
+        }
+    }
+
+    /// Whether a copy applies its leader's commit in time. If not, or without a commit, its readers turn to the leader.
+    async fn keeps_up(&self, held: &LocalRange, commit: Option<&RangeCommit>) -> bool {
+        if let Some(commit) = commit
+            && self.apply(held, commit, MAX_LAG).await
+        {
+            return true;
+        }
+        self.note_lag(held, LogIndex(commit.map_or(0, |commit| commit.index)));
+        false
+    }
+
+    /// Reports that the copy of a partition has lacked committed records for [`MAX_LAG`].
+    pub(crate) fn note_lag_of(&self, id: PartitionId) {
+        if let Some(held) = self.ranges.followed(id) {
+            self.note_lag(&held, LogIndex(0));
+        }
+    }
+
+    fn note_lag(&self, held: &LocalRange, missed: LogIndex) {
+        let before = held.copy.lock().missed.replace((missed, Instant::now()));
+        if before.is_none() {
+            tracing::debug!(range = %held.range.id(), "this copy lags, so its readers use the leader");
+            self.wakeups.wake_all();
+        }
+    }
+
+    /// Whether the copy and the catalog get as far as those of the leader `within` this time.
+    async fn apply(&self, held: &LocalRange, commit: &RangeCommit, within: Duration) -> bool {
+        let (term, index) = (commit.term, commit.index);
+        let applied = async {
+            if !held.range.apply_up_to(LogId { term, index }).await {
+                return false;
+            }
+            let mut versions = self.ranges.catalog.changed();
+            versions.wait_for(|own| *own >= commit.catalog_version).await.is_ok()
+        };
+        timeout(within, applied).await.unwrap_or(false)
+    }
+}

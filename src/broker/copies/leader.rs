@@ -1,0 +1,105 @@
+//! The leader's side: it names its commits, pushes new ones, and remembers which members have read leases.
+
+use super::{Copies, READ_LEASE};
+use crate::ranges::LocalRange;
+use cluster::forward::AnswerSender;
+use cluster::peer::proto::commit_query::Purpose;
+use cluster::peer::proto::peer_answer::Part;
+use cluster::peer::proto::{CommitQuery, RangeCommit, RangeCommits};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{NodeId, RangeId};
+use storage::machine::LogIndex;
+use storage::wal::LogId;
+use tokio::time::{Instant, timeout};
+
+/// The read leases on a range that this node has granted: at most one for each member.
+#[derive(Default)]
+pub(crate) struct GrantedReadLeases {
+    /// The last term in which this node was seen to lead, and when that was first seen.
+    led: Option<(u64, Instant)>,
+    granted: BTreeMap<NodeId, Instant>,
+}
+
+impl GrantedReadLeases {
+    /// The members with a lease. `None` while leases of an earlier leader, or of a split's parent, may still be valid.
+    fn holders(&mut self, term: u64) -> Option<BTreeSet<NodeId>> {
+        self.granted.retain(|_, at| at.elapsed() < READ_LEASE);
+        self.led.take_if(|(led, _)| *led != term);
+        let (_, since) = self.led.get_or_insert_with(|| (term, Instant::now()));
+        (since.elapsed() >= READ_LEASE).then(|| self.granted.keys().copied().collect())
+    }
+}
+
+impl Copies {
+    /// Answers another member's query.
+    pub(crate) async fn answer(&self, query: &CommitQuery, answer: &AnswerSender) {
+        if query.purpose() != Purpose::Watch {
+            let commits = self.commits(query).await;
+            return answer.send(Part::Commits(RangeCommits { commits })).await;
+        }
+        let Some(held) = query.ranges.first().and_then(|range| self.ranges.get(RangeId(*range))) else {
+            return;
+        };
+        let mut leadership = held.range.leadership();
+        let deposed = async { drop(leadership.wait_for(|now| !now.serves_here).await) };
+        tokio::select! {
+            biased;
+            () = deposed => {}
+            () = self.stop.cancelled() => {}
+            () = push_commits(&held, answer) => {}
+        }
+    }
+
+    /// The commits of the requested ranges that this node leads.
+    pub(super) async fn commits(&self, query: &CommitQuery) -> Vec<RangeCommit> {
+        let mut commits = Vec::new();
+        for range in &query.ranges {
+            // A range that hangs must not hold up the others. A lease would have expired by then, too.
+            commits.push(timeout(READ_LEASE, self.commit(RangeId(*range), query)));
+        }
+        join_all(commits).await.into_iter().flatten().flatten().collect()
+    }
+
+    async fn commit(&self, range: RangeId, query: &CommitQuery) -> Option<RangeCommit> {
+        let held = self.ranges.get(range)?;
+        if query.purpose() == Purpose::Lease {
+            // The holder is noted first. So a deletion either finds it, or is part of the commit that it must apply.
+            let holder = query.sender.parse().ok()?;
+            held.read_leases.lock().granted.insert(holder, Instant::now());
+            held.range.read_barrier().await.ok()?;
+        }
+        let entry = held.range.committed().await?;
+        let now = held.leadership();
+        if !now.serves_here || now.term != entry.term {
+            return None;
+        }
+        let mut commit = to_message(&held, entry);
+        commit.catalog_version = self.ranges.catalog.view().version();
+        if query.purpose() == Purpose::Deletion {
+            let holders = held.read_leases.lock().holders(now.term);
+            let holders = holders.unwrap_or_else(|| &self.ranges.other_members() | &self.ranges.other_replicas(&held));
+            commit.lease_holders = holders.iter().map(NodeId::to_string).collect();
+        }
+        Some(commit)
+    }
+}
+
+/// Sends the last commit whenever it changes, until the range stops. A slow connection gets fewer of them.
+async fn push_commits(held: &LocalRange, answer: &AnswerSender) {
+    let mut sent = LogIndex(0);
+    while let Some(entry) = held.range.next_commit(sent).await {
+        sent = LogIndex(entry.index);
+        let commits = vec![to_message(held, entry)];
+        answer.send(Part::Commits(RangeCommits { commits })).await;
+    }
+}
+
+fn to_message(held: &LocalRange, entry: LogId) -> RangeCommit {
+    RangeCommit {
+        range: held.range.id().0,
+        term: entry.term,
+        index: entry.index,
+        ..RangeCommit::default()
+    }
+}

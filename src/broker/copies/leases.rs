@@ -1,0 +1,144 @@
+//! Read leases: they let a copy serve a backlog without a round trip for each read.
+//!
+//! A read that a size limit ends would return the same records at the leader, unless they were deleted. So a deletion is
+//! acknowledged only once each member with a lease knows of it, or its lease has expired.
+
+use super::Copies;
+use crate::ranges::LocalRange;
+use crate::{Fetched, LeaderLocation, PartitionOffsets};
+use cluster::peer::proto::DeletionNotice;
+use cluster::peer::proto::commit_query::Purpose;
+use cluster::peer::proto::peer_request::Request;
+use futures::future::join_all;
+use partition_log::Offset;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::own_ms;
+use storage::ids::{NodeId, PartitionId, RangeId};
+use storage::machine::LogIndex;
+use storage::tasks;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// The duration of a read lease, from the sending of its request. A silent member delays a deletion by this time.
+pub(crate) const READ_LEASE: Duration = Duration::from_millis(500);
+/// A lease that is in use is renewed at this interval. The rest of its time is for two round trips.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(125);
+
+/// A follower's lease on one range.
+#[derive(Default)]
+pub(super) struct ReadLease {
+    /// When the last granted request was sent, also by the system clock. The monotonic one stops with a suspended machine.
+    began: Option<(Instant, i64)>,
+    requested: Option<Instant>,
+}
+
+/// The log starts that deletions have announced to this node, and when. An entry is needed until the leases from before it
+/// have expired, and a later notice removes it.
+pub(super) type Deletions = BTreeMap<PartitionId, (Offset, Instant)>;
+
+impl Copies {
+    /// Whether a result of [`LocalReader::fetch_followed`](crate::LocalReader::fetch_followed) may be sent without
+    /// [`Self::catch_up`]. It gets and renews the lease for that in the background.
+    pub fn is_backlog(self: &Arc<Self>, id: PartitionId, fetched: &Fetched) -> bool {
+        self.covers(id, &fetched.offsets, fetched.slice.next)
+    }
+
+    /// The same for any read that has seen these `offsets`, and has ended before `next`.
+    pub(crate) fn covers(self: &Arc<Self>, id: PartitionId, offsets: &PartitionOffsets, next: Offset) -> bool {
+        if next >= offsets.high_watermark {
+            return false;
+        }
+        let Some(range) = self.ranges.current(id) else {
+            return false;
+        };
+        self.renew_if_due(range);
+        let announced = self.deletions.lock().get(&id).map(|(log_start, _)| *log_start);
+        // The lease may be newer than the read, so the copy is checked again after it.
+        self.has_lease(range)
+            && announced <= Some(offsets.log_start)
+            && self.ranges.followed(id).is_some()
+            && self
+                .logs
+                .get(id)
+                .is_some_and(|log| log.log_start() == offsets.log_start)
+    }
+
+    pub(crate) fn has_lease(&self, range: RangeId) -> bool {
+        let began = self.ranges.get(range).and_then(|held| held.copy.lock().lease.began);
+        began.is_some_and(|(at, at_ms)| at.elapsed().max(Duration::from_millis(own_ms().abs_diff(at_ms))) < READ_LEASE)
+    }
+
+    fn renew_if_due(self: &Arc<Self>, range: RangeId) {
+        let Some((leader, held)) = self.ranges.followed_range(range) else {
+            return;
+        };
+        let lease = &mut held.copy.lock().lease;
+        if lease.requested.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL) {
+            lease.requested = Some(Instant::now());
+            let renewal = self.clone().renew(leader, held.clone());
+            tasks::spawn("read-lease", self.stop.clone().run_until_cancelled_owned(renewal));
+        }
+    }
+
+    async fn renew(self: Arc<Self>, leader: NodeId, held: Arc<LocalRange>) {
+        let sent = (Instant::now(), own_ms());
+        let commits = self.commits_at(leader, &[held.range.id()], Purpose::Lease).await;
+        if let Some(commit) = commits.first()
+            && self.apply(&held, commit, READ_LEASE).await
+        {
+            let lease = &mut held.copy.lock().lease;
+            lease.began = lease.began.max(Some(sent));
+        }
+    }
+
+    /// Resolves once no copy serves the records below `log_start`, after [`READ_LEASE`] at the latest. The deletion must be
+    /// committed in `range`, at `index`.
+    pub(crate) async fn announce_deletion(&self, range: RangeId, index: LogIndex, id: PartitionId, log_start: Offset) {
+        let expired = Instant::now() + READ_LEASE;
+        let notice = DeletionNotice {
+            topic: id.topic.0,
+            index: id.index,
+            log_start: log_start.0,
+        };
+        let announced = async {
+            let holders = self.lease_holders(range, index).await?;
+            let notices = holders.into_iter().map(|holder| self.notify(holder, notice));
+            Some(!join_all(notices).await.contains(&false))
+        };
+        if timeout_at(expired, announced).await != Ok(Some(true)) {
+            sleep_until(expired).await;
+        }
+    }
+
+    /// The members that may have a lease from before the entry at `index`. `None` if they are unknown.
+    async fn lease_holders(&self, range: RangeId, index: LogIndex) -> Option<Vec<NodeId>> {
+        let leader = match self.ranges.leader(range).await.ok()? {
+            LeaderLocation::Here => self.ranges.node,
+            LeaderLocation::At(node) => node,
+        };
+        let commit = self.commits_at(leader, &[range], Purpose::Deletion).await.pop();
+        // A deposed leader does not know the leases of its successor.
+        let commit = commit.filter(|commit| commit.index >= index.0)?;
+        commit.lease_holders.iter().map(|node| node.parse().ok()).collect()
+    }
+
+    /// Whether the holder has confirmed the notice.
+    async fn notify(&self, holder: NodeId, notice: DeletionNotice) -> bool {
+        if holder == self.ranges.node {
+            self.note_deletion(notice);
+            return true;
+        }
+        let request = Request::Deletion(notice);
+        self.forward.request(holder, request, READ_LEASE).await.is_ok()
+    }
+
+    /// From now on, no lease covers the partition until its copy has applied the deletion.
+    pub(crate) fn note_deletion(&self, notice: DeletionNotice) {
+        let id = PartitionId::new(notice.topic, notice.index);
+        let (mut deletions, now) = (self.deletions.lock(), Instant::now());
+        deletions.retain(|_, (_, at)| now < *at + READ_LEASE);
+        let known = deletions.get(&id).map_or(Offset(0), |(log_start, _)| *log_start);
+        deletions.insert(id, (known.max(Offset(notice.log_start)), now));
+    }
+}

@@ -1,0 +1,94 @@
+//! Lets the leader push its commits while readers wait at a copy.
+//!
+//! Raft delays its own notices in a busy range, and a copy that gets no entries would not notice that it lags.
+
+use super::Copies;
+use crate::ranges::LocalRange;
+use cluster::forward::ForwardError;
+use cluster::peer::proto::commit_query::Purpose;
+use cluster::peer::proto::peer_answer::Part;
+use cluster::peer::proto::peer_request::Request;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::LogIndex;
+use storage::tasks;
+use tokio::time::sleep;
+
+/// A stream ends once it has had no reader for so long. It must outlast the pause between two fetches.
+const LINGER: Duration = Duration::from_secs(1);
+/// Every request needs a deadline. The lease between the members ends a stream from a silent leader.
+const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+
+/// The readers of one range and the task of its stream each have a reference to this.
+#[derive(Default)]
+pub(super) struct Watchers {
+    /// Whether a reader has come since the last check.
+    has_new: AtomicBool,
+}
+
+/// See [`Copies::watch`].
+#[derive(Default)]
+pub struct CopyWatch(Vec<Arc<Watchers>>);
+
+impl Copies {
+    /// While the result is kept, the copies of these ranges learn of each commit at once. If one falls behind or loses its
+    /// leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one stream.
+    pub fn watch(self: &Arc<Self>, ranges: &BTreeSet<RangeId>) -> CopyWatch {
+        let mut watch = CopyWatch::default();
+        for (leader, held) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
+            let mut copy = held.copy.lock();
+            let watchers = copy.watchers.upgrade().unwrap_or_else(|| {
+                let watchers = Arc::<Watchers>::default();
+                copy.watchers = Arc::downgrade(&watchers);
+                let task = self.clone().run_watch(leader, held.clone(), watchers.clone());
+                tasks::spawn("commit-watch", self.stop.clone().run_until_cancelled_owned(task));
+                watchers
+            });
+            watchers.has_new.store(true, Relaxed);
+            watch.0.push(watchers);
+        }
+        watch
+    }
+
+    async fn run_watch(self: Arc<Self>, leader: NodeId, held: Arc<LocalRange>, watchers: Arc<Watchers>) {
+        let expiry = self.forward.leases().expiry(leader);
+        let mut leadership = held.range.leadership();
+        tokio::select! {
+            biased;
+            () = until_unused(&held, &watchers) => return,
+            _ = leadership.changed() => {}
+            ended = self.apply_pushed(leader, &held) => if let Err(error) = ended {
+                tracing::debug!(%leader, %error, "a stream of commits has ended");
+            }
+        }
+        if expiry.is_cancelled() {
+            self.remote.note_silent(leader);
+        }
+        held.copy.lock().watchers = Weak::new();
+        self.note_lag(&held, LogIndex(0));
+    }
+
+    async fn apply_pushed(&self, leader: NodeId, held: &LocalRange) -> Result<(), ForwardError> {
+        let request = Request::Commits(self.query(&[held.range.id()], Purpose::Watch));
+        let mut stream = self.forward.request_stream(leader, request, MAX_DURATION).await?;
+        while let Some(Part::Commits(pushed)) = stream.next().await? {
+            self.keeps_up(held, pushed.commits.first()).await;
+        }
+        Ok(())
+    }
+}
+
+/// Resolves once the range has no readers. The next one then starts a new stream.
+async fn until_unused(held: &LocalRange, watchers: &Arc<Watchers>) {
+    loop {
+        sleep(LINGER).await;
+        let mut copy = held.copy.lock();
+        if !watchers.has_new.swap(false, Relaxed) && Arc::strong_count(watchers) == 1 {
+            copy.watchers = Weak::new();
+            return;
+        }
+    }
+}

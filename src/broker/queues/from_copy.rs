@@ -1,0 +1,130 @@
+//! Takes the batches of a queue's records from this member's copy. The leader then sends only their offsets.
+//!
+//! The leader has chosen the records after the request arrived, so the copy needs no proof that it is current.
+
+use super::proto::partition_response::Outcome;
+use super::proto::queue_request::Operation;
+use super::proto::{PartitionResponse, QueueRequest, ReadRequest};
+use super::selection::Selection;
+use super::{AcquireLimits, Acquired, FoundRecords, QueueError, QueuePartition, QueueResult, Queues, Records};
+use crate::StoredBatch;
+use crate::copies::MAX_LAG;
+use futures::future::join_all;
+use storage::ids::{NodeId, PartitionId};
+use storage::threads;
+use tokio::time::{Instant, timeout_at};
+
+impl PartitionResponse {
+    pub(super) fn records(&mut self) -> Option<&mut Records> {
+        match &mut self.outcome {
+            Some(Outcome::Acquire(Acquired { records, .. }) | Outcome::Read(FoundRecords { records, .. })) => {
+                Some(records)
+            }
+            _ => None,
+        }
+    }
+
+    /// Leaves the batches out, for a member that has them.
+    pub(super) fn omit_batches(&mut self) {
+        if let Some(records) = self.records() {
+            let bytes = (!records.is_empty()).then(|| records.bytes() as u64);
+            records.batches.clear();
+            self.omitted_bytes = bytes;
+        }
+    }
+}
+
+/// Limits that admit all of these records.
+fn limits_for(records: &Records) -> AcquireLimits {
+    AcquireLimits {
+        records: records.count(),
+        bytes: i64::MAX,
+        ..AcquireLimits::default()
+    }
+}
+
+impl Queues {
+    /// Sends a request to another member, and adds the batches that this one has.
+    pub(super) async fn ask_leader(
+        &self,
+        node: NodeId,
+        mut request: QueueRequest,
+    ) -> QueueResult<Vec<PartitionResponse>> {
+        if !matches!(request.operation, Some(Operation::Acquire(_) | Operation::Read(_))) {
+            return self.ask_member(node, &request).await;
+        }
+        for target in &request.targets {
+            let copy = self.leader.local.followed_partition(target.partition());
+            request.has_copy.push(copy.is_some());
+        }
+        let responses = self.ask_member(node, &request).await?;
+        let mut completed = Vec::new();
+        for (target, response) in request.targets.iter().zip(responses) {
+            completed.push(self.add_batches(node, *target, response));
+        }
+        Ok(join_all(completed).await)
+    }
+
+    async fn add_batches(
+        &self,
+        node: NodeId,
+        target: QueuePartition,
+        mut response: PartitionResponse,
+    ) -> PartitionResponse {
+        let (Some(bytes), Some(records)) = (response.omitted_bytes, response.records()) else {
+            return response;
+        };
+        if let Some(batches) = self.read_copy(target.partition(), records, bytes).await {
+            records.batches = batches;
+            self.leader.local.count_sent(target.partition(), records.bytes());
+            return response;
+        }
+        match self.read_at_leader(node, target, records).await {
+            // Records that were deleted in the meantime are missing.
+            Some(found) => *records = found,
+            // Acquired records stay held, as after any response that is lost.
+            None => response.outcome = Some(Outcome::Error(QueueError::Unknown.into())),
+        }
+        response
+    }
+
+    /// The batches of these records. `None` if the copy lags, is damaged, or is compacted differently: it may lack a record,
+    /// or exceed the `max_bytes` of the leader's batches.
+    async fn read_copy(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
+        let local = &self.leader.local;
+        let (end, deadline) = (records.spans.last()?.end, Instant::now() + MAX_LAG);
+        let mut appends = local.subscribe(&[id]);
+        while local.followed_partition(id)?.offsets().log_end.0 < end {
+            if timeout_at(deadline, appends.changed()).await.is_err() {
+                self.copies.note_lag_of(id);
+                return None;
+            }
+        }
+        let log = local.followed_partition(id)?.log?;
+        let (spans, mut limits) = (records.spans.clone(), limits_for(records));
+        limits.bytes = max_bytes.try_into().ok()?;
+        let read = threads::blocking(move || {
+            let has_ids = false;
+            let mut selection = Selection::new(log, limits, has_ids);
+            spans.into_iter().for_each(|span| selection.take(span));
+            selection.finish()
+        });
+        let found = read.await.ok()?.ok()?.records;
+        let is_complete = found.count() == records.count() && found.batches.iter().all(|batch| batch.id_ms.is_some());
+        (is_complete && found.bytes() as u64 <= max_bytes).then_some(found.batches)
+    }
+
+    async fn read_at_leader(&self, node: NodeId, target: QueuePartition, records: &Records) -> Option<Records> {
+        let read = ReadRequest {
+            spans: records.spans.clone(),
+            limits: limits_for(records),
+        };
+        let request = QueueRequest {
+            targets: vec![target],
+            operation: Some(Operation::Read(read)),
+            has_copy: Vec::new(),
+        };
+        let mut response = self.ask_member(node, &request).await.ok()?.pop()?;
+        response.records().map(std::mem::take)
+    }
+}
