@@ -2,6 +2,7 @@
 
 mod broker;
 mod commands;
+mod copies;
 mod machine;
 mod members;
 mod pace;

@@ -6,6 +6,7 @@ mod chaos;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod coordinator_changes;
+mod copies;
 mod failover;
 mod formation;
 mod forwarding;

@@ -224,6 +224,34 @@ fn a_tombstone_stays_until_its_horizon_and_until_every_copy_is_compacted() {
 }
 
 #[test]
+fn the_expired_end_stops_at_the_first_tombstone_before_its_horizon() {
+    let (memory, mut store) = Store::in_memory(1, 4096);
+    // The second pass merges both tombstones into one segment.
+    for (key, delete_horizon_ms) in [(1, HORIZON), (2, 2 * HORIZON)] {
+        append(&store, &[(key, Some(9))]);
+        append(&store, &[(key, None)]);
+        close(&mut store);
+        compact(
+            &store,
+            &Compaction {
+                delete_horizon_ms,
+                ..rules()
+            },
+        );
+    }
+    append(&store, &[(3, None)]);
+    for _ in 0..2 {
+        for (now_ms, end) in [(HORIZON - 1, 1), (HORIZON, 3), (2 * HORIZON, 4)] {
+            let log = store.log(0);
+            log.find_expired(now_ms, &|_| Ok(())).unwrap();
+            assert_eq!(log.expired_end(), Offset(end));
+            assert!(!log.may_have_expired(now_ms));
+        }
+        store = store.crash(&memory);
+    }
+}
+
+#[test]
 fn a_copy_continues_from_its_own_end_across_gaps() {
     let (mut random, (_, mut store)) = (StdRng::seed_from_u64(1), Store::in_memory(1, 4096));
     let (source, copy) = (store.log(0), store.log(1));
