@@ -35,6 +35,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::machine::LogIndex;
+use storage::planted::{self, Bug};
 use storage::wal::LogId;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -108,6 +109,9 @@ impl Copies {
 
     async fn catch_up_with(&self, leader: NodeId, copies: Vec<Arc<LocalRange>>) -> Vec<RangeId> {
         let ranges: Vec<RangeId> = copies.iter().map(|held| held.range.id()).collect();
+        if planted::has(Bug::TrustsOwnEnd) {
+            return ranges;
+        }
         let commits = self.commits_at(leader, &ranges, Purpose::Read).await;
         let mut waits = Vec::new();
         for held in copies {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use storage::clock::own_ms;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::machine::LogIndex;
+use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -95,6 +96,9 @@ impl Copies {
     /// Resolves once no copy serves the records below `log_start`, after [`READ_LEASE`] at the latest. The deletion must be
     /// committed in `range`, at `index`.
     pub(crate) async fn announce_deletion(&self, range: RangeId, index: LogIndex, id: PartitionId, log_start: Offset) {
+        if planted::has(Bug::TrustsOwnStart) {
+            return;
+        }
         let expired = Instant::now() + READ_LEASE;
         let notice = DeletionNotice {
             topic: id.topic.0,

@@ -265,6 +265,7 @@ pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Of
 /// See [`PartitionLog::expired_end`]. Without a log, the same as [`compacted_end`].
 pub(crate) fn expired_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
     match logs.get(id) {
+        Some(log) if planted::has(Bug::TombstoneExpiresAlone) => log.compacted_end(),
         Some(log) => log.expired_end(),
         None => compacted_end(logs, ranges, id),
     }
