@@ -92,6 +92,7 @@ pub use positions::{MemberRows, StoredPosition, StoredReader};
 pub use producer_ids::ProducerIds;
 pub use ranges::{LeaderLocation, Ranges, command_check};
 pub use reads::batch_run::{BatchQuery, BatchRun};
+pub use reads::changes::ChangeTracker;
 pub use reads::fetch::{FetchFrom, Fetched, ReadPass};
 pub use reads::local::LocalReader;
 pub use reads::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult, PartitionQuery};
@@ -99,7 +100,7 @@ pub use reads::queries::Queries;
 pub use reads::record_watch::RecordWatch;
 pub use reads::wakeups::Subscription;
 pub use recovery::recover_child;
-pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader};
+pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader, RemoteSession};
 pub use upkeep::repair::read_chunk;
 pub use upkeep::scrub::{ScrubConfig, ScrubProgress};
 pub use upkeep::storage_quotas::StorageUse;
@@ -389,6 +390,7 @@ impl Broker {
         let positions = Arc::new(PositionStore::new(&parts, ranges.clone(), remote.clone()));
         let declarations = Arc::new(Declarations::new(&parts));
         let server = MemberServer {
+            sessions: remote::LeaderSessions::default(),
             catalog: catalog.clone(),
             local: local.clone(),
             copies: copies.clone(),

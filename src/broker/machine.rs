@@ -117,7 +117,7 @@ pub struct PartitionMachine {
     /// Number of producers in all partitions' tables.
     producers: usize,
     marker: Option<Vec<u8>>,
-    /// Partitions with appends since the last wake-up of subscribers.
+    /// Partitions that have changed since the last wake-up of subscribers.
     to_wake: Vec<PartitionId>,
     /// Changes since the last checkpoint.
     unsaved: UnsavedChanges,
@@ -241,6 +241,7 @@ impl PartitionMachine {
                 // During a replay the log may be ahead. Records that came after this command must stay.
                 partition.log.trim(partition.end.min(*to));
                 self.unsaved.partitions.entry(*id).or_default();
+                self.to_wake.push(*id);
                 Some(partition.log.log_start())
             }
             None if self.view.moved.load().contains(id) => None,

@@ -1,6 +1,7 @@
 //! Reads of records and offsets, and waits for new ones. `remote` has those from other members.
 
 pub(super) mod batch_run;
+pub(super) mod changes;
 mod confirm;
 pub(super) mod fetch;
 pub(super) mod follower;

@@ -9,11 +9,14 @@
 
 mod messages;
 mod serve;
+mod sessions;
 #[cfg(test)]
 mod tests;
 mod wait;
 
 pub(super) use serve::MemberServer;
+pub(super) use sessions::LeaderSessions;
+pub use sessions::RemoteSession;
 
 use super::command::to_columns;
 use super::ranges::Ranges;
@@ -27,6 +30,7 @@ use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{
     BatchRead, BatchReads, CompactionQuery, FetchedRecords, OffsetQueries, OffsetQuery, PositionQuery, PositionRow,
+    RecordFetch,
 };
 use cluster::raft::ProposeError;
 use futures::future::join_all;
@@ -75,13 +79,19 @@ pub enum RemoteFetchPart {
 /// A fetch that another member answers. Dropping it ends the wait there.
 pub struct RemoteFetch {
     answer: AnswerStream,
-    /// The number of partitions.
+    /// The number of requested partitions.
     count: usize,
+    woken: Vec<(PartitionId, FetchFrom)>,
     /// A pass whose records are still arriving, and the number of bytes that are missing.
     pass: Option<(Vec<Result<Fetched, AccessError>>, usize)>,
 }
 
 impl RemoteFetch {
+    /// The idle partitions of the session that the last pass has after the requested ones. The list only grows.
+    pub fn woken(&self) -> &[(PartitionId, FetchFrom)] {
+        &self.woken
+    }
+
     /// The next part, or `None` at the end of the answer. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<RemoteFetchPart>, ForwardError> {
         loop {
@@ -89,7 +99,9 @@ impl RemoteFetch {
                 return Ok(Some(RemoteFetchPart::Pass(pass)));
             }
             match (self.answer.next().await?, &mut self.pass) {
-                (Some(Part::Partitions(answers)), None) if answers.partitions.len() == self.count => {
+                (Some(Part::Partitions(answers)), None)
+                    if answers.partitions.len() == self.count + self.woken.len() =>
+                {
                     let pass: Vec<_> = answers.partitions.into_iter().map(messages::decode).collect();
                     let bytes = pass.iter().flatten().map(|fetched: &Fetched| fetched.slice.bytes).sum();
                     self.pass = Some((pass, bytes));
@@ -102,6 +114,9 @@ impl RemoteFetch {
                     let left = missing.checked_sub(records.len());
                     *missing = left.ok_or_else(ForwardError::unexpected_answer)?;
                     fetched.slice.pieces.push(Piece::Memory(records));
+                }
+                (Some(Part::Woken(woken)), None) => {
+                    self.woken = woken.partitions.into_iter().map(messages::decode_part).collect();
                 }
                 (Some(Part::Available(bytes)), None) => return Ok(Some(RemoteFetchPart::More(messages::size(bytes)))),
                 (None, None) => return Ok(None),
@@ -143,16 +158,29 @@ impl RemoteReader {
 
     /// Sends a fetch to `node`, which leads its partitions.
     pub async fn fetch(&self, node: NodeId, requested: RemoteFetchRequest) -> Result<RemoteFetch, ForwardError> {
+        self.fetch_in_session(node, requested, None).await
+    }
+
+    /// Like [`Self::fetch`], and also reads the changed partitions of a session. The fetch fails if `node` has ended it.
+    pub async fn fetch_in_session(
+        &self,
+        node: NodeId,
+        requested: RemoteFetchRequest,
+        session: Option<&RemoteSession>,
+    ) -> Result<RemoteFetch, ForwardError> {
         if self.is_silent(node) {
             return Err(ForwardError::NotSent(format!("node {node} is silent")));
         }
         let (count, within) = (requested.parts.len(), requested.wait.saturating_add(FETCH_GRACE));
-        let answer = self
-            .forward
-            .request_stream(node, Request::Fetch(requested.into()), within);
+        let fetch = RecordFetch {
+            session: session.map(RemoteSession::encode),
+            ..requested.into()
+        };
+        let answer = self.forward.request_stream(node, Request::Fetch(fetch), within);
         Ok(RemoteFetch {
             answer: answer.await?,
             count,
+            woken: Vec::new(),
             pass: None,
         })
     }

@@ -64,6 +64,7 @@ impl PartitionMachine {
         }
         partition.log.trim(start.min(partition.end));
         self.unsaved.partitions.entry(id).or_default();
+        self.to_wake.push(id);
         Some(partition.end)
     }
 }

@@ -58,7 +58,7 @@ pub struct LocalReader {
     pub(crate) ranges: Arc<Ranges>,
     pub(crate) logs: Arc<Logs>,
     metrics: Arc<BrokerMetrics>,
-    wakeups: Arc<Wakeups>,
+    pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) cold_reads: Semaphore,
     pub(crate) read_aheads: Arc<Semaphore>,
 }

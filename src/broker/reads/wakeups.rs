@@ -1,7 +1,8 @@
 //! Wake-ups: notifies subscribers (waiting fetches) of changes in their partitions.
 //!
-//! An idle subscription costs nothing. An append to a partition costs one load if there are no subscriptions.
+//! An idle subscription costs nothing.
 
+use super::changes::ChangeTrackers;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ pub(crate) struct Wakeups {
     /// Number of entries in `waiting`. Read without the lock.
     count: AtomicUsize,
     waiting: Mutex<Waiting>,
+    pub(super) trackers: Mutex<ChangeTrackers>,
 }
 
 #[derive(Default)]
@@ -33,6 +35,9 @@ struct Waiting {
 impl Wakeups {
     /// Wakes the subscribers of `partitions`. Call it after the change is visible.
     pub(crate) fn wake(&self, partitions: &[PartitionId]) {
+        let mut trackers = self.trackers.lock();
+        partitions.iter().for_each(|id| trackers.mark(*id));
+        drop(trackers);
         // Pairs with the fence in `subscribe`: either the subscriber's next check sees the append, or this call sees
         // the subscriber.
         fence(Ordering::SeqCst);
@@ -53,6 +58,7 @@ impl Wakeups {
 
     /// Wakes all subscribers, after a change of leadership.
     pub(crate) fn wake_all(&self) {
+        self.trackers.lock().mark_all();
         fence(Ordering::SeqCst);
         let waiting = self.waiting.lock();
         let wide = waiting.wide.values().map(|(_, subscriber)| subscriber);

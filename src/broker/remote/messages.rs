@@ -17,43 +17,48 @@ pub(super) fn size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
+pub(super) fn encode_part((partition, from): (PartitionId, FetchFrom)) -> proto::FetchFrom {
+    proto::FetchFrom {
+        topic: partition.topic.0,
+        index: partition.index,
+        offset: from.offset.0,
+        max_bytes: from.max_bytes as u64,
+        leader_epoch: from.leader_epoch,
+        last_fetched_epoch: from.last_fetched_epoch,
+    }
+}
+
+pub(super) fn decode_part(from: proto::FetchFrom) -> (PartitionId, FetchFrom) {
+    let read = FetchFrom {
+        offset: Offset(from.offset),
+        max_bytes: size(from.max_bytes),
+        leader_epoch: from.leader_epoch,
+        last_fetched_epoch: from.last_fetched_epoch,
+    };
+    (PartitionId::new(from.topic, from.index), read)
+}
+
 impl From<RemoteFetchRequest> for RecordFetch {
     fn from(fetch: RemoteFetchRequest) -> Self {
-        let from = |(partition, from): (PartitionId, FetchFrom)| proto::FetchFrom {
-            topic: partition.topic.0,
-            index: partition.index,
-            offset: from.offset.0,
-            max_bytes: from.max_bytes as u64,
-            leader_epoch: from.leader_epoch,
-            last_fetched_epoch: from.last_fetched_epoch,
-        };
         Self {
             wait_ms: u32::try_from(fetch.wait.as_millis()).unwrap_or(u32::MAX),
             min_bytes: fetch.min_bytes as u64,
             max_bytes: fetch.max_bytes as u64,
             first_whole: fetch.first_whole,
-            partitions: fetch.parts.into_iter().map(from).collect(),
+            partitions: fetch.parts.into_iter().map(encode_part).collect(),
+            session: None,
         }
     }
 }
 
 impl From<RecordFetch> for RemoteFetchRequest {
     fn from(fetch: RecordFetch) -> Self {
-        let part = |from: proto::FetchFrom| {
-            let read = FetchFrom {
-                offset: Offset(from.offset),
-                max_bytes: size(from.max_bytes),
-                leader_epoch: from.leader_epoch,
-                last_fetched_epoch: from.last_fetched_epoch,
-            };
-            (PartitionId::new(from.topic, from.index), read)
-        };
         Self {
             wait: Duration::from_millis(fetch.wait_ms.into()),
             min_bytes: size(fetch.min_bytes),
             max_bytes: size(fetch.max_bytes),
             first_whole: fetch.first_whole,
-            parts: fetch.partitions.into_iter().map(part).collect(),
+            parts: fetch.partitions.into_iter().map(decode_part).collect(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::RemoteFetchRequest;
 use super::messages::{self, PartitionResult, encode};
+use super::sessions::LeaderSessions;
 use crate::command::from_columns;
 use crate::declare::DeclarationTarget;
 use crate::reads::batch_run::BatchQuery;
@@ -14,7 +15,10 @@ use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{AnswerSender, Forward, ForwardEndpoint, HandlerError};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
-use cluster::peer::proto::{BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList};
+use cluster::peer::proto::{
+    BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList, RecordFetch, WokenPartitions,
+};
+use futures::future::OptionFuture;
 use partition_log::Offset;
 use partition_log::{Piece, ReadLimit};
 use std::collections::BTreeSet;
@@ -32,6 +36,7 @@ const MIN_UNCOMBINED_BYTES: usize = 64 << 10;
 
 /// Answers the requests of other members.
 pub(crate) struct MemberServer {
+    pub sessions: LeaderSessions,
     pub catalog: Catalog,
     pub local: Arc<LocalReader>,
     pub copies: Arc<Copies>,
@@ -58,7 +63,7 @@ impl MemberServer {
     async fn answer(self: &Arc<Self>, request: Request, answer: &AnswerSender) -> Result<(), HandlerError> {
         let unknown = || HandlerError("the request was sent by a newer version".into());
         let part = match request {
-            Request::Fetch(fetch) => return self.answer_fetch(fetch.into(), answer).await,
+            Request::Fetch(fetch) => return self.answer_fetch(fetch, answer).await,
             Request::Commits(query) => {
                 self.copies.answer(&query, answer).await;
                 return Ok(());
@@ -172,29 +177,50 @@ impl MemberServer {
     ///            ^                |no                                      changed since the first one.
     ///            +----- more -----+          deadline --> pass if anything changed, end
     /// ```
-    async fn answer_fetch(&self, requested: RemoteFetchRequest, answer: &AnswerSender) -> Result<(), HandlerError> {
+    async fn answer_fetch(&self, mut fetch: RecordFetch, answer: &AnswerSender) -> Result<(), HandlerError> {
+        let update = fetch.session.take();
+        let session = update
+            .map(|update| self.sessions.update(&self.local, update))
+            .transpose()?;
+        let mut requested = RemoteFetchRequest::from(fetch);
+        let named = requested.parts.len();
+        let mut idle_changes = session.as_ref().map(|session| session.tracker.subscribe());
+        if let Some(session) = &session {
+            session.add_changed(&mut requested.parts, named);
+        }
         if requested.wait.is_zero() {
-            return self.send(self.read_pass(&requested).await, &requested, answer).await;
+            return self
+                .send(self.read_pass(&requested).await, &requested, named, answer)
+                .await;
         }
         let until = Instant::now() + requested.wait;
+        let subscribe = |requested: &RemoteFetchRequest| {
+            let partitions: Vec<_> = requested.parts.iter().map(|(partition, _)| *partition).collect();
+            self.local.subscribe(&partitions)
+        };
         // Subscribe before the first read, so that no append between them is missed.
-        let partitions: Vec<_> = requested.parts.iter().map(|(partition, _)| *partition).collect();
-        let mut subscription = self.local.subscribe(&partitions);
+        let mut subscription = subscribe(&requested);
         let is_enough = |pass: &PassAnswers| pass.failed || pass.seen.available >= requested.min_bytes;
         let first = self.read_pass(&requested).await;
         let mut over = is_enough(&first);
         let mut reported = first.seen;
-        self.send(first, &requested, answer).await?;
+        self.send(first, &requested, named, answer).await?;
         while !over {
             tokio::select! {
                 () = subscription.changed() => {}
+                Some(Ok(())) = OptionFuture::from(idle_changes.as_mut().map(|changes| changes.changed())) => {}
                 () = sleep_until(until) => over = true,
                 () = self.stop.cancelled() => over = true,
+            }
+            if let Some(session) = &session
+                && session.add_changed(&mut requested.parts, named)
+            {
+                subscription = subscribe(&requested);
             }
             let pass = self.read_pass(&requested).await;
             over |= is_enough(&pass);
             if over && (pass.failed || pass.seen != reported) {
-                self.send(pass, &requested, answer).await?;
+                self.send(pass, &requested, named, answer).await?;
             } else if !over && pass.seen.available > reported.available {
                 // Keep the old marks: if they changed, the last pass must report them.
                 reported.available = pass.seen.available;
@@ -204,12 +230,22 @@ impl MemberServer {
         Ok(())
     }
 
+    /// Sends a pass. The first `named` partitions are those of the request, and the others those of its session.
     async fn send(
         &self,
         pass: PassAnswers,
         requested: &RemoteFetchRequest,
+        named: usize,
         answer: &AnswerSender,
     ) -> Result<(), HandlerError> {
+        if requested.parts.len() > named {
+            let partitions = requested.parts[named..]
+                .iter()
+                .copied()
+                .map(messages::encode_part)
+                .collect();
+            answer.send(Part::Woken(WokenPartitions { partitions })).await;
+        }
         let partitions = pass.answers.iter().map(encode).collect();
         answer.send(Part::Partitions(PartitionAnswers { partitions })).await;
         for ((place, fetched), (id, _)) in (0..).zip(pass.answers).zip(&requested.parts) {

@@ -1,0 +1,169 @@
+//! Tracks which of many idle partitions have changed, so that a fetch session reads only those.
+//!
+//! Only the first change of a partition is recorded. So a session that its client has abandoned does not slow appends.
+
+use crate::LocalReader;
+use parking_lot::Mutex;
+use partition_log::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use storage::ids::PartitionId;
+use storage::planted::{self, Bug};
+use tokio::sync::watch;
+
+/// The change trackers of a node.
+#[derive(Default)]
+pub(crate) struct ChangeTrackers {
+    last_number: u64,
+    /// Keyed by partition and tracker, so that an append visits only the trackers of its partition.
+    unchanged: BTreeSet<(PartitionId, u64)>,
+    by_number: BTreeMap<u64, TrackedPartitions>,
+}
+
+#[derive(Default)]
+struct TrackedPartitions {
+    all: BTreeSet<PartitionId>,
+    changed: BTreeSet<PartitionId>,
+    /// All partitions count as changed. The tracker's owner copies them, so that an unused tracker costs nothing.
+    is_all_changed: bool,
+    signal: watch::Sender<()>,
+}
+
+impl ChangeTrackers {
+    /// Records a change of a partition. Call it after the change is visible.
+    pub fn mark(&mut self, id: PartitionId) {
+        while let Some(&(_, number)) = self.unchanged.range((id, 0)..=(id, u64::MAX)).next() {
+            self.mark_for(id, number);
+        }
+    }
+
+    /// Records that any partition may have changed.
+    pub fn mark_all(&mut self) {
+        for tracked in self.by_number.values_mut() {
+            tracked.is_all_changed = true;
+            tracked.signal.send_replace(());
+        }
+    }
+
+    fn mark_for(&mut self, id: PartitionId, number: u64) {
+        self.unchanged.remove(&(id, number));
+        let Some(tracked) = self.by_number.get_mut(&number) else {
+            return;
+        };
+        if planted::has(Bug::LostWakeup) && tracked.signal.is_closed() {
+            return;
+        }
+        tracked.changed.insert(id);
+        tracked.signal.send_replace(());
+    }
+
+    fn of(&mut self, number: u64) -> &mut TrackedPartitions {
+        self.by_number.entry(number).or_default()
+    }
+}
+
+/// Collects the changes of partitions in this node's copies, until it is dropped.
+pub struct ChangeTracker {
+    local: Arc<LocalReader>,
+    number: u64,
+}
+
+impl ChangeTracker {
+    /// A tracker without partitions.
+    pub fn new(local: Arc<LocalReader>) -> Self {
+        let number = {
+            let mut trackers = local.wakeups.trackers.lock();
+            trackers.last_number += 1;
+            trackers.last_number
+        };
+        Self { local, number }
+    }
+
+    fn trackers(&self) -> &Mutex<ChangeTrackers> {
+        &self.local.wakeups.trackers
+    }
+
+    /// Tracks a partition. It counts as changed at once if its log start and end differ from `known`.
+    pub fn track(&self, id: PartitionId, known: Range<Offset>) {
+        {
+            let mut trackers = self.trackers().lock();
+            trackers.of(self.number).all.insert(id);
+            trackers.unchanged.insert((id, self.number));
+        }
+        // The comparison comes second, so that no change falls between the two steps.
+        let bounds = self.local.logs.get(id).map(|log| log.bounds()).unwrap_or_default();
+        if bounds != (known.start, known.end) {
+            self.mark(id);
+        }
+    }
+
+    /// Lets a tracked partition count as changed.
+    pub(crate) fn mark(&self, id: PartitionId) {
+        self.trackers().lock().mark_for(id, self.number);
+    }
+
+    /// Stops tracking a partition, and forgets its change.
+    pub fn untrack(&self, id: PartitionId) {
+        let mut trackers = self.trackers().lock();
+        trackers.unchanged.remove(&(id, self.number));
+        let tracked = trackers.of(self.number);
+        tracked.all.remove(&id);
+        tracked.changed.remove(&id);
+    }
+
+    /// The partitions that may have changed. Each stays among them until [`Self::untrack`].
+    pub fn changed(&self) -> Vec<PartitionId> {
+        let mut trackers = self.trackers().lock();
+        let tracked = trackers.of(self.number);
+        if std::mem::take(&mut tracked.is_all_changed) {
+            tracked.changed.clone_from(&tracked.all);
+        }
+        tracked.changed.iter().copied().collect()
+    }
+
+    /// Signals further changes. Subscribe before calling [`Self::changed`].
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.trackers().lock().of(self.number).signal.subscribe()
+    }
+}
+
+impl Drop for ChangeTracker {
+    fn drop(&mut self) {
+        let tracked = self.trackers().lock().by_number.remove(&self.number);
+        // Appends wait for the lock, so it is released after each partition.
+        for id in tracked.into_iter().flat_map(|tracked| tracked.all) {
+            self.trackers().lock().unchanged.remove(&(id, self.number));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::spread::SpreadCluster;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_change_between_a_read_and_the_tracking_is_not_lost() {
+        let trio = SpreadCluster::new().await;
+        let topic = trio.topic("t").await;
+        trio.append(&topic, 0, &[1]).await;
+        let id = PartitionId::new(topic.id.0, 0);
+        let tracker = ChangeTracker::new(trio.leader(&topic, 0).broker.local.clone());
+        tracker.track(id, Offset(0)..Offset(0));
+        assert_eq!(tracker.changed(), [id]);
+        tracker.untrack(id);
+        assert!(tracker.changed().is_empty());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dropped_tracker_leaves_nothing() {
+        let trio = SpreadCluster::new().await;
+        let local = &trio.get(1).broker.local;
+        let tracker = ChangeTracker::new(local.clone());
+        tracker.track(PartitionId::new(7, 0), Offset(0)..Offset(0));
+        drop(tracker);
+        let trackers = local.wakeups.trackers.lock();
+        assert!(trackers.unchanged.is_empty() && trackers.by_number.is_empty());
+    }
+}

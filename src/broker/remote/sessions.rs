@@ -1,0 +1,184 @@
+//! Fetch sessions between members. A member without a copy names the idle partitions of a client's session once. The
+//! leader then adds those that have changed to each of its fetches.
+//!
+//! A changed partition is added until the member removes it from the session, so a cancelled fetch loses nothing.
+//! The leader may forget a session at any time. It then fails the fetch, and the member names all partitions again.
+
+use super::messages::{decode_part, encode_part};
+use crate::{ChangeTracker, FetchFrom, LocalReader};
+use cluster::forward::HandlerError;
+use cluster::peer::proto::{FetchSessionUpdate, IdlePartition};
+use parking_lot::Mutex;
+use partition_log::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::PartitionId;
+use tokio::time::Instant;
+
+/// Maximum size of a leader's sessions, in partitions: about 32 MiB. The least recently used sessions make room.
+const MAX_TOTAL_SIZE: usize = 160_000;
+/// A session takes as much memory as this many partitions.
+const SESSION_SIZE: usize = 16;
+/// A session that is unused for this long ends when another one is used.
+const EXPIRY: Duration = Duration::from_secs(120);
+
+/// The requesting member's side of a session: the changes that the leader has not got yet.
+#[derive(Clone, Debug)]
+pub struct RemoteSession {
+    id: u64,
+    is_new: bool,
+    removed: BTreeSet<PartitionId>,
+    added: BTreeMap<PartitionId, (FetchFrom, Offset)>,
+}
+
+impl RemoteSession {
+    /// A session without partitions. `id` must be random.
+    pub fn new(id: u64) -> Self {
+        Self {
+            id,
+            is_new: true,
+            removed: BTreeSet::new(),
+            added: BTreeMap::new(),
+        }
+    }
+
+    /// Adds a partition that was read to its end.
+    pub fn add(&mut self, id: PartitionId, from: FetchFrom, log_start: Offset) {
+        self.added.insert(id, (from, log_start));
+    }
+
+    /// Removes a partition that was added.
+    pub fn remove(&mut self, id: PartitionId) {
+        if self.added.remove(&id).is_none() {
+            self.removed.insert(id);
+        }
+    }
+
+    /// Takes the changes for the next fetch. If that gets no response, the session must not be used again.
+    pub fn take_changes(&mut self) -> Self {
+        let changes = std::mem::replace(self, Self::new(self.id));
+        self.is_new = false;
+        changes
+    }
+
+    pub(super) fn encode(&self) -> FetchSessionUpdate {
+        let added = self.added.iter().map(|(id, (from, log_start))| IdlePartition {
+            from: Some(encode_part((*id, *from))),
+            log_start: log_start.0,
+        });
+        FetchSessionUpdate {
+            id: self.id,
+            is_new: self.is_new,
+            removed_topics: self.removed.iter().map(|id| id.topic.0).collect(),
+            removed_indexes: self.removed.iter().map(|id| id.index).collect(),
+            added: added.collect(),
+        }
+    }
+}
+
+/// The leader's side of a session.
+pub(super) struct LeaderSession {
+    pub tracker: ChangeTracker,
+    idle: Mutex<BTreeMap<PartitionId, FetchFrom>>,
+}
+
+impl LeaderSession {
+    /// Applies an update, which may be a repeat. Returns the size of the session.
+    fn apply(&self, local: &LocalReader, update: FetchSessionUpdate) -> usize {
+        let mut idle = self.idle.lock();
+        for id in crate::command::from_columns(update.removed_topics, update.removed_indexes) {
+            idle.remove(&id);
+            self.tracker.untrack(id);
+        }
+        let catalog = local.ranges.catalog.view();
+        for added in update.added {
+            let Some((id, from)) = added.from.map(decode_part) else {
+                continue;
+            };
+            idle.insert(id, from);
+            self.tracker.track(id, Offset(added.log_start)..from.offset);
+            // The leadership may have changed since the partition was read.
+            let topic = catalog.topic_by_id(id.topic);
+            if topic.is_none_or(|topic| local.ranges.led_term(topic, id.index).is_none()) {
+                self.tracker.mark(id);
+            }
+        }
+        SESSION_SIZE + idle.len()
+    }
+
+    /// Appends the changed partitions that `parts` lacks after its first `named`. Returns whether there were any.
+    pub fn add_changed(&self, parts: &mut Vec<(PartitionId, FetchFrom)>, named: usize) -> bool {
+        let known: BTreeSet<_> = parts[named..].iter().map(|(id, _)| *id).collect();
+        let before = parts.len();
+        let idle = self.idle.lock();
+        let changed = self.tracker.changed().into_iter().filter(|id| !known.contains(id));
+        parts.extend(changed.filter_map(|id| Some((id, *idle.get(&id)?))));
+        parts.len() > before
+    }
+}
+
+/// The sessions that other members have at this one.
+#[derive(Default)]
+pub(crate) struct LeaderSessions(Mutex<SessionTable>);
+
+#[derive(Default)]
+struct SessionTable {
+    by_id: BTreeMap<u64, StoredSession>,
+    by_use: BTreeSet<(Instant, u64)>,
+    size: usize,
+}
+
+struct StoredSession {
+    session: Arc<LeaderSession>,
+    used: Instant,
+    size: usize,
+}
+
+impl LeaderSessions {
+    /// Finds or creates the session of a fetch, and updates it. Fails if the session has ended.
+    pub(super) fn update(
+        &self,
+        local: &Arc<LocalReader>,
+        update: FetchSessionUpdate,
+    ) -> Result<Arc<LeaderSession>, HandlerError> {
+        let id = update.id;
+        let known = self.0.lock().remove(id);
+        let session = match known {
+            Some(session) => session,
+            None if update.is_new => Arc::new(LeaderSession {
+                tracker: ChangeTracker::new(local.clone()),
+                idle: Mutex::default(),
+            }),
+            None => return Err(HandlerError("the fetch session has ended".into())),
+        };
+        let size = session.apply(local, update);
+        // Ended sessions are freed outside of the lock.
+        let _ended = self.0.lock().insert(id, session.clone(), size);
+        Ok(session)
+    }
+}
+
+impl SessionTable {
+    fn remove(&mut self, id: u64) -> Option<Arc<LeaderSession>> {
+        let stored = self.by_id.remove(&id)?;
+        self.by_use.remove(&(stored.used, id));
+        self.size -= stored.size;
+        Some(stored.session)
+    }
+
+    /// Returns the sessions that have expired or made room.
+    fn insert(&mut self, id: u64, session: Arc<LeaderSession>, size: usize) -> Vec<Arc<LeaderSession>> {
+        let mut ended = Vec::from_iter(self.remove(id));
+        while let Some(&(used, oldest)) = self.by_use.first()
+            && (self.size + size > MAX_TOTAL_SIZE || used.elapsed() >= EXPIRY)
+        {
+            ended.extend(self.remove(oldest));
+        }
+        let used = Instant::now();
+        self.by_id.insert(id, StoredSession { session, used, size });
+        self.by_use.insert((used, id));
+        self.size += size;
+        ended
+    }
+}
