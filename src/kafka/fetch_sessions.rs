@@ -3,175 +3,28 @@
 //! A fetch takes its session out of the table and puts it back with the response, so two fetches never use it
 //! at once. A session belongs to the user that created it and is hidden from others. The number of sessions and
 //! their total memory are limited, and each database has a share of both.
+//!
+//! A fetch costs what has changed: it reads only the partitions that are not idle.
 
-use broker::FetchFrom;
-use cluster::catalog::{Account, MAX_NAME, MAX_TOPIC_NAME};
+mod idle;
+mod partitions;
+
+pub(crate) use idle::{IdlePartitions, ReadRoute, ReadSource};
+pub(crate) use partitions::{RequestedPartition, RequestedPartitions, TopicKey};
+
+use cluster::catalog::Account;
 use connections::{SharePermit, SharedLimit};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};
-use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
-use partition_log::Offset;
-use std::collections::HashSet;
 use std::collections::hash_map::{Entry, HashMap};
 use std::time::Duration;
 use tokio::time::Instant;
-use uuid::Uuid;
 
-/// Maximum memory of all sessions: about a million partitions.
+/// Maximum memory of all sessions: about 170,000 partitions.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
-/// A request that names a longer topic gets no session. No topic has such a name.
-const MAX_NAME_BYTES: usize = 2 * MAX_NAME + MAX_TOPIC_NAME + 2;
 /// A session unused for this long may be evicted.
 const EVICTION_AGE: Duration = Duration::from_secs(120);
-
-/// A topic as named by the client: by name before version 13, then by id.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct TopicKey {
-    pub name: StrBytes,
-    pub id: Uuid,
-}
-
-impl TopicKey {
-    /// Copies the name out of the request. A slice would keep the whole frame in memory as long as the session exists.
-    fn copied(&self) -> Self {
-        Self {
-            name: StrBytes::from_string(self.name.as_str().to_owned()),
-            id: self.id,
-        }
-    }
-}
-
-/// A requested partition, and the values last sent to the client.
-#[derive(Clone, Debug)]
-pub(crate) struct RequestedPartition {
-    /// Index into [`RequestedPartitions::topics`].
-    pub topic: usize,
-    pub partition: i32,
-    pub from: FetchFrom,
-    /// -1: not sent yet.
-    pub sent_high_watermark: i64,
-    pub sent_log_start: i64,
-}
-
-/// The partitions of a fetch, in request order.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RequestedPartitions {
-    pub topics: Vec<TopicKey>,
-    pub partitions: Vec<RequestedPartition>,
-    /// Index of the first partition to serve. It rotates, so that every partition is served.
-    pub next_to_serve: usize,
-}
-
-impl RequestedPartitions {
-    /// The partitions of a request. If one is repeated, the last entry counts.
-    pub(crate) fn new(topics: Vec<FetchTopic>) -> Self {
-        let listed = Self::listed(topics);
-        if listed.has_no_duplicates() {
-            return listed;
-        }
-        let mut wants = Self::default();
-        wants.merge(listed);
-        wants
-    }
-
-    /// Puts the partitions into an order that does not depend on the request, and serves the one at `first` next.
-    pub(crate) fn sort(&mut self, first: usize) {
-        self.partitions
-            .sort_by_key(|wanted| (&self.topics[wanted.topic], wanted.partition));
-        self.next_to_serve = first;
-    }
-
-    /// The memory that a session needs for them. More than all sessions may have, if a name is too long.
-    fn bytes(&self) -> usize {
-        let name = |topic: &TopicKey| {
-            if topic.name.len() > MAX_NAME_BYTES {
-                MAX_TOTAL_BYTES
-            } else {
-                topic.name.len()
-            }
-        };
-        let topics: usize = self
-            .topics
-            .iter()
-            .map(|topic| size_of::<TopicKey>() + name(topic))
-            .sum();
-        topics + self.partitions.len() * size_of::<RequestedPartition>()
-    }
-
-    /// True if no partition is repeated. A quick check: it expects them in order, as clients send them.
-    fn has_no_duplicates(&self) -> bool {
-        let mut seen = HashSet::with_capacity(self.topics.len());
-        self.topics.iter().all(|topic| seen.insert(topic))
-            && self
-                .partitions
-                .is_sorted_by(|a, b| (a.topic, a.partition) < (b.topic, b.partition))
-    }
-
-    fn listed(topics: Vec<FetchTopic>) -> Self {
-        let mut wants = Self::default();
-        for (index, topic) in topics.into_iter().enumerate() {
-            wants.topics.push(TopicKey {
-                name: topic.topic.0,
-                id: topic.topic_id,
-            });
-            let partitions = topic.partitions.into_iter().map(|p| RequestedPartition {
-                topic: index,
-                partition: p.partition,
-                from: FetchFrom {
-                    offset: Offset(p.fetch_offset),
-                    max_bytes: usize::try_from(p.partition_max_bytes).unwrap_or(0),
-                    leader_epoch: p.current_leader_epoch,
-                    last_fetched_epoch: p.last_fetched_epoch,
-                },
-                sent_high_watermark: -1,
-                sent_log_start: -1,
-            });
-            wants.partitions.extend(partitions);
-        }
-        wants
-    }
-
-    /// Adds partitions, and replaces those that exist.
-    fn merge(&mut self, changed: Self) {
-        let mut topics: HashMap<TopicKey, usize> = self.topics.iter().cloned().zip(0..).collect();
-        let places = self.partitions.iter().map(|p| (p.topic, p.partition));
-        let mut places: HashMap<(usize, i32), usize> = places.zip(0..).collect();
-        for mut wanted in changed.partitions {
-            let key = &changed.topics[wanted.topic];
-            wanted.topic = *topics.entry(key.clone()).or_insert_with(|| {
-                self.topics.push(key.copied());
-                self.topics.len() - 1
-            });
-            let place = *places
-                .entry((wanted.topic, wanted.partition))
-                .or_insert(self.partitions.len());
-            match self.partitions.get_mut(place) {
-                Some(known) => known.from = wanted.from,
-                None => self.partitions.push(wanted),
-            }
-        }
-    }
-
-    /// Removes partitions, and the topics that have none left.
-    fn forget(&mut self, forgotten: Vec<ForgottenTopic>) {
-        let mut gone: HashMap<TopicKey, HashSet<i32>> = HashMap::new();
-        for topic in forgotten {
-            let key = TopicKey {
-                name: topic.topic.0,
-                id: topic.topic_id,
-            };
-            gone.entry(key).or_default().extend(topic.partitions);
-        }
-        let mut before = std::mem::take(self);
-        let is_gone = |p: &RequestedPartition| {
-            let gone = gone.get(&before.topics[p.topic]);
-            gone.is_some_and(|partitions| partitions.contains(&p.partition))
-        };
-        before.partitions.retain(|p| !is_gone(p));
-        self.merge(before);
-    }
-}
 
 struct SessionEntry {
     owner: Account,
@@ -179,7 +32,7 @@ struct SessionEntry {
     /// The epoch of the next fetch.
     epoch: i32,
     /// `None` while a fetch uses the session.
-    wants: Option<RequestedPartitions>,
+    wants: Option<(RequestedPartitions, IdlePartitions)>,
     /// The memory of `wants`.
     memory: SharePermit,
     slot: SharePermit,
@@ -199,6 +52,7 @@ struct Sessions {
 /// The partitions to serve, and their session, if there is one.
 pub(crate) struct FetchContext<'a> {
     pub wants: RequestedPartitions,
+    pub idle: IdlePartitions,
     pub session: Option<FetchSession<'a>>,
     /// An incremental fetch: the response contains only partitions that changed.
     pub changed_only: bool,
@@ -254,28 +108,50 @@ impl FetchSessions {
             }
             return Ok(FetchContext {
                 wants,
+                idle: IdlePartitions::default(),
                 session: number.map(session),
                 changed_only: false,
             });
         }
-        let mut wants = self.take(owner, number, epoch, by_id)?;
+        let (mut wants, mut idle) = self.take(owner, number, epoch, by_id)?;
         let session = session(number);
-        if !topics.is_empty() {
-            wants.merge(RequestedPartitions::listed(topics));
+        let changed = RequestedPartitions::listed(topics);
+        let find = |wanted: &RequestedPartition| idle.find(&changed.topics[wanted.topic], wanted.partition);
+        let mut named: Vec<_> = changed.partitions.iter().filter_map(find).collect();
+        for topic in &forgotten {
+            let key = TopicKey {
+                name: topic.topic.0.clone(),
+                id: topic.topic_id,
+            };
+            named.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .filter_map(|partition| idle.find(&key, *partition)),
+            );
         }
+        idle.wake(named, &mut wants);
+        wants.merge(changed);
         if !forgotten.is_empty() {
             wants.forget(forgotten);
         }
         // A session without partitions ends here.
-        let session = Some(session).filter(|_| !wants.partitions.is_empty());
+        let session = (!wants.partitions.is_empty() || !idle.is_empty()).then_some(session);
         Ok(FetchContext {
             changed_only: session.is_some(),
             wants,
+            idle,
             session,
         })
     }
 
-    fn take(&self, owner: Account, number: i32, epoch: i32, by_id: bool) -> Result<RequestedPartitions, ResponseError> {
+    fn take(
+        &self,
+        owner: Account,
+        number: i32,
+        epoch: i32,
+        by_id: bool,
+    ) -> Result<(RequestedPartitions, IdlePartitions), ResponseError> {
         let mut kept = self.kept.lock();
         let entry = kept.by_number.get_mut(&number).filter(|kept| kept.owner == owner);
         let entry = entry.ok_or(ResponseError::FetchSessionIdNotFound)?;
@@ -329,9 +205,9 @@ impl Sessions {
 
 impl FetchSession<'_> {
     /// Stores the session for the next fetch.
-    pub(crate) fn put_back(mut self, wants: RequestedPartitions) {
+    pub(crate) fn put_back(mut self, wants: RequestedPartitions, idle: IdlePartitions) {
         self.back = true;
-        let bytes = wants.bytes();
+        let bytes = wants.bytes() + idle.bytes();
         let mut kept = self.sessions.kept.lock();
         // If a full fetch has removed the session meanwhile, it stays removed.
         let Some(mut entry) = kept.by_number.remove(&self.number) else {
@@ -348,7 +224,7 @@ impl FetchSession<'_> {
             };
             entry.memory = memory;
         }
-        entry.wants = Some(wants);
+        entry.wants = Some((wants, idle));
         entry.used = Instant::now();
         kept.by_number.insert(self.number, entry);
     }

@@ -1,6 +1,8 @@
 use super::*;
+use cluster::catalog::{MAX_NAME, MAX_TOPIC_NAME};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::fetch_request::FetchPartition;
+use kafka_protocol::protocol::StrBytes;
 use storage::ids::UserId;
 
 fn topic(name: &'static str, partitions: &[i32]) -> FetchTopic {
@@ -26,7 +28,7 @@ fn start(sessions: &FetchSessions, topics: Vec<FetchTopic>) -> Option<i32> {
     assert!(!context.changed_only);
     context.session.map(|s| {
         let number = s.number;
-        s.put_back(context.wants);
+        s.put_back(context.wants, context.idle);
         number
     })
 }
@@ -46,7 +48,7 @@ fn go_on(
         .collect();
     assert_eq!(context.changed_only, !names.is_empty());
     match context.session {
-        Some(session) => session.put_back(wants),
+        Some(session) => session.put_back(wants, context.idle),
         None => assert!(names.is_empty()),
     }
     Ok(names)
@@ -216,7 +218,7 @@ fn a_session_is_not_there_for_other_users() {
     assert!(!context.changed_only, "a session begins in full");
     let session = context.session.unwrap();
     let id = session.number;
-    session.put_back(context.wants);
+    session.put_back(context.wants, context.idle);
     for other in [user(2), Account::default()] {
         assert_eq!(
             sessions.begin(other, id, 1, false, vec![], vec![]).err(),

@@ -2,7 +2,7 @@
 
 use super::SCARCE_MEMORY_LIMIT;
 use crate::call::KafkaCall;
-use broker::{AccessError, FetchFrom, Fetched, RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
+use broker::{AccessError, FetchFrom, Fetched, RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteSession};
 use connections::{BytePermit, BytePool};
 use futures::future::select_all;
 use std::time::Duration;
@@ -18,8 +18,15 @@ pub(super) struct RemoteLeader {
     pub node: NodeId,
     /// Indexes of these partitions in pass order.
     pub indexes: Vec<usize>,
-    /// The request for each partition.
+    /// The request for each partition. Those that the leader has woken come last.
     pub parts: Vec<(PartitionId, FetchFrom)>,
+    /// The number of `parts` that the leader has woken.
+    woken_count: usize,
+    /// The number of the session's idle partitions that the leader tracks.
+    pub idle_count: usize,
+    /// The leader has failed the fetch, does not answer, or no longer leads.
+    pub is_lost: bool,
+    has_answered: bool,
     /// The response stream, while more may follow.
     pub responses: Option<RemoteFetch>,
     pub answers: Vec<Result<Fetched, AccessError>>,
@@ -37,6 +44,11 @@ pub(super) struct RemoteLeader {
 }
 
 impl RemoteLeader {
+    /// The number of its partitions before the request, with the idle ones.
+    pub fn partition_count(&self) -> usize {
+        self.indexes.len() + self.idle_count
+    }
+
     fn take(&mut self, answers: Vec<Result<Fetched, AccessError>>) {
         let fetched = self.parts.iter().zip(&answers);
         let fetched = fetched.filter_map(|((_, from), answer)| Some((from, answer.as_ref().ok()?)));
@@ -45,6 +57,7 @@ impl RemoteLeader {
         let is_good = |answer: &Result<Fetched, _>| answer.as_ref().is_ok_and(|fetched| fetched.diverging.is_none());
         self.needs_reaction = !answers.iter().all(is_good);
         self.answers = answers;
+        self.has_answered = true;
         self.is_released = false;
         self.held = std::mem::take(&mut self.taken);
     }
@@ -64,14 +77,23 @@ impl RemoteLeader {
         let lost = lost.collect();
         self.taken = BytePermit::default();
         self.take(lost);
+        self.is_lost = true;
         self.responses = None;
     }
 
     /// Requests what the leader has now. Marks it as lost if it does not answer.
-    pub async fn request_now(mut self, call: &KafkaCall, mut request: RemoteFetchRequest) -> Self {
+    pub async fn request_now(
+        mut self,
+        call: &KafkaCall,
+        mut request: RemoteFetchRequest,
+        session: Option<RemoteSession>,
+    ) -> Self {
         // At most twice: if there is no memory for the response, a small one is requested.
         loop {
-            let responses = call.shared.broker.remote.fetch(self.node, request.clone());
+            let responses = call
+                .broker()
+                .remote
+                .fetch_in_session(self.node, request.clone(), session.as_ref());
             match timeout(FIRST_RESPONSE_TIMEOUT, responses).await {
                 Ok(Ok(responses)) => self.responses = Some(responses),
                 lost => {
@@ -109,14 +131,20 @@ impl RemoteLeader {
 
     pub fn receive(&mut self, memory: &BytePool, message: LeaderMessage) {
         match message {
-            Ok(Some(RemoteFetchPart::Pass(answers))) => self.take(answers),
+            Ok(Some(RemoteFetchPart::Pass(answers))) => {
+                let woken = self.responses.as_ref().map(RemoteFetch::woken).unwrap_or_default();
+                self.parts.extend(woken.iter().skip(self.woken_count));
+                self.woken_count = woken.len();
+                self.take(answers);
+            }
             Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
             Ok(Some(RemoteFetchPart::Begins(bytes))) => match memory.try_take(bytes) {
                 Some(taken) => self.taken = taken,
                 // No memory for the new pass: keep the previous one and count the new bytes as ready. A leader ends its
                 // wait only with enough bytes, so the next round requests them again.
                 None => {
-                    let most = self.parts.iter().map(|(_, from)| from.max_bytes).sum();
+                    let woken = self.responses.as_ref().map(RemoteFetch::woken).unwrap_or_default();
+                    let most = self.parts.iter().chain(woken).map(|(_, from)| from.max_bytes).sum();
                     self.bytes_at_leader = bytes.max(most);
                     self.responses = None;
                 }
@@ -124,7 +152,7 @@ impl RemoteLeader {
             Ok(None) => self.responses = None,
             Err(LeaderLost) => self.mark_lost(),
         }
-        if self.answers.is_empty() && self.responses.is_none() {
+        if !self.has_answered && self.responses.is_none() {
             self.mark_lost();
         }
     }

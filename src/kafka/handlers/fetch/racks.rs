@@ -1,14 +1,11 @@
 //! Fetches of consumers with a rack (KIP-392). The leader names a copy in their rack, and that copy serves them.
-//!
-//! All other clients are served by leaders only, so they read their own writes.
 
 use crate::call::KafkaCall;
 use crate::partitions::LeaderLookup;
-use broker::{AccessError, DiskAccess, FetchFrom, Fetched, ReadLimit};
 use cluster::catalog::Topic;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use storage::ids::{PartitionId, RangeId};
+use storage::ids::RangeId;
 use tokio::time::{Instant, sleep_until};
 
 /// A member learns within this time that the process of another one has ended.
@@ -53,35 +50,9 @@ impl ClientRack {
         Self::new(call, rack)
     }
 
-    /// Whether this member serves a fetch although another one leads the partition.
-    pub fn is_served_by_follower(&self, call: &KafkaCall, id: PartitionId, from: &FetchFrom) -> bool {
-        matches!(self, Self::Near) && call.broker().local.follows(id, from)
-    }
-
     /// The broker that the leader sends the client to.
     pub fn preferred_replica(&self, topic: &Topic, index: u32) -> Option<i32> {
         let Self::Far(replicas) = self else { return None };
         replicas.get(&topic.partitions[index as usize]).copied()
-    }
-
-    /// Reads from this member's copy. A client that is sent elsewhere gets the offsets, but no records.
-    pub fn fetch(
-        &self,
-        call: &KafkaCall,
-        (topic, index): (&Topic, u32),
-        from: &FetchFrom,
-        mut limit: ReadLimit,
-        disk: DiskAccess,
-    ) -> Result<Option<Fetched>, AccessError> {
-        if self.preferred_replica(topic, index).is_some() {
-            (limit.max_bytes, limit.first_whole) = (0, false);
-        }
-        let local = &call.broker().local;
-        match (local.fetch(topic, index, from, limit, disk), self) {
-            (Err(AccessError::NotLeader), Self::Near) => {
-                local.fetch_followed(PartitionId { topic: topic.id, index }, from, limit, disk)
-            }
-            (fetched, _) => fetched,
-        }
     }
 }

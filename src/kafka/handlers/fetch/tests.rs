@@ -1,5 +1,7 @@
 //! Fetches over a socket to one member, of partitions that three members lead.
 
+mod sessions;
+
 use crate::handlers::groups::tests::Client;
 use crate::{KafkaConfig, KafkaServer};
 use auth::{Auth, AuthConfig};

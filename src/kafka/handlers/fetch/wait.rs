@@ -1,5 +1,5 @@
-//! Waits until a fetch has enough bytes. Each of its partitions is read by the member that leads it: here, or at
-//! another member. All leaders get their requests in parallel.
+//! Waits until a fetch has enough bytes. A partition is read from this member's copy if that is current, and otherwise at
+//! its leader. All leaders get their requests in parallel.
 //!
 //! ```text
 //!   read local partitions      --+
@@ -12,14 +12,16 @@
 //! leader's data is read. If too little is free, less is requested. No records are kept during a wait: they are read
 //! again at its end.
 
+use super::fetcher::{Fetcher, answer, failed, refusal};
 use super::leader::{RemoteLeader, next_of_any};
-use super::{FetchLimits, FetchPass, Fetcher, answer, failed, in_turn, refusal};
-use broker::{AccessError, Fetched, RemoteFetchRequest, Subscription};
+use super::{FetchLimits, FetchPass};
+use crate::fetch_sessions::ReadSource;
+use broker::{AccessError, CopyWatch, Fetched, RemoteFetchRequest, Subscription};
 use connections::BytePermit;
-use futures::future::{OptionFuture, join_all};
-use std::collections::BTreeMap;
+use futures::future::{OptionFuture, join, join_all};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage::ids::{NodeId, PartitionId};
+use storage::ids::{NodeId, PartitionId, RangeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -28,34 +30,41 @@ const DEADLINE_GRACE: Duration = Duration::from_millis(100);
 
 /// Reads until there are enough bytes, an error, or the deadline. Also returns the memory of the response.
 pub(super) async fn read(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> (FetchPass, BytePermit) {
-    let mut round = Round::begin(fetcher, bounds).await;
-    if round.wait(fetcher).await == WaitEnd::ReadAgain {
-        drop(round);
-        bounds.deadline = Instant::now();
-        round = Round::begin(fetcher, bounds).await;
+    loop {
+        let mut round = Round::begin(fetcher, bounds).await;
+        match round.wait(fetcher).await {
+            WaitEnd::Respond => return round.merge(fetcher, &bounds).await,
+            WaitEnd::ReadAgain => bounds.deadline = Instant::now(),
+            WaitEnd::Reroute => {}
+        }
     }
-    round.merge(fetcher, &bounds).await
 }
 
 /// One request to each leader, and the read of the other partitions.
 struct Round {
-    /// The leader of each partition; `None` for those answered locally, with or without a leader.
-    led_by: Vec<Option<NodeId>>,
     leaders: Vec<RemoteLeader>,
     local: FetchPass,
     /// With the share of the local partitions.
     bounds: FetchLimits,
     /// `None` if there is nothing to wait for.
     appends: Option<Subscription>,
+    idle_changes: Option<watch::Receiver<()>>,
+    /// The ranges that are read here as a follower.
+    followed: BTreeSet<RangeId>,
+    /// Makes their leaders report each commit at once.
+    _commits: Option<CopyWatch>,
+    /// A partition needs a request that this round has not sent.
+    must_reroute: bool,
     routes: watch::Receiver<u64>,
     rights: watch::Receiver<()>,
 }
 
-#[derive(PartialEq)]
 enum WaitEnd {
     Respond,
     /// The leaders have enough bytes together, or their records were released during the wait.
     ReadAgain,
+    /// A copy has failed, or an idle partition has woken with another route. Each does so at most once in a fetch.
+    Reroute,
 }
 
 impl Round {
@@ -63,16 +72,25 @@ impl Round {
     async fn begin(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> Self {
         let (call, max_bytes) = (fetcher.call, bounds.max_bytes);
         let (routes, rights) = (call.broker().routes().changed(), call.shared.watch.changes());
-        fetcher.look_up();
-        let led_by = led_by(fetcher);
-        let leaders = group(&led_by, fetcher);
-        let here = |place: usize| led_by[place].is_none();
-        let remote_count = led_by.iter().flatten().count();
-        bounds.max_bytes = share(max_bytes, led_by.len() - remote_count, led_by.len());
+        let idle_changes = fetcher.idle.subscribe();
+        fetcher.routes.clear();
+        fetcher.plan();
+        let leaders = group(fetcher);
+        let count = fetcher.routes.len() + fetcher.idle.routes().map(|(_, count)| count).sum::<usize>();
+        let remote_count: usize = leaders.iter().map(RemoteLeader::partition_count).sum();
+        bounds.max_bytes = share(max_bytes, count - remote_count, count);
 
         let may_wait = Instant::now() < bounds.deadline;
-        let appends = may_wait.then(|| call.broker().local.subscribe(&fetcher.partitions(here)));
-        let local = fetcher.read(&bounds, here).await;
+        let appends = may_wait.then(|| fetcher.subscribe());
+        let followed = fetcher.followed_ranges();
+        let commits = (may_wait && !followed.is_empty()).then(|| call.broker().copies.watch(&followed));
+        let behind = &followed - &fetcher.caught_up;
+        // Copies that must catch up are read afterwards. A read before that only sizes the leaders' requests.
+        let local = if behind.is_empty() || !leaders.is_empty() {
+            fetcher.read(&bounds).await
+        } else {
+            FetchPass::default()
+        };
         let missing = bounds.min_bytes.saturating_sub(local.available);
         let wait = if local.needs_reaction || missing == 0 {
             Duration::ZERO
@@ -85,27 +103,87 @@ impl Round {
             let request = RemoteFetchRequest {
                 wait,
                 min_bytes: missing,
-                max_bytes: share(left, leader.indexes.len(), remote_count),
+                max_bytes: share(left, leader.partition_count(), remote_count),
                 first_whole: bounds.first_whole,
                 parts: leader.parts.clone(),
             };
-            leader.request_now(call, request)
+            let session = match leader.idle_count {
+                0 => None,
+                _ => fetcher.idle.take_remote_changes(leader.node),
+            };
+            leader.request_now(call, request, session)
         });
-        Self {
-            leaders: join_all(fetches).await,
+        let catch_up = OptionFuture::from((!behind.is_empty()).then(|| call.broker().copies.catch_up(&behind)));
+        let (leaders, caught_up) = join(join_all(fetches), catch_up).await;
+        let mut round = Self {
+            leaders,
             appends: appends.filter(|_| !wait.is_zero()),
-            led_by,
+            idle_changes,
+            followed,
+            _commits: commits,
+            must_reroute: !local.failed_copies.is_empty(),
             local,
             bounds,
             routes,
             rights,
+        };
+        round.wake_remote(fetcher);
+        if let Some(caught_up) = caught_up {
+            fetcher.failed_copies.extend(behind.difference(&caught_up));
+            fetcher.caught_up.extend(caught_up);
+            round.read_local(fetcher).await;
+        }
+        round
+    }
+
+    /// Reads this member's copies again, with the idle partitions that have changed.
+    async fn read_local(&mut self, fetcher: &mut Fetcher<'_>) {
+        let known = fetcher.routes.len();
+        fetcher.plan();
+        let woken = &fetcher.routes[known..];
+        self.must_reroute |= woken.iter().flatten().any(|route| match route.source {
+            ReadSource::Leader => false,
+            ReadSource::Follower => !self.followed.contains(&route.range),
+            ReadSource::Remote(_) => true,
+        });
+        if self.must_reroute {
+            return;
+        }
+        if !woken.is_empty() && self.appends.is_some() {
+            self.appends = Some(fetcher.subscribe());
+        }
+        self.local = fetcher.read(&self.bounds).await;
+        self.must_reroute = !self.local.failed_copies.is_empty();
+    }
+
+    /// Wakes the idle partitions that leaders have answered for, and all those of a lost leader.
+    fn wake_remote(&mut self, fetcher: &mut Fetcher<'_>) {
+        for leader in &mut self.leaders {
+            if leader.is_lost && leader.idle_count > 0 {
+                let untracked = fetcher.idle.end_remote_session(leader.node);
+                fetcher.wake(untracked);
+                self.must_reroute = true;
+            } else if leader.parts.len() > leader.indexes.len() {
+                let woken = leader.parts[leader.indexes.len()..].iter().map(|(id, _)| *id);
+                for route in fetcher.wake(woken.collect()) {
+                    leader.indexes.push(fetcher.routes.len());
+                    fetcher.routes.push(Some(route));
+                    self.local.answers.push(Default::default());
+                }
+                // This member may have woken one of them meanwhile.
+                self.must_reroute |= leader.parts.len() != leader.indexes.len();
+            }
         }
     }
 
     async fn wait(&mut self, fetcher: &mut Fetcher<'_>) -> WaitEnd {
         let shared = &fetcher.call.shared;
         let mut is_over = self.appends.is_none();
-        while !is_over && !self.needs_reaction() && !self.has_enough(|leader| leader.received_bytes) {
+        while !is_over
+            && !self.must_reroute
+            && !self.needs_reaction()
+            && !self.has_enough(|leader| leader.received_bytes)
+        {
             if self.has_enough(|leader| leader.bytes_at_leader) {
                 return WaitEnd::ReadAgain;
             }
@@ -115,12 +193,18 @@ impl Round {
             }
             self.release_records();
             let mut must_reread = self.local.bytes > 0;
+            let has_other_leaders = !self.leaders.is_empty() || !self.followed.is_empty();
+            let idle_changes = self.idle_changes.as_mut();
             tokio::select! {
+                Some(Ok(())) = OptionFuture::from(idle_changes.map(|changes| changes.changed())) => must_reread = true,
                 _ = OptionFuture::from(self.appends.as_mut().map(|appends| appends.changed())) => must_reread = true,
                 (at, message) = next_of_any(&mut self.leaders) => {
                     self.leaders[at].receive(&fetcher.call.fetch_memory(), message);
                 }
-                _ = self.routes.changed(), if !self.leaders.is_empty() => self.mark_moved(&led_by(fetcher)),
+                _ = self.routes.changed(), if has_other_leaders => {
+                    self.mark_moved(fetcher);
+                    must_reread = true;
+                }
                 // A topic may be gone, or the right to read it.
                 Ok(()) = self.rights.changed() => {
                     fetcher.look_up();
@@ -130,10 +214,13 @@ impl Round {
                 () = sleep_until(until) => (must_reread, is_over) = (true, true),
                 () = shared.stopping.cancelled() => is_over = true,
             }
+            self.wake_remote(fetcher);
             if must_reread {
-                let led_by = &self.led_by;
-                self.local = fetcher.read(&self.bounds, |place| led_by[place].is_none()).await;
+                self.read_local(fetcher).await;
             }
+        }
+        if self.must_reroute {
+            return WaitEnd::Reroute;
         }
         if self.leaders.iter().any(|leader| leader.is_released) {
             return WaitEnd::ReadAgain;
@@ -161,9 +248,13 @@ impl Round {
     }
 
     /// Marks leaders as lost that no longer lead their partitions.
-    fn mark_moved(&mut self, led_by: &[Option<NodeId>]) {
+    fn mark_moved(&mut self, fetcher: &Fetcher<'_>) {
+        let led_by = |place: usize| {
+            let (topic, index) = fetcher.find(&fetcher.wants.partitions[place]).ok()?;
+            fetcher.call.remote_leader(topic, index)
+        };
         for leader in &mut self.leaders {
-            let has_moved = |place: &usize| led_by[*place].is_some_and(|node| node != leader.node);
+            let has_moved = |place: &usize| led_by(*place).is_some_and(|node| node != leader.node);
             if leader.indexes.iter().any(has_moved) {
                 leader.mark_lost();
             }
@@ -180,11 +271,10 @@ impl Round {
             held = held.absorb(leader.held);
             remote.extend(leader.indexes.into_iter().zip(leader.answers));
         }
-        let here = |place: usize| !remote.contains_key(&place);
-        let (local, own) = fetcher.reserve_memory(bounds, here, self.local).await;
+        let (local, own) = fetcher.reserve_memory(bounds, self.local).await;
         held = held.absorb(own);
         let mut pass = FetchPass::default();
-        for ((place, wanted), own) in in_turn(&fetcher.wants).enumerate().zip(local.answers) {
+        for ((place, wanted), own) in fetcher.wants.partitions.iter().enumerate().zip(local.answers) {
             let mut response = match (remote.remove(&place), fetcher.find(wanted)) {
                 (_, Err(error)) => refusal(wanted, error),
                 (None, Ok(_)) => own,
@@ -206,26 +296,24 @@ fn share(bytes: usize, some: usize, all: usize) -> usize {
     (bytes as u128 * some as u128 / all.max(1) as u128) as usize
 }
 
-fn led_by(fetcher: &Fetcher<'_>) -> Vec<Option<NodeId>> {
-    let remote_leader = |wanted| {
-        let (topic, index) = fetcher.find(wanted).ok()?;
-        let id = PartitionId { topic: topic.id, index };
-        let leader = fetcher.call.remote_leader(topic, index);
-        leader.filter(|_| !fetcher.rack.is_served_by_follower(fetcher.call, id, &wanted.from))
-    };
-    in_turn(&fetcher.wants).map(remote_leader).collect()
-}
-
-fn group(led_by: &[Option<NodeId>], fetcher: &Fetcher<'_>) -> Vec<RemoteLeader> {
+/// The leaders that must serve partitions of the fetch.
+fn group(fetcher: &Fetcher<'_>) -> Vec<RemoteLeader> {
     let mut leaders: BTreeMap<NodeId, RemoteLeader> = BTreeMap::new();
-    for ((place, wanted), node) in in_turn(&fetcher.wants).enumerate().zip(led_by) {
-        if let Some(node) = *node
+    for (place, wanted) in fetcher.wants.partitions.iter().enumerate() {
+        if let Some(ReadSource::Remote(node)) = fetcher.routes[place].map(|route| route.source)
             && let Ok((topic, index)) = fetcher.find(wanted)
         {
             let leader = leaders.entry(node).or_default();
             leader.node = node;
             leader.indexes.push(place);
             leader.parts.push((PartitionId { topic: topic.id, index }, wanted.from));
+        }
+    }
+    for (route, count) in fetcher.idle.routes() {
+        if let ReadSource::Remote(node) = route.source {
+            let leader = leaders.entry(node).or_default();
+            leader.node = node;
+            leader.idle_count += count;
         }
     }
     leaders.into_values().collect()

@@ -107,6 +107,18 @@ fn a_right_that_is_lost_counts_from_the_next_request_on() {
 }
 
 #[test]
+fn a_lost_right_reaches_an_idle_partition_of_a_session() {
+    let mut node = Node::start();
+    node.own("USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO revoked");
+    let mut wire = node.wire(Revoked);
+    let session = in_session(&mut wire, 0, 0, true).session_id;
+    assert!(in_session(&mut wire, session, 1, false).responses.is_empty());
+    node.own("USE NAMESPACE shop DATABASE orders; REVOKE read ON orders FROM revoked");
+    let refused = in_session(&mut wire, session, 2, false);
+    assert_eq!(refused.responses[0].partitions[0].error_code, 29);
+}
+
+#[test]
 fn a_fetch_that_waits_ends_with_the_right_to_it() {
     let mut node = Node::start();
     let mut owner = node.wire(Owner);

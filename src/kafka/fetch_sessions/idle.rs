@@ -1,0 +1,228 @@
+//! The idle partitions of a session: its client has read them to their ends. A fetch does not read them.
+//!
+//! | a partition wakes if | which is found by |
+//! |---|---|
+//! | its log start or end changes | a [`ChangeTracker`] here, or a [`RemoteSession`] at its leader |
+//! | its leader changes, or another copy must serve it | a check of one partition for each [`ReadRoute`] |
+//! | its topic changes, or the right to read it | a check of each topic, if the catalog or the caller has changed |
+//! | the client names it | [`IdlePartitions::find`] |
+
+use super::partitions::{PARTITION_BYTES, RequestedPartition, RequestedPartitions, TopicKey};
+use auth::Subject;
+use broker::{ChangeTracker, LocalReader, RemoteSession};
+use cluster::catalog::Topic;
+use partition_log::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
+use tokio::sync::watch;
+
+/// The copy that serves a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ReadSource {
+    /// This member leads the partition.
+    Leader,
+    /// This member follows the leader.
+    Follower,
+    /// The leader, which is another member.
+    Remote(NodeId),
+}
+
+/// Where a partition is read. It is usually the same for all partitions of a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReadRoute {
+    pub range: RangeId,
+    pub epoch: u64,
+    pub source: ReadSource,
+}
+
+struct IdleTopic {
+    key: TopicKey,
+    topic: Arc<Topic>,
+    /// The number of its idle partitions.
+    count: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct IdlePartitions {
+    partitions: BTreeMap<PartitionId, (RequestedPartition, ReadRoute)>,
+    /// No set is empty.
+    by_route: BTreeMap<ReadRoute, BTreeSet<PartitionId>>,
+    topics: BTreeMap<TopicId, IdleTopic>,
+    topic_ids: BTreeMap<TopicKey, TopicId>,
+    /// The catalog version and the caller for which `topics` were checked.
+    checked: Option<(u64, Subject)>,
+    tracker: Option<ChangeTracker>,
+    remote: BTreeMap<NodeId, RemoteSession>,
+    /// The memory of `topics`.
+    topic_bytes: usize,
+    /// The sum of the partitions' fetch limits.
+    max_bytes: usize,
+}
+
+impl IdlePartitions {
+    pub fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
+    /// The memory that the session needs for them.
+    pub(super) fn bytes(&self) -> usize {
+        self.topic_bytes + self.partitions.len() * PARTITION_BYTES
+    }
+
+    /// The most bytes that a fetch could return from them.
+    pub fn max_bytes(&self) -> usize {
+        self.max_bytes
+    }
+
+    /// Their routes, each with its number of partitions.
+    pub fn routes(&self) -> impl Iterator<Item = (ReadRoute, usize)> {
+        self.by_route.iter().map(|(route, ids)| (*route, ids.len()))
+    }
+
+    /// The id of a partition that the client names, if its topic has idle partitions.
+    pub(super) fn find(&self, key: &TopicKey, partition: i32) -> Option<PartitionId> {
+        Some(PartitionId {
+            topic: *self.topic_ids.get(key)?,
+            index: u32::try_from(partition).ok()?,
+        })
+    }
+
+    /// Adds a partition that was read to its end. Returns false if the session knows its topic by another name, or in
+    /// another version.
+    pub fn insert(
+        &mut self,
+        local: &Arc<LocalReader>,
+        (key, topic): (&TopicKey, &Arc<Topic>),
+        wanted: &RequestedPartition,
+        route: ReadRoute,
+    ) -> bool {
+        if self.topic_ids.get(key).is_some_and(|id| *id != topic.id) {
+            return false;
+        }
+        let known = self.topics.entry(topic.id).or_insert_with(|| {
+            self.topic_ids.insert(key.clone(), topic.id);
+            self.topic_bytes += key.bytes();
+            IdleTopic {
+                key: key.clone(),
+                topic: topic.clone(),
+                count: 0,
+            }
+        });
+        if known.key != *key || !Arc::ptr_eq(&known.topic, topic) {
+            return false;
+        }
+        known.count += 1;
+        let id = PartitionId::new(topic.id.0, wanted.partition as u32);
+        self.partitions.insert(id, (wanted.clone(), route));
+        self.by_route.entry(route).or_default().insert(id);
+        self.max_bytes += wanted.from.max_bytes;
+        let log_start = Offset(wanted.sent_log_start);
+        if let ReadSource::Remote(node) = route.source {
+            let session = self.remote.entry(node);
+            let session = session.or_insert_with(|| RemoteSession::new(rand::random()));
+            session.add(id, wanted.from, log_start);
+        } else {
+            let tracker = self.tracker.get_or_insert_with(|| ChangeTracker::new(local.clone()));
+            tracker.track(id, log_start..wanted.from.offset);
+        }
+        true
+    }
+
+    /// Moves those of the partitions that are idle to the end of `wants`, in order. Returns their last routes.
+    pub fn wake(&mut self, ids: Vec<PartitionId>, wants: &mut RequestedPartitions) -> Vec<ReadRoute> {
+        let mut woken = RequestedPartitions::default();
+        let mut routes = Vec::new();
+        for (key, mut wanted, route) in ids.into_iter().filter_map(|id| self.remove(id)) {
+            wanted.topic = woken.topics.len();
+            woken.topics.push(key);
+            woken.partitions.push(wanted);
+            routes.push(route);
+        }
+        wants.merge(woken);
+        routes
+    }
+
+    fn remove(&mut self, id: PartitionId) -> Option<(TopicKey, RequestedPartition, ReadRoute)> {
+        let (wanted, route) = self.partitions.remove(&id)?;
+        self.max_bytes -= wanted.from.max_bytes;
+        let same_route = self.by_route.get_mut(&route)?;
+        same_route.remove(&id);
+        if same_route.is_empty() {
+            self.by_route.remove(&route);
+        }
+        if let ReadSource::Remote(node) = route.source {
+            self.remote.entry(node).and_modify(|session| session.remove(id));
+        } else if let Some(tracker) = &self.tracker {
+            tracker.untrack(id);
+        }
+        let topic = self.topics.get_mut(&id.topic)?;
+        let key = topic.key.clone();
+        topic.count -= 1;
+        if topic.count == 0 {
+            self.topics.remove(&id.topic);
+            self.topic_ids.remove(&key);
+            self.topic_bytes -= key.bytes();
+        }
+        Some((key, wanted, route))
+    }
+
+    /// Signals that [`Self::with_changed_log`] has more. `None` if it never will.
+    pub fn subscribe(&self) -> Option<watch::Receiver<()>> {
+        self.tracker.as_ref().map(ChangeTracker::subscribe)
+    }
+
+    /// The partitions whose logs on this member may have changed.
+    pub fn with_changed_log(&self) -> Vec<PartitionId> {
+        self.tracker.as_ref().map(ChangeTracker::changed).unwrap_or_default()
+    }
+
+    /// The partitions of each route that `route_of` no longer returns for the first of them.
+    pub fn with_changed_route(
+        &self,
+        route_of: impl Fn(&Topic, u32, &RequestedPartition) -> Option<ReadRoute>,
+    ) -> Vec<PartitionId> {
+        let current = |id: &PartitionId| route_of(&self.topics[&id.topic].topic, id.index, &self.partitions[id].0);
+        let mut changed = Vec::new();
+        for (route, ids) in &self.by_route {
+            if ids.first().and_then(current) != Some(*route) {
+                changed.extend(ids);
+            }
+        }
+        changed
+    }
+
+    /// The partitions of the topics that `resolve` no longer returns, for this catalog version and caller.
+    pub fn with_changed_topic<'s>(
+        &mut self,
+        version: u64,
+        caller: &Subject,
+        resolve: impl Fn(&TopicKey) -> Option<&'s Arc<Topic>>,
+    ) -> Vec<PartitionId> {
+        let mut changed = Vec::new();
+        if matches!(&self.checked, Some((at, subject)) if *at == version && subject == caller) {
+            return changed;
+        }
+        self.checked = Some((version, caller.clone()));
+        for (id, known) in &self.topics {
+            if resolve(&known.key).is_none_or(|topic| !Arc::ptr_eq(topic, &known.topic)) {
+                let all = PartitionId::new(id.0, 0)..=PartitionId::new(id.0, u32::MAX);
+                changed.extend(self.partitions.range(all).map(|(id, _)| *id));
+            }
+        }
+        changed
+    }
+
+    /// The changes for the next fetch at `node`.
+    pub fn take_remote_changes(&mut self, node: NodeId) -> Option<RemoteSession> {
+        self.remote.get_mut(&node).map(RemoteSession::take_changes)
+    }
+
+    /// Gives up the session at `node`. The caller must wake the returned partitions.
+    pub fn end_remote_session(&mut self, node: NodeId) -> Vec<PartitionId> {
+        self.remote.remove(&node);
+        let routes = self.by_route.iter();
+        let there = routes.filter(|(route, _)| route.source == ReadSource::Remote(node));
+        there.flat_map(|(_, ids)| ids).copied().collect()
+    }
+}

@@ -1,0 +1,280 @@
+//! Decides which copy serves each partition of a fetch, and reads this member's copies.
+
+use super::racks::ClientRack;
+use super::{FetchLimits, FetchPass, SCARCE_MEMORY_LIMIT};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::fetch_response::PartitionAnswer;
+use crate::fetch_sessions::{IdlePartitions, ReadRoute, ReadSource, RequestedPartition, RequestedPartitions, TopicKey};
+use crate::{errors, partitions};
+use auth::Action;
+use broker::{AccessError, FetchFrom, Fetched, ReadLimit, ReadPass, Subscription};
+use cluster::catalog::Topic;
+use connections::BytePermit;
+use kafka_protocol::ResponseError;
+use partition_log::ReadError;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage::ids::{PartitionId, RangeId};
+
+/// The state of one fetch. The place of a partition is its index in `wants`, in `routes` and in a pass.
+pub(super) struct Fetcher<'c> {
+    pub call: &'c KafkaCall,
+    pub wants: RequestedPartitions,
+    /// The other partitions of the session.
+    pub idle: IdlePartitions,
+    pub rack: ClientRack,
+    /// The version at which `topics` were resolved.
+    catalog_version: u64,
+    pub topics: Vec<Result<Arc<Topic>, ResponseError>>,
+    /// `None`: the partition gets an error.
+    pub routes: Vec<Option<ReadRoute>>,
+    /// The followed ranges whose copies have all that was acknowledged before this fetch.
+    pub caught_up: BTreeSet<RangeId>,
+    /// The followed ranges whose copies have failed this fetch. Their leaders serve it.
+    pub failed_copies: BTreeSet<RangeId>,
+}
+
+impl<'c> Fetcher<'c> {
+    pub fn new(call: &'c KafkaCall, wants: RequestedPartitions, idle: IdlePartitions, rack: &str) -> Self {
+        Self {
+            call,
+            wants,
+            idle,
+            rack: ClientRack::new(call, rack),
+            catalog_version: 0,
+            topics: Vec::new(),
+            routes: Vec::new(),
+            caught_up: BTreeSet::new(),
+            failed_copies: BTreeSet::new(),
+        }
+    }
+
+    /// Resolves and authorizes new topics, or all if the catalog has changed. So a revoked right takes effect during a wait.
+    pub fn look_up(&mut self) {
+        let state = self.call.view();
+        if self.catalog_version != state.version() {
+            self.catalog_version = state.version();
+            self.topics.clear();
+        }
+        let new = &self.wants.topics[self.topics.len()..];
+        if !new.is_empty() {
+            let access = Access::new(self.call, &state);
+            let resolve = |key: &TopicKey| access.topic_of(Action::Read, &key.name, key.id).cloned();
+            self.topics.extend(new.iter().map(resolve));
+        }
+    }
+
+    /// Wakes the idle partitions that have changed, and finds routes for the places that have none yet.
+    pub fn plan(&mut self) {
+        self.wake_changed();
+        self.look_up();
+        for wanted in &self.wants.partitions[self.routes.len()..] {
+            let route = self
+                .find(wanted)
+                .ok()
+                .and_then(|(topic, index)| self.route(topic, index, &wanted.from));
+            self.routes.push(route);
+        }
+    }
+
+    /// Where a partition can be read now. `None` if it has no leader, or the client must turn to the leader itself.
+    pub fn route(&self, topic: &Topic, index: u32, from: &FetchFrom) -> Option<ReadRoute> {
+        let broker = self.call.broker();
+        let range = *topic.partitions.get(index as usize)?;
+        if let Some(epoch) = broker.ranges.led_term(topic, index) {
+            let source = ReadSource::Leader;
+            return Some(ReadRoute { range, epoch, source });
+        }
+        let epoch = broker.routes().table().range(range)?.epoch;
+        let leader = self.call.remote_leader(topic, index);
+        let may_serve = leader.is_some() || matches!(self.rack, ClientRack::Near);
+        let id = PartitionId { topic: topic.id, index };
+        let source = if may_serve && !self.failed_copies.contains(&range) && broker.local.follows(id, from) {
+            ReadSource::Follower
+        } else {
+            ReadSource::Remote(leader?)
+        };
+        Some(ReadRoute { range, epoch, source })
+    }
+
+    /// The ranges that this member serves as a follower, with those of idle partitions.
+    pub fn followed_ranges(&self) -> BTreeSet<RangeId> {
+        let idle = self.idle.routes().map(|(route, _)| route);
+        let routes = self.routes.iter().flatten().copied().chain(idle);
+        routes
+            .filter(|route| route.source == ReadSource::Follower)
+            .map(|route| route.range)
+            .collect()
+    }
+
+    /// Reads all partitions. A redirect to the client's rack counts only if it still holds after a pause.
+    pub async fn read_first(&mut self, bounds: &FetchLimits, rack: &str) -> FetchPass {
+        self.plan();
+        let pass = self.read(bounds).await;
+        if pass.answers.iter().all(|answer| answer.preferred_replica.is_none()) {
+            return pass;
+        }
+        drop(pass);
+        self.rack = ClientRack::after_pause(self.call, rack, bounds.deadline).await;
+        self.routes.clear();
+        self.plan();
+        self.read(bounds).await
+    }
+
+    /// The topic and index of a partition, if it exists.
+    pub fn find(&self, wanted: &RequestedPartition) -> Result<(&Arc<Topic>, u32), ResponseError> {
+        let topic = self.topics[wanted.topic].as_ref().map_err(|e| *e)?;
+        Ok((topic, partitions::index(topic, wanted.partition)?))
+    }
+
+    /// Subscribes to the partitions that are read here, except for the idle ones.
+    pub fn subscribe(&self) -> Subscription {
+        let mut ids = Vec::new();
+        for (wanted, route) in self.wants.partitions.iter().zip(&self.routes) {
+            if !is_remote(*route)
+                && let Ok((topic, index)) = self.find(wanted)
+            {
+                ids.push(PartitionId { topic: topic.id, index });
+            }
+        }
+        self.call.broker().local.subscribe(&ids)
+    }
+
+    /// Reads this member's copies and leaves the remote places empty. The first batch is returned whatever its size;
+    /// the rest stays within the limits. Waits for the disk on another thread.
+    pub async fn read(&mut self, bounds: &FetchLimits) -> FetchPass {
+        let limit = ReadLimit {
+            max_bytes: bounds.max_bytes,
+            first_whole: bounds.first_whole,
+        };
+        let local = &self.call.broker().local;
+        local.read_pass(limit, |reads| self.pass(reads)).await
+    }
+
+    /// Reserves response memory for a pass that [`Self::read`] returned for the same arguments. If too little is free,
+    /// reads a small pass instead, which may exceed the memory.
+    pub async fn reserve_memory(&mut self, bounds: &FetchLimits, pass: FetchPass) -> (FetchPass, BytePermit) {
+        let memory = self.call.fetch_memory();
+        if let Some(held) = memory.try_take(pass.in_memory()) {
+            return (pass, held);
+        }
+        drop(pass);
+        let scarce = FetchLimits {
+            max_bytes: SCARCE_MEMORY_LIMIT.min(bounds.max_bytes),
+            ..*bounds
+        };
+        // If the next batch of a partition does not fit, partitions that were not read before get their turn. They may
+        // be cold.
+        let pass = self.read(&scarce).await;
+        let held = memory.try_take(pass.in_memory()).unwrap_or_default();
+        (pass, held)
+    }
+
+    fn pass(&mut self, reads: &mut ReadPass) -> FetchPass {
+        self.look_up();
+        let mut pass = FetchPass {
+            needs_leader: self.idle.routes().any(|(route, _)| route.source != ReadSource::Leader),
+            ..FetchPass::default()
+        };
+        pass.answers.reserve_exact(self.wants.partitions.len());
+        for (wanted, route) in self.wants.partitions.iter().zip(&self.routes) {
+            let answer = self.read_partition(wanted, *route, reads, &mut pass);
+            pass.add(answer);
+        }
+        self.failed_copies.extend(&pass.failed_copies);
+        pass
+    }
+
+    fn read_partition(
+        &self,
+        wanted: &RequestedPartition,
+        route: Option<ReadRoute>,
+        reads: &mut ReadPass,
+        pass: &mut FetchPass,
+    ) -> PartitionAnswer {
+        let (topic, index) = match self.find(wanted) {
+            Ok(found) => found,
+            Err(error) => return refusal(wanted, error),
+        };
+        if is_remote(route) {
+            pass.needs_leader = true;
+            return PartitionAnswer::default();
+        }
+        let broker = self.call.broker();
+        let partition = PartitionId { topic: topic.id, index };
+        let followed = route
+            .filter(|route| route.source == ReadSource::Follower)
+            .map(|route| route.range);
+        let preferred_replica = self.rack.preferred_replica(topic, index);
+        let fetch = |mut limit: ReadLimit, disk| {
+            // A client that is sent elsewhere gets the offsets, but no records.
+            if preferred_replica.is_some() {
+                (limit.max_bytes, limit.first_whole) = (0, false);
+            }
+            let Some(range) = followed else {
+                return broker.local.fetch(topic, index, &wanted.from, limit, disk);
+            };
+            // A split may have moved the partition to a range that has not caught up.
+            if self.failed_copies.contains(&range) || topic.partitions[index as usize] != range {
+                return Err(AccessError::NotLeader);
+            }
+            broker.local.fetch_followed(partition, &wanted.from, limit, disk)
+        };
+        match reads.read(partition, &wanted.from, fetch) {
+            Ok(Some(fetched)) => {
+                if followed.is_some_and(|range| !self.caught_up.contains(&range)) {
+                    pass.needs_leader |= !broker.copies.is_backlog(partition, &fetched);
+                }
+                pass.available += fetched.available(wanted.from.max_bytes);
+                PartitionAnswer {
+                    preferred_replica: preferred_replica.filter(|_| fetched.diverging.is_none()),
+                    local: Some(partition),
+                    ..answer(wanted, fetched)
+                }
+            }
+            Ok(None) => PartitionAnswer::default(),
+            Err(error) => {
+                pass.failed_copies.extend(followed);
+                pass.needs_leader |= followed.is_some();
+                refusal(wanted, failed(topic, index, &error))
+            }
+        }
+    }
+}
+
+fn is_remote(route: Option<ReadRoute>) -> bool {
+    route.is_some_and(|route| matches!(route.source, ReadSource::Remote(_)))
+}
+
+pub(super) fn answer(wanted: &RequestedPartition, fetched: Fetched) -> PartitionAnswer {
+    PartitionAnswer {
+        topic: wanted.topic,
+        partition: wanted.partition,
+        high_watermark: fetched.offsets.high_watermark.0,
+        log_start: fetched.offsets.log_start.0,
+        diverging: fetched.diverging.map(|(epoch, end)| (epoch, end.0)),
+        bytes: fetched.slice.bytes,
+        pieces: fetched.slice.pieces,
+        ..Default::default()
+    }
+}
+
+pub(super) fn refusal(wanted: &RequestedPartition, error: ResponseError) -> PartitionAnswer {
+    PartitionAnswer {
+        topic: wanted.topic,
+        partition: wanted.partition,
+        error: Some(error),
+        high_watermark: -1,
+        log_start: -1,
+        ..Default::default()
+    }
+}
+
+pub(super) fn failed(topic: &Topic, index: u32, error: &AccessError) -> ResponseError {
+    if let AccessError::Read(error @ ReadError::Storage { .. }) = error {
+        // The log reports each damage once.
+        tracing::debug!(topic = topic.full_name(), partition = index, %error, "can't read a partition");
+    }
+    errors::access(error)
+}

@@ -1,0 +1,85 @@
+//! The steps of a fetch in a session: it wakes the idle partitions that have changed, and lets others become idle.
+
+use super::fetcher::Fetcher;
+use crate::access::Access;
+use crate::fetch_response::PartitionAnswer;
+use crate::fetch_sessions::{ReadRoute, RequestedPartitions, TopicKey};
+use auth::Action;
+use storage::ids::PartitionId;
+
+impl Fetcher<'_> {
+    /// Wakes the idle partitions whose responses may have changed. They have no routes yet.
+    pub fn wake_changed(&mut self) {
+        if self.idle.is_empty() {
+            return;
+        }
+        let state = self.call.view();
+        let access = Access::new(self.call, &state);
+        let resolve = |key: &TopicKey| access.topic_of(Action::Read, &key.name, key.id).ok();
+        let mut changed = self
+            .idle
+            .with_changed_topic(state.version(), &self.call.subject, resolve);
+        changed.extend(self.idle.with_changed_route(|topic, index, wanted| {
+            match self.rack.preferred_replica(topic, index) {
+                Some(_) => None,
+                None => self.route(topic, index, &wanted.from),
+            }
+        }));
+        changed.extend(self.idle.with_changed_log());
+        self.wake(changed);
+    }
+
+    /// Adds idle partitions to the end of the pass. Returns the routes that they had.
+    pub fn wake(&mut self, ids: Vec<PartitionId>) -> Vec<ReadRoute> {
+        let routes = self.idle.wake(ids, &mut self.wants);
+        self.look_up();
+        routes
+    }
+
+    /// Records what the client receives, and lets the partitions without news become idle. Returns the others, beginning
+    /// with the place `first`. With `changed_only`, removes the answers that the client knows.
+    pub fn record_sent(
+        &mut self,
+        answers: &mut Vec<PartitionAnswer>,
+        changed_only: bool,
+        first: usize,
+    ) -> RequestedPartitions {
+        let (mut early, mut late) = (Vec::new(), Vec::new());
+        let partitions = std::mem::take(&mut self.wants.partitions).into_iter();
+        for (place, (mut wanted, answer)) in partitions.zip(std::mem::take(answers)).enumerate() {
+            let has_content = answer.bytes > 0 || answer.needs_reaction();
+            let has_new_offsets =
+                answer.high_watermark != wanted.sent_high_watermark || answer.log_start != wanted.sent_log_start;
+            let is_at_end = !has_content && answer.high_watermark == wanted.from.offset.0;
+            // An error is recorded as -1, so that its end counts as a change.
+            wanted.sent_high_watermark = answer.high_watermark;
+            wanted.sent_log_start = answer.log_start;
+            if has_content || has_new_offsets || !changed_only {
+                answers.push(answer);
+            }
+            let key = &self.wants.topics[wanted.topic];
+            if is_at_end
+                && let (Ok(topic), Some(route)) = (&self.topics[wanted.topic], self.routes[place])
+                && topic.partitions.get(wanted.partition as usize) == Some(&route.range)
+                && self
+                    .idle
+                    .insert(&self.call.broker().local, (key, topic), &wanted, route)
+            {
+                continue;
+            }
+            if place < first {
+                late.push(wanted);
+            } else {
+                early.push(wanted);
+            }
+        }
+        early.append(&mut late);
+        // A merge leaves out the topics without partitions.
+        let mut active = RequestedPartitions::default();
+        active.merge(RequestedPartitions {
+            topics: self.wants.topics.clone(),
+            partitions: early,
+        });
+        active
+    }
+}
