@@ -22,7 +22,7 @@ pub enum OffsetQuery {
     Earliest,
     /// The first record at or after a timestamp.
     ByTimestamp(i64),
-    /// The record with the largest timestamp.
+    /// The record with the largest timestamp. As in Kafka, it may be a deleted record of the first batch.
     MaxTimestamp,
     /// The largest epoch not above this one, and the first offset after it (KIP-320).
     EpochEnd(i32),
@@ -142,15 +142,7 @@ impl LocalReader {
                 Some(offset) => find(log, offset, timestamp)?,
                 None => None,
             },
-            (OffsetQuery::MaxTimestamp, Some(log)) => {
-                if let Some(offset) = log.batch_with_max_timestamp()?
-                    && let Some((header, _)) = read_batch(log, offset)?
-                {
-                    find(log, offset, header.max_timestamp)?
-                } else {
-                    None
-                }
-            }
+            (OffsetQuery::MaxTimestamp, Some(log)) => find_max_timestamp(log)?,
             (OffsetQuery::AppendTime(offset), Some(_)) => {
                 let offset = offset.min(offsets.high_watermark - 1).max(offsets.log_start);
                 let append_ms = self.append_ms(topic, *index, offset)?;
@@ -171,6 +163,29 @@ impl LocalReader {
         };
         Ok(OffsetQueryResult { offsets, found })
     }
+}
+
+/// Finds the record with the largest timestamp. Within its batch, a record that is not deleted comes first.
+fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadError> {
+    let Some(offset) = log.batch_with_max_timestamp()? else {
+        return Ok(None);
+    };
+    let Some((header, batch)) = read_batch(log, offset)? else {
+        return Ok(None);
+    };
+    let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
+    for from in [log.log_start(), header.base_offset] {
+        let found = find_by_timestamp(&batch, from, header.max_timestamp, limit);
+        if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {
+            return Ok(Some(OffsetMatch {
+                offset,
+                timestamp: Some(timestamp),
+                leader_epoch: Some(header.leader_epoch),
+            }));
+        }
+    }
+    // The batch has no such record if it is a filler.
+    find(log, offset, header.max_timestamp)
 }
 
 /// Finds the first record at or after `timestamp` in the batches from `offset` on. Decompresses up to a limit.

@@ -15,6 +15,7 @@ pub const SCENARIOS: &[Scenario] = &[
     scenario("leader_epochs", leader_epochs),
     scenario("delete_records", delete_records),
     scenario("delete_records_within", within),
+    scenario("delete_records_greatest_time", greatest_deleted),
 ];
 
 /// Records at 2, 4, 6 and 8 seconds in the first partition, none in the second.
@@ -292,5 +293,28 @@ fn within(s: &mut Session) -> Result<()> {
         &list_offsets(&name, &[(0, base)]),
     )?;
     s.call("fetch from 5", 12, &fetch(&topic, 0, 5))?;
+    Ok(())
+}
+
+/// The record with the largest timestamp is deleted, but not the rest of its batch.
+fn greatest_deleted(s: &mut Session) -> Result<()> {
+    let name = s.topic("t", 1)?;
+    let topic = Topic {
+        id: s.topic_id(&name)?,
+        name: name.clone(),
+    };
+    let mut first = Batch::of(s.time(), &["a", "b", "c", "d"]);
+    first.records[1].timestamp_delta = 9_000;
+    for batch in [first, Batch::of(s.time() + 1_000, &["e", "f"])] {
+        s.quiet(9, &produce(&topic, 0, batch.encode()?))?;
+    }
+    for start in [1, 2] {
+        s.call(format!("up to {start}"), 2, &delete(&name, &[(0, start)]))?;
+        s.call(
+            format!("the greatest from {start} on"),
+            7,
+            &list_offsets(&name, &[(0, -3)]),
+        )?;
+    }
     Ok(())
 }
