@@ -23,6 +23,7 @@ pub(crate) mod leadership;
 mod links;
 mod membership;
 mod node_status;
+mod padding;
 mod probe;
 pub mod proto;
 mod relay;

@@ -266,7 +266,8 @@ impl Peers {
 
     fn along(&self, route: CallRoute, class: Class) -> Result<RoutedConnection, PeerError> {
         let connection = self.kept_connection(route.path[0], route.class)?;
-        Ok(RoutedConnection::along(connection, route, class))
+        let padding = self.links().padding(route.path[0]);
+        Ok(RoutedConnection::along(connection, route, class, padding))
     }
 
     fn with_identity(&self, connection: RoutedConnection, to: Option<NodeId>) -> PeerChannel {

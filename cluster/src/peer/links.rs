@@ -7,6 +7,7 @@
 //! Calls end when their path is given up. No caller waits for the timeouts of TCP.
 
 use super::Class;
+use super::padding::Padding;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::NodeId;
@@ -59,6 +60,7 @@ struct Link {
     /// Ends all calls on this link.
     calls: CancellationToken,
     detour: Option<Detour>,
+    padding: Padding,
 }
 
 struct Detour {
@@ -113,6 +115,11 @@ impl LinkTable {
             },
             ended: link.calls.clone(),
         })
+    }
+
+    /// The padding of the probes between this node and a member.
+    pub fn padding(&mut self, node: NodeId) -> Padding {
+        self.links.entry(node).or_default().padding.clone()
     }
 
     /// The paths that this node offers to others.

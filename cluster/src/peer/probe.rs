@@ -1,15 +1,17 @@
 //! Probes the links to all other members, and answers their probes.
 
 use super::links::{LinkState, Path};
+use super::padding::FULL;
 use super::proto::links_client::LinksClient;
 use super::proto::links_server::{Links, LinksServer};
 use super::proto::{self, ProbeReply, ProbeRequest, node_bytes, node_id};
 use super::relay::Relay;
-use super::{Class, PeerChannel, PeerError, PeerServer, Peers};
+use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::select_ok;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 use storage::clock::next_tick;
 use storage::ids::NodeId;
@@ -28,8 +30,8 @@ const SETTLING_TIME: Duration = Duration::from_secs(3);
 const DOWN_AFTER: Duration = Duration::from_secs(2);
 /// Interval between the probes of the connections other than the urgent one.
 const CONNECTION_INTERVAL: Duration = Duration::from_secs(2);
-/// Fills a jumbo frame.
-static PADDING: [u8; 9000] = [0; 9000];
+/// A probe that takes longer may be stuck behind a large packet that the link drops.
+const SLOW_AFTER: Duration = Duration::from_millis(500);
 
 impl Peers {
     /// Registers the services that answer probes and relay calls.
@@ -74,9 +76,15 @@ impl Peers {
         let mut settled_at = Instant::now();
         let mut failing_since = None;
         let mut was_down = false;
-        loop {
+        for number in 0_u64.. {
             let began = Instant::now();
-            let answer = timeout(DOWN_AFTER, self.probe_link(node, was_down)).await;
+            // Only a probe of full size proves that a link works again.
+            let padding = if failing_since.is_some() || began < settled_at {
+                &FULL[..]
+            } else {
+                self.links().padding(node).of_probe(number)
+            };
+            let answer = timeout(DOWN_AFTER, self.probe_link(node, padding, was_down)).await;
             match answer.unwrap_or_else(|_| Err(PeerError::Unreachable("no answer in time".into()))) {
                 Ok(state) => {
                     failing_since = None;
@@ -102,13 +110,13 @@ impl Peers {
     }
 
     /// A link that is down is tried on the open connection and on a new one, because either kind alone may fail.
-    async fn probe_link(&self, node: NodeId, is_down: bool) -> Result<LinkState, PeerError> {
-        let open = self.probe(node, Class::Urgent, &PADDING);
+    async fn probe_link(&self, node: NodeId, padding: &'static [u8], is_down: bool) -> Result<LinkState, PeerError> {
+        let open = self.probe(node, Class::Urgent, padding);
         if !is_down {
             return open.await;
         }
         let new = async {
-            let state = send_probe(self.connection(&self.address(node)?, Some(node))?, &PADDING).await?;
+            let state = send_probe(self.connection(&self.address(node)?, Some(node))?, padding).await?;
             self.disconnect(node);
             Ok(state)
         };
@@ -135,7 +143,16 @@ impl Peers {
     }
 
     async fn probe(&self, node: NodeId, class: Class, padding: &'static [u8]) -> Result<LinkState, PeerError> {
-        send_probe(self.direct_channel(node, class)?, padding).await
+        let mut probe = pin!(send_probe(self.direct_channel(node, class)?, padding));
+        loop {
+            let answer = timeout(SLOW_AFTER, &mut probe).await;
+            if !matches!(answer, Ok(Ok(_))) {
+                self.links().padding(node).enlarge();
+            }
+            if let Ok(answer) = answer {
+                return answer;
+            }
+        }
     }
 }
 
@@ -157,8 +174,12 @@ impl Links for Peers {
         let encode = |path: Path| proto::Path {
             nodes: path.into_iter().map(node_bytes).collect(),
         };
+        let caller = request.extensions().get::<CallingNode>();
+        let padding = caller
+            .map(|CallingNode(node)| self.links().padding(*node))
+            .unwrap_or_default();
         Ok(Response::new(ProbeReply {
-            padding: request.into_inner().padding,
+            padding: Bytes::from_static(padding.of_reply(&request.get_ref().padding)),
             paths: self.links().paths().into_iter().map(encode).collect(),
         }))
     }

@@ -6,6 +6,7 @@
 use super::caller_check::TO_KEY;
 use super::dial::Connection;
 use super::links::CallRoute;
+use super::padding::Padding;
 use super::{Class, Peers};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, poll_fn};
@@ -27,6 +28,8 @@ pub(crate) struct RoutedConnection {
     /// Names the rest of the path; empty for a direct call.
     prefix: String,
     ended: CancellationToken,
+    /// `None` for urgent calls. They share their connection with the probes, so a lost packet stops those, too.
+    padding: Option<Padding>,
 }
 
 impl RoutedConnection {
@@ -36,16 +39,18 @@ impl RoutedConnection {
             connection,
             prefix: String::new(),
             ended: CancellationToken::new(),
+            padding: None,
         }
     }
 
     /// `class`: the connections that the relays use.
-    pub(super) fn along(connection: Connection, route: CallRoute, class: Class) -> Self {
+    pub(super) fn along(connection: Connection, route: CallRoute, class: Class, padding: Padding) -> Self {
         let hop = |node| format!("/{}/{class}/{node}", Relay::NAME);
         Self {
             connection,
             prefix: route.path[1..].iter().map(hop).collect(),
             ended: route.ended,
+            padding: (class != Class::Urgent).then_some(padding),
         }
     }
 
@@ -53,11 +58,17 @@ impl RoutedConnection {
         if !self.prefix.is_empty() {
             *request.uri_mut() = format!("{}{}", self.prefix, request.uri().path()).parse()?;
         }
+        if let Some(padding) = &self.padding {
+            request = request.map(|body| padding.observe(body));
+        }
         let call = async {
             poll_fn(|cx| self.connection.poll_ready(cx)).await?;
             self.connection.call(request).await
         };
-        let response = self.ended.run_until_cancelled(call).await.ok_or_else(path_ended)??;
+        let mut response = self.ended.run_until_cancelled(call).await.ok_or_else(path_ended)??;
+        if let Some(padding) = &self.padding {
+            response = response.map(|body| padding.observe(body));
+        }
         let ended = Box::pin(self.ended.cancelled_owned());
         Ok(response.map(|body| Body::new(RoutedBody { body, ended })))
     }

@@ -1,5 +1,6 @@
 //! Real clients on a network that is half broken. With `--nocapture`, the tests print how long they waited.
 
+mod idle;
 mod network;
 mod patterns;
 mod pauses;

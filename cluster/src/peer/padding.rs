@@ -1,0 +1,135 @@
+//! Decides how large the probes of a link are.
+//!
+//! A link may drop only large packets. Probes of full size find that, but they would be nine tenths of an idle store's
+//! traffic. So probes have full size only while large packets are needed, or may have been lost.
+
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use parking_lot::Mutex;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::body::Body;
+
+/// This padding fills a jumbo frame.
+pub(super) static FULL: [u8; 9000] = [0; 9000];
+/// This many bytes fill an ordinary Ethernet frame.
+const ETHERNET_BYTES: usize = 1500;
+/// On a quiet link, one in so many probes fills an Ethernet frame, and one in so many has full size.
+const ETHERNET_EVERY: u64 = 3;
+const FULL_EVERY: u64 = 120;
+/// Messages below this size fit into the packets of any link.
+const LARGE_BYTES: usize = 1000;
+/// Probes keep their full size for this long after the last reason.
+const FULL_FOR: Duration = Duration::from_secs(3);
+
+/// The padding of one link's probes. Cheap to clone; all clones share their state.
+#[derive(Clone, Default)]
+pub(super) struct Padding {
+    full_until: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Padding {
+    /// Gives the probes of the next seconds their full size.
+    pub fn enlarge(&self) {
+        *self.full_until.lock() = Some(Instant::now() + FULL_FOR);
+    }
+
+    fn is_enlarged(&self) -> bool {
+        self.full_until.lock().is_some_and(|end| Instant::now() < end)
+    }
+
+    /// The padding of this node's probe with this number.
+    pub fn of_probe(&self, number: u64) -> &'static [u8] {
+        if self.is_enlarged() || number.is_multiple_of(FULL_EVERY) {
+            &FULL
+        } else if number.is_multiple_of(ETHERNET_EVERY) {
+            &FULL[..ETHERNET_BYTES]
+        } else {
+            // Only the probes of single connections have no padding at all.
+            &FULL[..1]
+        }
+    }
+
+    /// The padding of the reply to the other member's probe. That member can't see what is lost on the way to it, so
+    /// this node's reasons count, too.
+    pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {
+        if probe.len() >= FULL.len() || (!probe.is_empty() && self.is_enlarged()) {
+            &FULL
+        } else {
+            &[]
+        }
+    }
+
+    /// Wraps the body of a call, so that its large messages enlarge the probes.
+    pub fn observe(&self, body: Body) -> Body {
+        let padding = self.clone();
+        Body::new(ObservedBody { body, padding })
+    }
+}
+
+struct ObservedBody {
+    body: Body,
+    padding: Padding,
+}
+
+impl http_body::Body for ObservedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(frame))) = &polled
+            && frame.data_ref().is_some_and(|data| data.len() >= LARGE_BYTES)
+        {
+            self.padding.enlarge();
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http_body::Body as _;
+
+    async fn send(padding: &Padding, bytes: usize) {
+        let mut body = padding.observe(Body::new("x".repeat(bytes)));
+        let frame = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
+        assert_eq!(frame.unwrap().unwrap().into_data().unwrap().len(), bytes);
+    }
+
+    #[test]
+    fn a_quiet_link_is_tested_with_large_packets_at_a_small_cost() {
+        let padding = Padding::default();
+        let probes: Vec<_> = (1..=600).map(|number| padding.of_probe(number)).collect();
+        let has = |probes: &[&[u8]], bytes| probes.iter().any(|probe| probe.len() >= bytes);
+        assert!(probes.windows(3).all(|probes| has(probes, 1500)));
+        assert!(probes.windows(120).all(|probes| has(probes, 9000)));
+        let sizes = probes.iter().map(|probe| probe.len() + padding.of_reply(probe).len());
+        assert!(sizes.sum::<usize>() / probes.len() < 700);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_messages_enlarge_probes_and_replies_for_a_while() {
+        let padding = Padding::default();
+        let sizes = || [padding.of_probe(1), padding.of_reply(&[0]), padding.of_reply(&[])].map(<[u8]>::len);
+        send(&padding, 300).await;
+        assert_eq!(sizes(), [1, 0, 0]);
+        send(&padding, 1200).await;
+        assert_eq!(sizes(), [9000, 9000, 0]);
+        tokio::time::advance(FULL_FOR).await;
+        assert_eq!(sizes(), [1, 0, 0]);
+    }
+}

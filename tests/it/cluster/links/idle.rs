@@ -1,0 +1,44 @@
+//! The links of a store without clients.
+
+use super::network::ALL;
+use harness::cluster::Cluster;
+use harness::firewall::{Firewall, Loss};
+use harness::wait::eventually;
+use std::time::{Duration, Instant};
+
+/// The bytes of all packets in this thread's network, with their headers.
+fn network_bytes() -> f64 {
+    let devices = std::fs::read_to_string("/proc/thread-self/net/dev").unwrap();
+    let (_, loopback) = devices.split_once("lo:").unwrap();
+    loopback.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+fn measure_gb_per_day() -> f64 {
+    let (start, before) = (Instant::now(), network_bytes());
+    std::thread::sleep(Duration::from_secs(6));
+    (network_bytes() - before) / start.elapsed().as_secs_f64() * 86_400.0 / 1e9
+}
+
+#[test]
+#[ignore = "needs nftables"]
+fn an_idle_store_is_quiet_and_finds_a_link_that_drops_large_packets() {
+    let mut firewall = Firewall::enter();
+    let scripts = ALL.map(Firewall::script);
+    let cluster = Cluster::form_by(&scripts.each_ref().map(|script| Some(script.as_str())), &[]);
+    cluster.define_topic("idle", 3);
+    let rate = eventually("the members exchange less than 3 GB a day", || {
+        let rate = measure_gb_per_day();
+        if rate < 3.0 { Ok(rate) } else { Err(rate) }
+    });
+    firewall.cut(&cluster, &[(0, 1)], Loss::LargePackets);
+    let cut_at = Instant::now();
+    cluster.wait_for("the link counts as broken", &[2], "INFO FOR HEALTH", |health| {
+        health.contains("the link between m0 and m1 is broken, so m2 relays")
+    });
+    println!(
+        "{rate:.2} GB a day; the fault was reported after {:?}",
+        cut_at.elapsed()
+    );
+    firewall.mend();
+    cluster.until_healthy(&ALL);
+}
