@@ -3,6 +3,7 @@
 use super::epochs::Epochs;
 use super::extent::REFERENCE_LEN;
 use super::format::{FileId, FileKind, SegmentId};
+use super::prefetch::Prefetched;
 use super::segment::Segment;
 use super::shared::{LogContext, Removal};
 use super::tail::{Tail, TailBatch};
@@ -78,6 +79,7 @@ pub(super) struct PartitionLogState {
     pub size: u64,
     pub tail: Tail,
     pub cursors: Vec<Cursor>,
+    pub prefetched: Prefetched,
     /// Whether the partition is in the writer's queue.
     pub queued: bool,
     /// The partition was dropped. Appends are ignored, and reads return nothing.

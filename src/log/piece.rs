@@ -96,7 +96,7 @@ pub struct Slice {
     pub bytes: usize,
     /// Offset after the last batch returned, and after any removed offsets behind it.
     pub next: Offset,
-    /// Whether the read ended because the next batch must come from the disk.
+    /// Whether the next reads need a prefetch: the next batch is on the disk, or the last prefetch is being used up.
     pub is_next_cold: bool,
 }
 

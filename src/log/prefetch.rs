@@ -10,6 +10,7 @@ use super::reader::SegmentView;
 use super::scan::BatchScanner;
 use super::shared::LogContext;
 use super::{Logs, Offset};
+use std::ops::Range;
 use storage::fs::File;
 use storage::ids::PartitionId;
 use storage::wal::Extent;
@@ -38,20 +39,45 @@ pub struct PlannedRead {
     pub max_bytes: usize,
 }
 
+/// The last prefetch for a sequential reader of a partition. The next one begins before this one is used up, so that
+/// the disk works while the reader does.
+#[derive(Default)]
+pub(super) struct Prefetched(Range<Offset>);
+
+impl Prefetched {
+    /// Whether a read of these offsets completes the first quarter.
+    pub fn is_due(&self, read: Range<Offset>) -> bool {
+        let Range { start, end } = self.0;
+        start < end && read.contains(&(start + (end.0 - start.0) / 4))
+    }
+
+    /// The first offset that a prefetch from `at` on must still request.
+    fn first_missing(&self, at: Offset) -> Offset {
+        if self.0.contains(&at) { self.0.end } else { at }
+    }
+}
+
 impl Logs {
     /// Requests the extents of these reads, all at once. For a read that continues an earlier one, it requests 16 times as
     /// much. It stops at the end of a segment, and at damage, which the read then reports. Blocks on the disk, but does not
     /// wait for the extents.
     pub fn prefetch(&self, reads: &[PlannedRead]) {
-        let spans = self.spans(reads, |view, max_bytes| {
-            bytes_ahead(view, max_bytes).min(MAX_TOTAL_BYTES / reads.len())
+        let spans = self.spans(reads, |log, view, max_bytes, extents| {
+            let bytes = bytes_ahead(&view, max_bytes).min(MAX_TOTAL_BYTES / reads.len());
+            let first = log.state.lock().prefetched.first_missing(view.at);
+            let end = log.find_extents(&view, log.seek(&view), bytes, first, extents);
+            if view.continues_read {
+                log.state.lock().prefetched = Prefetched(view.at..end);
+            }
         });
         each_span(&self.shared, &spans, <dyn File>::prefetch);
     }
 
     /// Loads what these reads then return with [`DiskAccess::Avoid`](crate::DiskAccess::Avoid). Blocks on the disk.
     pub fn warm(&self, reads: &[PlannedRead]) {
-        let spans = self.spans(reads, |_, max_bytes| max_bytes);
+        let spans = self.spans(reads, |log, view, max_bytes, extents| {
+            log.find_extents(&view, log.seek(&view), max_bytes, view.at, extents);
+        });
         each_span(&self.shared, &spans, <dyn File>::prefetch);
         each_span(&self.shared, &spans, <dyn File>::preload);
         for read in reads {
@@ -61,13 +87,18 @@ impl Logs {
         }
     }
 
-    fn spans(&self, reads: &[PlannedRead], bytes: impl Fn(&SegmentView, usize) -> usize) -> Vec<Extent> {
+    /// `find` adds the extents for one read, of which it gets the limit.
+    fn spans(
+        &self,
+        reads: &[PlannedRead],
+        find: impl Fn(&PartitionLog, SegmentView, usize, &mut Vec<Extent>),
+    ) -> Vec<Extent> {
         let mut extents = Vec::new();
         for read in reads {
             if let Some(log) = self.get(read.partition)
                 && let Some(view) = log.file_view(read.offset)
             {
-                log.find_extents(&view, log.seek(&view), bytes(&view, read.max_bytes), &mut extents);
+                find(&log, view, read.max_bytes, &mut extents);
             }
         }
         merged(extents)
@@ -102,17 +133,19 @@ impl PartitionLog {
     /// it met.
     pub(super) fn prefetch_from(&self, view: &SegmentView, start: (u64, Offset), max_bytes: usize) -> Offset {
         let mut extents = Vec::new();
-        let end = self.find_extents(view, start, bytes_ahead(view, max_bytes), &mut extents);
+        let end = self.find_extents(view, start, bytes_ahead(view, max_bytes), view.at, &mut extents);
         each_span(&self.shared, &merged(extents), <dyn File>::prefetch);
         end
     }
 
-    /// Adds the extents among the next `bytes` to `extents`. Returns the offset after the last batch that it met.
+    /// Adds the extents among the next `bytes` to `extents`, except those below the offset `first`. Returns the offset
+    /// after the last batch that it met.
     fn find_extents(
         &self,
         view: &SegmentView,
         start: (u64, Offset),
         bytes: usize,
+        first: Offset,
         extents: &mut Vec<Extent>,
     ) -> Offset {
         let mut left = bytes.max(1);
@@ -129,7 +162,9 @@ impl PartitionLog {
                 continue;
             }
             (left, end) = (left.saturating_sub(batch.size), batch.last + 1);
-            extents.extend(batch.reference.map(|reference| reference.extent));
+            if batch.last >= first {
+                extents.extend(batch.reference.map(|reference| reference.extent));
+            }
         }
         end
     }

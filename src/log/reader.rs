@@ -110,13 +110,16 @@ impl PartitionLog {
         limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<Slice>, ReadError> {
-        let read = self.between_rewrites(|| self.read_segments(hold, from, limit, disk));
+        let mut read = self.between_rewrites(|| self.read_segments(hold, from, limit, disk));
         {
             // A trim may have come before the read held the files. Their extents may be holes by now.
             let state = self.state.lock();
             let is_empty = matches!(&read, Ok(Some(slice)) if slice.bytes == 0);
             if from < state.start_for(hold) && !is_empty {
                 return Err(out_of_range(&state, hold, from));
+            }
+            if let Ok(Some(slice)) = &mut read {
+                slice.is_next_cold |= state.prefetched.is_due(from..slice.next);
             }
         }
         read.map_err(|(offset, error)| {

@@ -233,7 +233,22 @@ fn a_prefetch_loads_the_next_extents_of_its_partition_only() {
     prefetch(&store, 0, 0, 5 * SIZE);
     assert_eq!(read(&store), Some((Offset(5), true)));
     prefetch(&store, 0, 5, usize::MAX);
-    assert_eq!(read(&store), Some((Offset(30), false)));
+    // This read uses up the prefetch, so it asks for the next one.
+    assert_eq!(read(&store), Some((Offset(30), true)));
+}
+
+#[test]
+fn prefetches_stay_ahead_of_a_sequential_reader() {
+    let (_memory, store, _) = with_cold_extents();
+    store.log(0).read(Offset(0), SIZE).unwrap();
+    prefetch(&store, 0, 1, SIZE);
+    for at in 1..30 {
+        let limit = ReadLimit::at_least_one(SIZE);
+        let read = store.log(0).read_within(Offset(at), limit, DiskAccess::Avoid).unwrap();
+        if read.expect("the batch was prefetched").is_next_cold {
+            prefetch(&store, 0, at + 1, SIZE);
+        }
+    }
 }
 
 #[test]
