@@ -18,6 +18,9 @@ const FAST_SEGMENT: Duration = Duration::from_secs(1);
 /// write, and units of 2 MiB are expensive in virtual machines.
 const LARGE_STEP: u64 = 256 << 10;
 
+/// Large parts below this size are copied, so that they share a system call. A call for each costs more than the copy.
+const MIN_UNCOPIED: usize = 32 << 10;
+
 static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
 
 impl Writer {
@@ -140,10 +143,11 @@ impl Writer {
         self.put(&ZEROS[..(to - self.end()) as usize])
     }
 
-    /// Adds bytes to the batch, and copies only those in their last page.
+    /// Adds bytes to the batch, and copies only those in their last page. See [`MIN_UNCOPIED`] for short ones.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.large_bytes += bytes.len() as u64;
-        let end = (self.end() + bytes.len() as u64) / PAGE * PAGE;
+        let unit = if bytes.len() < MIN_UNCOPIED { LARGE_STEP } else { PAGE };
+        let end = (self.end() + bytes.len() as u64) / unit * unit;
         while self.end() < end {
             let to = (self.end() + 1).next_multiple_of(LARGE_STEP).min(end);
             let (step, rest) = bytes.split_at((to - self.end()) as usize);
