@@ -27,6 +27,12 @@ impl LocalReader {
         self.followed(id, from).is_some()
     }
 
+    /// Whether this node follows the partition's leader, but its copy ends before the offset of this fetch.
+    pub fn is_copy_behind(&self, id: PartitionId, from: &FetchFrom) -> bool {
+        self.followed_partition(id)
+            .is_some_and(|partition| partition.offsets().log_end < from.offset)
+    }
+
     /// Like [`Self::fetch`], from a follower's copy.
     ///
     /// # Errors

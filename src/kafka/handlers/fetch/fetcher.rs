@@ -90,12 +90,19 @@ impl<'c> Fetcher<'c> {
         let leader = self.call.remote_leader(topic, index);
         let may_serve = leader.is_some() || matches!(self.rack, ClientRack::Near);
         let id = PartitionId { topic: topic.id, index };
-        let source = if may_serve && !self.failed_copies.contains(&range) && broker.local.follows(id, from) {
+        let has_copy = broker.local.follows(id, from) || self.must_catch_up(range, id, from);
+        let source = if may_serve && !self.failed_copies.contains(&range) && has_copy {
             ReadSource::Follower
         } else {
             ReadSource::Remote(leader?)
         };
         Some(ReadRoute { range, epoch, source })
+    }
+
+    /// Whether the client is ahead of a copy that has not caught up yet. A follower learns of commits after its leader.
+    /// If the leader served such a fetch, a consumer at the end of the log would stay ahead, and never return to the copy.
+    fn must_catch_up(&self, range: RangeId, id: PartitionId, from: &FetchFrom) -> bool {
+        !self.caught_up.contains(&range) && self.call.broker().local.is_copy_behind(id, from)
     }
 
     /// The ranges that this member serves as a follower, with those of idle partitions.
@@ -206,6 +213,13 @@ impl<'c> Fetcher<'c> {
         let followed = route
             .filter(|route| route.source == ReadSource::Follower)
             .map(|route| route.range);
+        if let Some(range) = followed
+            && !self.failed_copies.contains(&range)
+            && self.must_catch_up(range, partition, &wanted.from)
+        {
+            pass.needs_leader = true;
+            return PartitionAnswer::default();
+        }
         let preferred_replica = self.rack.preferred_replica(topic, index);
         let fetch = |mut limit: ReadLimit, disk| {
             // A client that is sent elsewhere gets the offsets, but no records.
