@@ -19,7 +19,6 @@
 //! the disk. They are read back as slices of one buffer, unless it holds mostly entries of other groups. Large parts of
 //! payloads may stay in their segment for good: see [`Extents`].
 //!
-//! * A lone small append may run on the caller's thread. This saves two wake-ups. See [`GroupLog::append_inline`].
 //! * Large commands wait for their turn, so that small ones find a short queue. See [`WriteScheduler`].
 //! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`] for work
 //!   that was admitted before. An append that meets a full disk nevertheless waits for space.
@@ -63,8 +62,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use writer::Writer;
 
@@ -244,12 +241,8 @@ struct WalShared {
     groups: RwLock<BTreeMap<RangeId, SharedLog>>,
     queue: Mutex<WriteQueue>,
     wake: WakeSignal,
-    /// Whether the queue has jobs. Can be read without its lock.
-    ready: AtomicBool,
-    /// The thread that locks the writer writes the queue. `None` before the start, after an error and after the end.
+    /// Its thread locks it for each write. It is `None` before the start, after an error and after the end.
     writer: Mutex<Option<Writer>>,
-    /// Number of jobs in the last write, and its duration.
-    last_write: Mutex<(usize, Duration)>,
     scheduler: WriteScheduler,
     /// Notified after each sync.
     synced: Notify,
@@ -300,10 +293,8 @@ impl Wal {
             groups: RwLock::new(groups.iter().map(|(id, group)| (*id, group.log.clone())).collect()),
             queue: Mutex::default(),
             wake: WakeSignal::default(),
-            ready: AtomicBool::new(false),
             writer: Mutex::new(None),
             // The disk counts as slow until it was measured.
-            last_write: Mutex::new((0, Duration::MAX)),
             synced: Notify::new(),
             times: WalTimes::default(),
             timer: WriteTimer::default(),
@@ -394,7 +385,6 @@ impl Wal {
         {
             let mut queue = self.shared.queue.lock();
             queue.closed = true;
-            self.shared.ready.store(true, Ordering::Release);
             self.shared.wake.notify_one();
         }
         if let Some(thread) = self.thread.lock().take() {

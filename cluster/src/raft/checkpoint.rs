@@ -41,8 +41,6 @@ pub(super) struct ReplicaState {
     pub has_heartbeat: AtomicBool,
     /// Set once Raft has started.
     pub started: AtomicBool,
-    /// Whether the range has a single voter, according to the entries applied so far.
-    pub sole_voter: Arc<AtomicBool>,
     /// The last periodic digest, and that of the last checkpoint.
     pub digests: parking_lot::Mutex<[Option<StateDigest>; 2]>,
     /// Cancelled when the range stops. The machine's data is not written any more.
@@ -80,7 +78,6 @@ impl ReplicaState {
             awaits_chunk: watch::Sender::default(),
             has_heartbeat: AtomicBool::default(),
             started: AtomicBool::default(),
-            sole_voter: Arc::default(),
             digests: parking_lot::Mutex::default(),
             stop,
             fatal,

@@ -306,7 +306,7 @@ impl RangeHost {
             heartbeats: inner.heartbeat_streams.clone(),
             floor: state.floor.subscribe(),
         };
-        let store = LogStore::new(group.clone(), state.sole_voter.clone());
+        let store = LogStore::new(group.clone());
         let failed = |error: &dyn Display| HostError::Raft(id, error.to_string());
         let raft = Raft::new(inner.node, inner.raft.clone(), network, store, machine).await;
         let raft = raft.map_err(|error| failed(&error))?;

@@ -141,8 +141,6 @@ impl StateMachine {
         if let Some(applied) = position.last_log_id {
             self.group.applied(applied.index + 1);
         }
-        let sole_voter = position.last_membership.voter_ids().count() == 1;
-        self.state.sole_voter.store(sole_voter, Ordering::Relaxed);
         self.position = position;
     }
 

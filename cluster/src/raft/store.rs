@@ -8,8 +8,6 @@ use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage::wal::{self, Body, GroupLog, WalError};
 use tokio::sync::oneshot;
@@ -22,13 +20,11 @@ const DAMAGE_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Clone)]
 pub(super) struct LogStore {
     group: GroupLog,
-    /// True if this node is the only voter. It may then block on the write: there is no replication to overlap.
-    sole_voter: Arc<AtomicBool>,
 }
 
 impl LogStore {
-    pub fn new(group: GroupLog, sole_voter: Arc<AtomicBool>) -> Self {
-        Self { group, sole_voter }
+    pub fn new(group: GroupLog) -> Self {
+        Self { group }
     }
 }
 
@@ -190,11 +186,7 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let entries = entries.into_iter().map(encode).collect::<io::Result<Vec<_>>>()?;
         let done = Box::new(move |result: Result<(), WalError>| callback.io_completed(result.map_err(Into::into)));
-        if self.sole_voter.load(Ordering::Relaxed) {
-            Ok(self.group.append_inline(entries, done)?)
-        } else {
-            Ok(self.group.append(entries, done)?)
-        }
+        Ok(self.group.append(entries, done)?)
     }
 
     /// Durable when this returns: after a crash, truncated entries must not reappear behind a snapshot installed next.

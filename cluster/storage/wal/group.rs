@@ -10,9 +10,6 @@ use crate::machine::{Payload, StoredParts};
 use std::io;
 use std::sync::Arc;
 
-/// Largest entry that its caller may write itself.
-const MAX_INLINE: usize = 64 << 10;
-
 /// A handle to one group's part of the log. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupLog {
@@ -44,23 +41,7 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Like [`append`](Self::append), but may write and sync on the calling thread before it returns. This happens if
-    /// nothing else is queued, it is a single small entry, and the last write was quick. It saves waking two threads,
-    /// which costs about as much as the write. Blocks for the duration of the write.
-    pub fn append_inline(&self, entries: Vec<Entry>, done: OnDurable) -> Result<(), WalError> {
-        let bytes = match &entries[..] {
-            [entry] => entry.body.size(),
-            _ => usize::MAX,
-        };
-        let first = self.queue_entries(entries, done)?;
-        if !first || bytes > MAX_INLINE || !self.shared.write_inline(bytes) {
-            self.shared.wake.notify_one();
-        }
-        Ok(())
-    }
-
-    /// Returns whether nothing else was queued.
-    fn queue_entries(&self, entries: Vec<Entry>, done: OnDurable) -> Result<bool, WalError> {
+    fn queue_entries(&self, entries: Vec<Entry>, done: OnDurable) -> Result<(), WalError> {
         let encoded: Option<Vec<_>> = entries.into_iter().map(EncodedEntry::new).collect();
         let Some(encoded) = encoded else {
             return Err(WalError::Invalid("an entry is too long"));
@@ -78,19 +59,20 @@ impl GroupLog {
             return Err(WalError::Invalid("entries must be consecutive"));
         }
         encoded.iter().for_each(|entry| log.append(entry));
-        Ok(self.queue(&log, LogOperation::Append(encoded), Some(done)))
+        self.queue(&log, LogOperation::Append(encoded), Some(done));
+        Ok(())
     }
 
     /// Queues an operation that `log` already has the effect of. The caller holds its lock, so that the queue has the
-    /// same order as the memory. Returns whether nothing else was queued.
-    fn queue(&self, log: &MemoryLog, operation: LogOperation, done: Option<OnDurable>) -> bool {
+    /// same order as the memory.
+    fn queue(&self, log: &MemoryLog, operation: LogOperation, done: Option<OnDurable>) {
         self.shared.push(Job {
             group: self.id,
             log: self.log.clone(),
             state: log.state,
             operation,
             done,
-        })
+        });
     }
 
     /// Saves a vote. `done` is called when it is durable.

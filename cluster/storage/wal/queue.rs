@@ -1,4 +1,4 @@
-//! The queue of jobs, and the threads that write it.
+//! The queue of jobs, and the thread that writes it.
 
 use super::format::EncodedEntry;
 use super::memory_log::SharedLog;
@@ -6,18 +6,6 @@ use super::segment::Blocks;
 use super::writer::Writer;
 use super::{GroupLogState, OnDurable, WalError, WalShared};
 use crate::ids::RangeId;
-use crate::threads;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
-
-/// How long the thread spins for new jobs before it sleeps. Shorter than a wake-up, and negligible when idle.
-const SPIN_TIME: Duration = Duration::from_micros(20);
-/// Callers completed by one write submit their next job at about the same time. The thread therefore waits for as many
-/// jobs as the last write had: at most this long, and at most an eighth of that write's duration.
-const MAX_LINGER: Duration = Duration::from_micros(400);
-/// If the last write was quicker than this, a lone caller may write itself.
-const QUICK_WRITE: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(super) struct WriteQueue {
@@ -45,42 +33,22 @@ pub(super) enum LogOperation {
 }
 
 impl WalShared {
-    /// Queues a job. Returns whether the queue was empty. The caller must then wake the thread, or write the queue.
-    pub(super) fn push(&self, job: Job) -> bool {
+    /// Queues a job. The caller must then wake the thread.
+    pub(super) fn push(&self, job: Job) {
         let mut queue = self.queue.lock();
         if queue.closed {
             drop(queue);
             if let Some(done) = job.done {
                 done(Err(self.error()));
             }
-            return false;
+            return;
         }
         queue.jobs.push(job);
-        self.ready.store(true, Ordering::Release);
-        queue.jobs.len() == 1
     }
 
     /// Why the log accepts no jobs.
     pub(super) fn error(&self) -> WalError {
         self.fatal.borrow().clone().unwrap_or(WalError::Closed)
-    }
-
-    /// Writes the queue, about `bytes` long, on this thread if that is likely to be quick. Returns whether it did.
-    pub(super) fn write_inline(&self, bytes: usize) -> bool {
-        let (jobs, duration) = *self.last_write.lock();
-        // Another worker must read requests meanwhile. Else none would ever be queued, and each would have its own sync.
-        let is_only_worker = Handle::try_current().is_ok_and(|runtime| runtime.metrics().num_workers() == 1);
-        if is_only_worker || jobs > 1 || duration >= threads::spin_time(QUICK_WRITE) || self.scheduler.is_gathering() {
-            return false;
-        }
-        let Some(mut writer) = self.writer.try_lock() else {
-            return false;
-        };
-        let has_room = writer.as_ref().is_some_and(|writer| writer.has_room(bytes));
-        if has_room {
-            *writer = writer.take().and_then(Writer::write_queue);
-        }
-        has_room
     }
 
     /// The main function of the writer thread.
@@ -100,28 +68,10 @@ impl WalShared {
 
     /// Waits until a job is queued; `false` if the log is closed.
     fn wait_for_jobs(&self) -> bool {
-        let begin = Instant::now();
-        while !self.ready.load(Ordering::Acquire) && begin.elapsed() < threads::spin_time(SPIN_TIME) {
-            std::hint::spin_loop();
-        }
-        let (last_jobs, duration) = *self.last_write.lock();
-        let linger = threads::spin_time(MAX_LINGER.min(duration / 8));
         let mut queue = self.queue.lock();
-        loop {
-            if !queue.jobs.is_empty() {
-                if queue.jobs.len() < last_jobs && !queue.closed && begin.elapsed() < linger {
-                    drop(queue);
-                    std::thread::yield_now();
-                    queue = self.queue.lock();
-                    continue;
-                }
-                return true;
-            }
-            if queue.closed {
-                return false;
-            }
-            self.ready.store(false, Ordering::Release);
+        while queue.jobs.is_empty() && !queue.closed {
             self.wake.wait(&mut queue);
         }
+        !queue.jobs.is_empty()
     }
 }

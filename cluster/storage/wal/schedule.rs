@@ -110,11 +110,6 @@ impl WriteScheduler {
         }
     }
 
-    /// Whether writes wait for each other, so that no caller should write on its own thread.
-    pub(super) fn is_gathering(&self) -> bool {
-        self.gather.lock().is_on()
-    }
-
     /// Blocks until the next write is due. `queued` counts the jobs that wait.
     pub(super) fn wait_until_due(&self, queued: impl Fn() -> usize) {
         let half = threads::spin_time(self.gather.lock().delay(Instant::now())) / 2;

@@ -11,6 +11,7 @@ mod versions;
 
 use super::*;
 use std::sync::mpsc;
+use std::time::Duration;
 
 fn small() -> WalConfig {
     WalConfig {
@@ -61,15 +62,11 @@ fn vote(term: u64) -> Vote {
     }
 }
 
-/// Appends with either method and waits.
+/// Appends and waits.
 fn append(group: &GroupLog, entries: Vec<Entry>) -> Result<(), WalError> {
     let (reported, done) = mpsc::channel();
     let reported = Box::new(move |r| reported.send(r).unwrap());
-    if entries.first().is_some_and(|entry| entry.id.index.is_multiple_of(3)) {
-        group.append(entries, reported)?;
-    } else {
-        group.append_inline(entries, reported)?;
-    }
+    group.append(entries, reported)?;
     done.recv().unwrap()
 }
 

@@ -23,7 +23,6 @@ use crate::threads;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// A write ends once it has this many bytes, so that its jobs don't wait for all queued bytes.
@@ -125,11 +124,7 @@ impl Writer {
 
     /// Writes all queued jobs, small appends before large ones. `None` after an error.
     pub fn write_queue(mut self) -> Option<Self> {
-        let mut jobs = {
-            let mut queue = self.shared.queue.lock();
-            self.shared.ready.store(false, Ordering::Release);
-            std::mem::take(&mut queue.jobs)
-        };
+        let mut jobs = std::mem::take(&mut self.shared.queue.lock().jobs);
         let others = jobs.len() - self.shared.scheduler.order(&mut jobs);
         let mut jobs = jobs.into_iter();
         while let Some(mut job) = jobs.next() {
@@ -155,11 +150,6 @@ impl Writer {
             }
         }
         Some(self)
-    }
-
-    /// Whether a record of this size fits into the current segment, whose blocks are already allocated.
-    pub fn has_room(&self, bytes: usize) -> bool {
-        self.end() + bytes as u64 + 2 * PAGE <= self.shared.config.segment_bytes
     }
 
     /// Ends the log cleanly: writes the last committed ids, and proves that everything before them was durable.
@@ -270,7 +260,6 @@ impl Writer {
             self.shared
                 .scheduler
                 .note_write(self.written.len(), (end - begin) as usize, duration);
-            *self.shared.last_write.lock() = (self.done.len(), duration);
         }
         let cache_bytes = self.shared.config.cache_bytes;
         for (log, record) in self.written.drain(..) {

@@ -29,7 +29,7 @@ async fn a_truncation_is_durable_when_it_returns() {
     };
     let entries = (0..5).map(entry).collect();
     store::durable(|done| group.append(entries, done)).await.unwrap();
-    let mut store = LogStore::new(group, Arc::default());
+    let mut store = LogStore::new(group);
     store.truncate_after(Some(to_raft(id(3)))).await.unwrap();
     files.power_off_at_sync(0);
     store.truncate_after(Some(to_raft(id(2)))).await.unwrap_err();
@@ -114,7 +114,7 @@ impl StoreBuilder<Types, LogStore, Blind, (tempfile::TempDir, Wal)> for Builder 
     async fn build(&self) -> Result<((tempfile::TempDir, Wal), LogStore, Blind), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let wal = Wal::open(Arc::new(Disk), dir.path(), small().wal).unwrap();
-        let store = LogStore::new(wal.group(RangeId(1)), Arc::default());
+        let store = LogStore::new(wal.group(RangeId(1)));
         Ok(((dir, wal), store, Blind::default()))
     }
 }

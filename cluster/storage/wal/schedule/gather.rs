@@ -20,7 +20,7 @@ pub(super) struct Gather {
 }
 
 impl Gather {
-    pub fn is_on(&self) -> bool {
+    fn is_on(&self) -> bool {
         self.credit > 0
     }
 

@@ -154,7 +154,7 @@ fn entries_read_from_disk_keep_no_bytes_of_other_groups() {
 }
 
 #[test]
-fn inline_and_queued_writes_are_all_durable() {
+fn writes_of_several_threads_are_all_durable() {
     const ENTRIES: u64 = 300;
     let files = Arc::new(MemoryFs::new(11));
     let wal = Wal::open(files.clone(), Path::new("/wal"), small()).unwrap();
@@ -167,10 +167,7 @@ fn inline_and_queued_writes_are_all_durable() {
                     let reported = reported.clone();
                     let reported = Box::new(move |r: Result<(), WalError>| reported.send((index, r.is_ok())).unwrap());
                     let entries = vec![entry(n.into(), index, 900)];
-                    match n {
-                        1 => group.append(entries, reported).unwrap(),
-                        _ => group.append_inline(entries, reported).unwrap(),
-                    }
+                    group.append(entries, reported).unwrap();
                     // One of them never waits; the others wait more or less often.
                     if index % u64::from(n) == 1 {
                         save_vote(&group, vote(index)).unwrap();
@@ -186,19 +183,6 @@ fn inline_and_queued_writes_are_all_durable() {
     for n in 1..=4u32 {
         let entries: Vec<_> = (0..ENTRIES).map(|index| entry(n.into(), index, 900)).collect();
         assert_eq!(all(&wal.group(RangeId(n))), entries);
-    }
-}
-
-#[tokio::test]
-async fn the_only_worker_of_a_runtime_never_writes_the_log() {
-    let wal = Wal::open(MemoryFs::new(1).for_process(), Path::new("/wal"), without_spares()).unwrap();
-    let group = wal.group(RangeId(1));
-    for index in 0..100 {
-        let (reported, writer) = mpsc::channel();
-        let done = Box::new(move |_| reported.send(std::thread::current().id()).unwrap());
-        let (id, body) = (id(1, index), Body::Blank);
-        group.append_inline(vec![Entry { id, body }], done).unwrap();
-        assert_ne!(writer.recv().unwrap(), std::thread::current().id());
     }
 }
 

@@ -81,11 +81,7 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, [usiz
                 let (reported, at) = (reported.clone(), history.len() - 1);
                 let done = Box::new(move |r| reported.send((g..g + 1, at, r)).unwrap());
                 let group = wal.group(RangeId(g));
-                if size.is_multiple_of(2) {
-                    group.append(entries, done).unwrap();
-                } else {
-                    group.append_inline(entries, done).unwrap();
-                }
+                group.append(entries, done).unwrap();
                 waiting += 1;
             }
             Op::Vote(g) => {
