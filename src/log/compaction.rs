@@ -17,7 +17,7 @@ use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, StampedBatch};
 use bytes::Bytes;
-use record::{BatchHeader, BatchLimits, RecordReader, RecordView, filter_batch, split_batches};
+use record::{BatchHeader, BatchLimits, RecordReader, RecordView, filter_batch, split_batches, without_delete_horizon};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -218,6 +218,8 @@ struct CompactionPass<'a> {
     rules: &'a Compaction,
     pace: OnRead<'a>,
     keys: KeyTable,
+    /// The compacted end before the pass.
+    dirty_start: Offset,
     /// The compacted end after the pass. Records from here on stay.
     end: Offset,
     log_end: Offset,
@@ -225,12 +227,14 @@ struct CompactionPass<'a> {
 
 impl<'a> CompactionPass<'a> {
     fn new(log: &'a Arc<PartitionLog>, rules: &'a Compaction, pace: OnRead<'a>) -> Self {
+        let dirty_start = log.compacted_end().max(log.log_start());
         Self {
             log,
             rules,
             pace,
             keys: KeyTable::default(),
-            end: log.compacted_end().max(log.log_start()),
+            dirty_start,
+            end: dirty_start,
             log_end: log.log_end(),
         }
     }
@@ -346,8 +350,16 @@ impl<'a> CompactionPass<'a> {
         if header.base_offset >= self.end {
             return Ok(Some(batch.clone()));
         }
+        // A dirty batch may come from another copy, with the horizon of that. This copy has served the deleted values
+        // until now, so the time of the tombstones begins again.
+        let is_dirty = self.dirty_start < self.end.min(header.base_offset + header.offset_count());
+        let batch = if is_dirty {
+            without_delete_horizon(*header, batch)
+        } else {
+            batch.clone()
+        };
         let mut tombstone = None;
-        let kept = filter_batch(batch, self.rules.delete_horizon_ms, |record| {
+        let kept = filter_batch(&batch, self.rules.delete_horizon_ms, |record| {
             let stays = self.stays(record, header);
             if stays && record.value.is_none() {
                 tombstone.get_or_insert(record.offset);

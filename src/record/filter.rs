@@ -72,6 +72,17 @@ pub fn empty_batch(base_offset: Offset, last_offset_delta: i32) -> Bytes {
     batch.into()
 }
 
+/// The same batch without its delete horizon, so that [`filter_batch`] gives it a new one. `header` is its own.
+pub fn without_delete_horizon(mut header: BatchHeader, batch: &Bytes) -> Bytes {
+    if header.delete_horizon().is_none() {
+        return batch.clone();
+    }
+    let mut batch = batch.to_vec();
+    header.attributes &= !DELETE_HORIZON;
+    header.seal(&mut batch);
+    batch.into()
+}
+
 /// The batch with only the records for which `keep` holds; `None` if there are none. Offsets, timestamps, producer and
 /// codec stay. If a tombstone stays and the batch has no delete horizon yet, it gets `horizon_ms`, unless
 /// the records would be unreadable with their timestamps relative to that.

@@ -377,3 +377,26 @@ fn a_repair_from_a_less_compacted_copy_does_not_bring_a_deleted_key_back_for_goo
     compact(&compacted, &later);
     assert_eq!(offsets(&compacted), [Offset(1), Offset(3)]);
 }
+
+#[test]
+fn a_tombstone_from_another_copy_gets_a_new_horizon_when_its_value_is_removed() {
+    let [(_, mut ahead), (_, mut behind)] = [1, 2].map(|seed| Store::in_memory(seed, 4096));
+    append(&ahead, &[(1, Some(10))]);
+    append(&behind, &[(1, Some(10))]);
+    append(&ahead, &[(1, None), (2, Some(10))]);
+    close(&mut ahead);
+    compact(&ahead, &rules());
+    let copied = ahead.log(0).read(Offset(1), 900).unwrap().load().unwrap();
+    behind.append(0, &copied, 1);
+    close(&mut behind);
+    let later = Compaction {
+        now_ms: HORIZON,
+        delete_horizon_ms: 2 * HORIZON,
+        compacted_everywhere: Offset(0),
+        ..rules()
+    };
+    compact(&behind, &later);
+    assert_eq!(offsets(&behind), [Offset(1), Offset(2)]);
+    assert!(!behind.log(0).has_expired_tombstones(2 * HORIZON - 1));
+    assert!(behind.log(0).has_expired_tombstones(2 * HORIZON));
+}
