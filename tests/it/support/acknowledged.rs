@@ -158,6 +158,8 @@ pub fn watermarks(consumer: &BaseConsumer, topic: &str, partition: i32) -> (i64,
             Ok(watermarks) => return watermarks,
             Err(error) => assert!(start.elapsed() < TIMEOUT, "watermarks of {partition}: {error}"),
         }
+        // librdkafka may keep the metadata from the middle of the move. The next attempt reports any error.
+        let _ = consumer.fetch_metadata(Some(topic), TIMEOUT);
         std::thread::sleep(Duration::from_millis(20));
     }
 }
