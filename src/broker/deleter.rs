@@ -37,7 +37,12 @@ impl Deleter {
         if to < Offset(0) || to > offsets.high_watermark {
             return Err(offsets.out_of_range(to).into());
         }
-        let partition = PartitionId { topic: topic.id, index };
+        self.delete_below(PartitionId { topic: topic.id, index }, to).await
+    }
+
+    /// Like [`Self::delete_records`], for a caller that knows that `to` is at most the high watermark. It saves the
+    /// request that checks this.
+    pub async fn delete_below(&self, partition: PartitionId, to: Offset) -> Result<Offset, DeleteError> {
         let range = self.ranges.current(partition).ok_or(AccessError::NotLeader)?;
         let (entry, log_starts) = self.ranges.trim(range, vec![(partition, to)]).await?;
         let log_start = log_starts[0].ok_or(AccessError::NotLeader)?;

@@ -174,11 +174,7 @@ async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, A
         }
     }
     for (stream, to) in starts.into_values() {
-        if let Err(error) = broker
-            .deleter
-            .delete_records(&stream.topic, stream.index, Some(to))
-            .await
-        {
+        if let Err(error) = broker.deleter.delete_below(stream.partition(), to).await {
             tracing::debug!(error = %RespError::from(error), "a stream could not be trimmed");
         }
     }
@@ -246,7 +242,7 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     };
     let deleter = &call.shared.broker.deleter;
     let entry = call.peer.begin_audit(audit_line("xtrim", &stream, &trim));
-    let deleted = deleter.delete_records(&stream.topic, stream.index, Some(to)).await;
+    let deleted = deleter.delete_below(stream.partition(), to).await;
     entry.finish(&deleted, |error| {
         matches!(error, DeleteError::Propose(ProposeError::Unknown(_)))
     });
