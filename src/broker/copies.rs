@@ -174,7 +174,7 @@ impl Copies {
         let before = held.copy.lock().missed.replace((missed, Instant::now()));
         if before.is_none() {
             tracing::debug!(range = %held.range.id(), "this copy lags, so its readers use the leader");
-            self.wakeups.wake_all();
+            self.wakeups.wake_for_routes();
         }
     }
 

@@ -38,10 +38,16 @@ impl ChangeTrackers {
         }
     }
 
-    /// Records that any partition may have changed.
+    /// Records that any partition may have changed. [`Self::signal_all`] must follow.
     pub fn mark_all(&mut self) {
         for tracked in self.by_number.values_mut() {
             tracked.is_all_changed = true;
+        }
+    }
+
+    /// Wakes the owners of all trackers.
+    pub fn signal_all(&self) {
+        for tracked in self.by_number.values() {
             tracked.signal.send_replace(());
         }
     }

@@ -59,6 +59,12 @@ impl Wakeups {
     /// Wakes all subscribers, after a change of leadership.
     pub(crate) fn wake_all(&self) {
         self.trackers.lock().mark_all();
+        self.wake_for_routes();
+    }
+
+    /// Lets all subscribers check which copy serves them. An idle partition stays idle unless its route has changed.
+    pub(crate) fn wake_for_routes(&self) {
+        self.trackers.lock().signal_all();
         fence(Ordering::SeqCst);
         let waiting = self.waiting.lock();
         let wide = waiting.wide.values().map(|(_, subscriber)| subscriber);

@@ -3,7 +3,7 @@
 use super::member::until;
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_at, partitions, to};
-use crate::{Broker, DiskAccess, FetchFrom, ReadLimit};
+use crate::{Broker, ChangeTracker, DiskAccess, FetchFrom, ReadLimit};
 use cluster::catalog::Topic;
 use cluster::peer::proto::DeletionNotice;
 use partition_log::Offset;
@@ -98,4 +98,19 @@ async fn a_copy_that_stands_still_leaves_its_readers_to_the_leader() {
     assert!(own_end <= last);
     assert_eq!(run.unwrap().batches.len(), 1);
     until("the copy serves again", || is_leased(&follower.broker, &topic, 0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_lags_leaves_the_partitions_of_other_ranges_idle() {
+    let (many, topic) = cluster().await;
+    let follower = &many.member(3).broker;
+    // A late notice of a leader wakes all partitions, and the copy may lag already. Then the attempt is repeated.
+    until("a session is signalled, and has no changed partition", || {
+        let tracker = ChangeTracker::new(follower.local.clone());
+        tracker.track(PartitionId::new(u64::MAX, 0), Offset(0)..Offset(0));
+        let signal = tracker.subscribe();
+        follower.copies.note_lag_of(PartitionId::new(topic.id.0, 0));
+        signal.has_changed().unwrap() && tracker.changed().is_empty()
+    })
+    .await;
 }
