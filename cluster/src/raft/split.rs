@@ -17,7 +17,7 @@ use storage::wal::{self, GroupLog};
 
 /// Terms that a child skips. Terms are leader epochs, which must not fall when a partition changes its range. The parent
 /// may hold elections until all members know of the change.
-const SKIPPED_TERMS: u64 = 100;
+pub(crate) const SKIPPED_TERMS: u64 = 100;
 
 /// The marker of a child's first checkpoint. `term`: that of the parent's entry with the split.
 pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {

@@ -237,7 +237,7 @@ impl CatalogState {
         }
         let term = self.retired_term;
         for id in successors {
-            self.change_range(id, |r| r.min_term = r.min_term.max(term));
+            self.raise_min_term(id, term);
         }
         for (_, count, id) in load {
             self.change_range(id, |r| r.partitions = count);

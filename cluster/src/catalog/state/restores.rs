@@ -166,7 +166,7 @@ impl CatalogState {
         }
         self.place_new_topic(&mut topic, saved.partitions.len() as u32);
         for range in &topic.partitions {
-            self.change_range(*range, |row| row.min_term = row.min_term.max(spec.min_term));
+            self.raise_min_term(*range, spec.min_term);
         }
         Ok(self.put_topic(topic).id)
     }

@@ -3,6 +3,7 @@
 use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Split, Topic};
 use super::CatalogState;
+use crate::raft::SKIPPED_TERMS;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::machine::LogIndex;
 
@@ -16,6 +17,24 @@ impl CatalogState {
     pub fn awaits_split(&self, row: &RangeRow) -> bool {
         let parent = row.ancestors.last().and_then(|parent| self.range(*parent));
         parent.is_some_and(|parent| parent.split.as_ref().is_some_and(|split| split.child == row.id))
+    }
+
+    /// Demands a term above `term` of a range, and keeps its descendants ahead of it. A member that has missed a split
+    /// reports the parent's term as the leader epoch of the child's partitions, and clients ignore lower ones from then on.
+    pub(super) fn raise_min_term(&mut self, range: RangeId, term: u64) {
+        if self.range(range).is_none_or(|row| row.min_term >= term) {
+            return;
+        }
+        let mut terms = vec![(range, term)];
+        for row in self.ranges() {
+            if let Some(at) = row.ancestors.iter().position(|ancestor| *ancestor == range) {
+                let generations = (row.ancestors.len() - at) as u64;
+                terms.push((row.id, term + generations * SKIPPED_TERMS));
+            }
+        }
+        for (id, term) in terms {
+            self.change_range(id, |row| row.min_term = row.min_term.max(term));
+        }
     }
 
     pub(super) fn begin_split(&mut self, range: RangeId, voters: &[NodeId], count: u32) -> Result<(), CatalogError> {
@@ -40,7 +59,7 @@ impl CatalogState {
             leader: parent.leader,
             replication: parent.replication,
             ancestors: [&parent.ancestors[..], &[range]].concat(),
-            min_term: parent.min_term,
+            min_term: parent.min_term + SKIPPED_TERMS,
             ..RangeRow::default()
         });
         self.change_range(range, |row| row.split = Some(Split { child, partitions }));
@@ -71,5 +90,30 @@ impl CatalogState {
             row.partitions -= count;
             (row.split, row.split_index) = (None, index);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(state: &mut CatalogState, range: RangeId) -> RangeId {
+        state.change_range(range, |row| row.partitions = 2);
+        state.begin_split(range, &[], 1).unwrap();
+        let child = state.range(range).unwrap().split.as_ref().unwrap().child;
+        state.finish_split(range, child, LogIndex(1));
+        child
+    }
+
+    #[test]
+    fn a_raised_term_never_overtakes_the_terms_of_descendants() {
+        let mut state = CatalogState::default();
+        let [parent, other] = [(); 2].map(|()| state.add_range(RangeRow::default()));
+        let child = split(&mut state, parent);
+        let grandchild = split(&mut state, child);
+        state.raise_min_term(parent, 1000);
+        let later = split(&mut state, parent);
+        let terms = [parent, child, grandchild, later, other].map(|id| state.range(id).unwrap().min_term);
+        assert_eq!(terms, [1000, 1100, 1200, 1100, 0]);
     }
 }
