@@ -18,7 +18,7 @@ use storage::ids::{DatabaseId, PartitionId, TopicId};
 /// Most dropped topics that a point lists. Those dropped earlier are found by a time.
 const MAX_DROPPED: usize = 10_000;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Point {
     pub header: Header,
     pub declarations: SavedCatalog,

@@ -14,6 +14,8 @@ mod readers;
 mod records;
 mod space;
 
+pub(crate) use readers::restored_readers;
+
 use crate::error::{BackupError, Result, within};
 use crate::history::{datetime, read_point};
 use crate::manifest::{MANIFESTS, manifest_name};

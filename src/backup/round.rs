@@ -16,7 +16,7 @@ use crate::chain::Chain;
 use crate::drops::Drops;
 use crate::error::{BackupError, Result, within};
 use crate::peers::SILENCE_TIMEOUT;
-use crate::point::Point;
+use crate::point::{Point, SavedPartition};
 use crate::proto::{
     Lags, Manifest, PartitionAddress, PartitionLag, PartitionUpdate, ReaderQuery, UploadMode, UploadRequest,
     UploadTask, Uploaded,
@@ -93,7 +93,9 @@ impl Round {
 
         let mut drops = Drops::close(backup, &catalog, &starts.failed_ranges).boxed().await;
         drops.add_to(&mut changes, point, &catalog);
-        let tasks = plan_uploads(chain, &topics, &mut changes).boxed().await?;
+        let adopted = adoption::find(chain, &catalog, &topics, &mut positions).boxed().await?;
+        adoption::add_to(&mut changes, &adopted);
+        let tasks = plan_uploads(chain, &topics, &adopted);
         let mode = if overwrites {
             UploadMode::Overwrite
         } else if baseline.has_diverged {
@@ -183,20 +185,18 @@ async fn changed_declarations(point: &Point, catalog: Arc<CatalogState>) -> Resu
     .await
 }
 
-/// Returns a task for each partition, and adds the runs that restored topics adopt to the changes.
-async fn plan_uploads(
+/// Returns a task for each partition.
+fn plan_uploads(
     chain: &Chain,
     topics: &Topics,
-    changes: &mut Manifest,
-) -> Result<BTreeMap<PartitionId, UploadTask>> {
-    let adopted = adoption::find(chain, topics).await?;
-    adoption::add_to(changes, &adopted);
+    adopted: &BTreeMap<PartitionId, SavedPartition>,
+) -> BTreeMap<PartitionId, UploadTask> {
     let mut tasks = BTreeMap::new();
     for topic in topics.values() {
         let saved = if chain.point.has_topic(topic) {
             &chain.point.partitions
         } else {
-            &adopted
+            adopted
         };
         for partition in PartitionAddress::all_of(topic) {
             tasks.insert(
@@ -205,7 +205,7 @@ async fn plan_uploads(
             );
         }
     }
-    Ok(tasks)
+    tasks
 }
 
 async fn upload(

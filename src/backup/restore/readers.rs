@@ -13,7 +13,7 @@ use consumer_groups::group_of_reader;
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::{PartitionId, TopicId, UserId};
+use storage::ids::{DatabaseId, PartitionId, TopicId, UserId};
 
 const PARALLEL_READERS: usize = 256;
 
@@ -28,17 +28,11 @@ pub(super) struct RestoredGroups {
 /// Stores the positions.
 pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<RestoredGroups> {
     let catalog = backup.broker.catalog().view();
-    let mut mapping = Mapping::new(restore, point, &catalog);
+    let mut mapping = Mapping::new(&restore.topics, point, &catalog);
+    mapping.is_whole_store = restore.spec.topic.is_none();
     let mut running = FuturesUnordered::new();
     for ((saved_database, name), reader) in &point.readers {
-        let Some(topic) = reader.positions.keys().find_map(|id| mapping.topic(id.topic)) else {
-            continue;
-        };
-        let home = match group_of_reader(name) {
-            Some(group) => mapping.add_group(group, Scope::of_storage_id(*saved_database), Some(topic)),
-            None => Some(Scope::Database(topic.now.database)),
-        };
-        let Some(database) = home.map(Scope::storage_id) else {
+        let Some(database) = mapping.add_reader(*saved_database, name, reader) else {
             continue;
         };
         if running.len() == PARALLEL_READERS {
@@ -63,6 +57,29 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -
         }
     }
     Ok(mapping.restored)
+}
+
+/// The positions that a restore gives to a topic, by the home and the name of their readers. `topic` has its id in the
+/// point, and its id in the store.
+pub(crate) fn restored_readers(
+    point: &Point,
+    topic: (TopicId, TopicId),
+    catalog: &CatalogState,
+) -> Vec<((DatabaseId, String), StoredReader)> {
+    let mut mapping = Mapping::new(&[topic], point, catalog);
+    let mut readers = Vec::new();
+    for ((saved_database, name), saved) in &point.readers {
+        if let Some(database) = mapping.add_reader(*saved_database, name, saved) {
+            let mut reader = saved.clone();
+            reader.positions = mapping
+                .positions(name, saved, point.header.time_ms)
+                .into_iter()
+                .collect();
+            reader.account = mapping.account(saved.account);
+            readers.push(((database, name.clone()), reader));
+        }
+    }
+    readers
 }
 
 /// The consumer groups that have positions in some topics of a point, with their homes in `catalog`.
@@ -101,7 +118,7 @@ struct Mapping<'r> {
 }
 
 impl<'r> Mapping<'r> {
-    fn new(restore: &Restore, point: &'r Point, catalog: &'r CatalogState) -> Self {
+    fn new(topics: &[(TopicId, TopicId)], point: &'r Point, catalog: &'r CatalogState) -> Self {
         let users = point
             .declarations
             .users()
@@ -109,8 +126,8 @@ impl<'r> Mapping<'r> {
         Self {
             point,
             catalog,
-            is_whole_store: restore.spec.topic.is_none(),
-            topics: restore.topics.iter().copied().collect(),
+            is_whole_store: false,
+            topics: topics.iter().copied().collect(),
             users: users.collect(),
             restored: RestoredGroups::default(),
         }
@@ -236,6 +253,16 @@ impl<'r> Mapping<'r> {
                 "the dead-letter topic {namespace}.{database}.{name} of {group:.255} does not exist"
             ));
         }
+    }
+
+    /// Returns the storage id of a reader's home. `None` if the reader is not restored.
+    fn add_reader(&mut self, saved_database: DatabaseId, name: &str, reader: &StoredReader) -> Option<DatabaseId> {
+        let topic = reader.positions.keys().find_map(|id| self.topic(id.topic))?;
+        let home = match group_of_reader(name) {
+            Some(group) => self.add_group(group, Scope::of_storage_id(saved_database), Some(topic))?,
+            None => Scope::Database(topic.now.database),
+        };
+        Some(home.storage_id())
     }
 
     /// Restores the settings of a group, and returns its home.

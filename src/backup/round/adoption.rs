@@ -1,19 +1,27 @@
 //! Gives a restored topic the runs that it was restored from. So the first point with the topic has all its records, and
-//! they are not uploaded again.
+//! they are not uploaded again. It has its positions, too, even if a coordinator does not respond.
 
 use super::Topics;
+use super::positions::Positions;
 use crate::chain::Chain;
 use crate::error::{Result, separate_damage};
 use crate::history::read_point;
 use crate::point::SavedPartition;
 use crate::proto::{Adoption, Manifest, PartitionAddress};
+use crate::restore::restored_readers;
+use cluster::catalog::CatalogState;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
 /// The partitions of the restored topics that the chain's point lacks. A topic whose source has expired or is damaged
-/// is left out, and is uploaded like a new one.
-pub(super) async fn find(chain: &Chain, topics: &Topics) -> Result<BTreeMap<PartitionId, SavedPartition>> {
+/// is left out, and is uploaded like a new one. `positions` gets what the restore gave to the homes that it lacks.
+pub(super) async fn find(
+    chain: &Chain,
+    catalog: &CatalogState,
+    topics: &Topics,
+    positions: &mut Positions,
+) -> Result<BTreeMap<PartitionId, SavedPartition>> {
     let oldest = chain.point.kept.first().map_or(u64::MAX, |oldest| oldest.number);
     let mut by_manifest: BTreeMap<u64, Vec<_>> = BTreeMap::new();
     for topic in topics.values() {
@@ -36,6 +44,14 @@ pub(super) async fn find(chain: &Chain, topics: &Topics) -> Result<BTreeMap<Part
         for (topic, source) in topics {
             if (read.id.number, read.id.checksum) != (number, source.checksum) {
                 continue;
+            }
+            if !positions.failed_homes.is_empty() {
+                let mut point = read.point.clone();
+                point.reopen(source.topic)?;
+                positions.adopt(
+                    &chain.point,
+                    restored_readers(&point, (source.topic, topic.id), catalog),
+                );
             }
             for partition in PartitionAddress::all_of(&topic) {
                 let saved = read

@@ -93,6 +93,17 @@ impl Positions {
         Ok(())
     }
 
+    /// Adds the positions of a restored topic to those readers of the point that could not be read.
+    pub fn adopt(&mut self, point: &Point, restored: Vec<((DatabaseId, String), StoredReader)>) {
+        for (key, restored) in restored {
+            if self.failed_homes.contains(&key.0.0) {
+                let saved = point.readers.get(&key).unwrap_or(&restored);
+                let reader = self.readers.entry(key).or_insert_with(|| saved.clone());
+                reader.positions.extend(restored.positions);
+            }
+        }
+    }
+
     /// The partitions with a queue that could not be read.
     pub fn failed_queues(&self) -> impl Iterator<Item = PartitionLag> {
         let failed = self.queues.iter().filter(|(_, start)| start.is_none());
@@ -212,4 +223,32 @@ async fn read_queues(
         Some(Err(_)) | None => Some((target, None)),
     });
     starts.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker::Position;
+    use storage::ids::PartitionId;
+
+    fn reader(home: u32, topics: &[u64]) -> ((DatabaseId, String), StoredReader) {
+        let position = |topic: &u64| (PartitionId::new(*topic, 0), Position::default());
+        let reader = StoredReader {
+            positions: topics.iter().map(position).collect(),
+            ..StoredReader::default()
+        };
+        ((DatabaseId(home), "billing".to_owned()), reader)
+    }
+
+    #[test]
+    fn a_restored_topic_has_its_positions_even_if_their_coordinator_is_silent() {
+        let mut point = Point::default();
+        point.readers.extend([reader(1, &[7])]);
+        let mut positions = Positions {
+            failed_homes: vec![1, 2],
+            ..Positions::default()
+        };
+        positions.adopt(&point, vec![reader(1, &[8]), reader(2, &[8]), reader(3, &[8])]);
+        assert_eq!(positions.readers, [reader(1, &[7, 8]), reader(2, &[8])].into());
+    }
 }
