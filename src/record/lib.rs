@@ -10,6 +10,7 @@
 
 mod builder;
 mod compress;
+mod copy;
 mod decode;
 mod decompress;
 mod fault;
@@ -27,6 +28,7 @@ mod walk;
 mod tests;
 
 pub use builder::{BatchBuilder, BuildError, NewRecord};
+pub use copy::{CopiedBatch, CopiedRecord};
 pub use decode::{BatchDecodeError, HeaderView, Headers, RecordReader, RecordView, find_by_timestamp};
 pub use fault::RecordFault;
 pub use filter::{empty_batch, filter_batch, without_delete_horizon};

@@ -1,0 +1,175 @@
+//! Builds batches from the records of another cluster. The records keep their offsets and timestamps.
+
+use super::builder::put_record;
+use super::compress::compress;
+use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
+use super::{HeaderView, Offset, RecordView};
+use bytes::Bytes;
+
+/// Attribute bits.
+const LZ4: i16 = 0x03;
+const LOG_APPEND_TIME: i16 = 0x08;
+
+/// All that a consumer sees of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopiedRecord<'a> {
+    /// The record's offset in its partition.
+    pub offset: Offset,
+    /// Milliseconds since the epoch.
+    pub timestamp: i64,
+    /// The clock of the timestamp.
+    pub timestamp_type: TimestampType,
+    /// `None`: null.
+    pub key: Option<&'a [u8]>,
+    /// `None`: null.
+    pub value: Option<&'a [u8]>,
+    /// In the order sent.
+    pub headers: Vec<HeaderView<'a>>,
+}
+
+impl<'a> CopiedRecord<'a> {
+    /// A record of the batch with this header.
+    pub fn of(record: RecordView<'a>, batch: &BatchHeader) -> Self {
+        Self {
+            offset: record.offset,
+            timestamp: record.timestamp,
+            timestamp_type: batch.timestamp_type(),
+            key: record.key,
+            value: record.value,
+            headers: record.headers.collect(),
+        }
+    }
+
+    /// Its approximate size in an uncompressed batch, in bytes.
+    pub fn size(&self) -> usize {
+        let field = |bytes: Option<&[u8]>| 4 + bytes.map_or(0, <[u8]>::len);
+        let headers = self.headers.iter().map(|header| header.key.len() + field(header.value));
+        field(self.key) + field(self.value) + headers.sum::<usize>()
+    }
+}
+
+/// A batch of at least one record, with leader epoch 0 and no producer id. Its offsets may have gaps.
+#[derive(Debug)]
+pub struct CopiedBatch {
+    header: BatchHeader,
+    /// Space for the header, then the records.
+    plain: Vec<u8>,
+}
+
+impl CopiedBatch {
+    /// A batch that begins with this record.
+    pub fn new(first: &CopiedRecord<'_>) -> Self {
+        let header = BatchHeader {
+            base_offset: first.offset,
+            leader_epoch: 0,
+            base_timestamp: first.timestamp,
+            attributes: match first.timestamp_type {
+                TimestampType::CreateTime => 0,
+                TimestampType::LogAppendTime => LOG_APPEND_TIME,
+            },
+            ..BatchHeader::EMPTY
+        };
+        let plain = vec![0; HEADER_LEN];
+        let mut batch = Self { header, plain };
+        batch.put(first, 0, 0);
+        batch
+    }
+
+    /// Appends a record with a higher offset. Returns false if the batch cannot express its offset or its time.
+    #[must_use]
+    pub fn try_push(&mut self, record: &CopiedRecord<'_>) -> bool {
+        let offset_delta = record.offset - self.header.base_offset;
+        let Some(time_delta) = record.timestamp.checked_sub(self.header.base_timestamp) else {
+            return false;
+        };
+        let fits = offset_delta < i64::from(i32::MAX)
+            && record.timestamp_type == self.header.timestamp_type()
+            && (record.timestamp_type == TimestampType::CreateTime || time_delta == 0);
+        if fits {
+            self.put(record, offset_delta as i32, time_delta);
+        }
+        fits
+    }
+
+    fn put(&mut self, record: &CopiedRecord<'_>, offset_delta: i32, time_delta: i64) {
+        let headers = record.headers.iter().map(|header| (header.key, header.value));
+        self.plain.reserve(record.size() + 32);
+        put_record(
+            &mut self.plain,
+            time_delta,
+            offset_delta.into(),
+            record.key,
+            record.value,
+            headers,
+        );
+        self.header.last_offset_delta = offset_delta;
+        self.header.max_timestamp = self.header.max_timestamp.max(record.timestamp);
+        self.header.record_count += 1;
+    }
+
+    /// Current size of the batch in bytes.
+    pub fn uncompressed_len(&self) -> usize {
+        self.plain.len()
+    }
+
+    /// Builds the batch. It is compressed with lz4, if that makes it smaller.
+    pub fn build(mut self) -> Bytes {
+        let mut batch = Vec::with_capacity(self.plain.len() + self.plain.len() / 1024 + 64);
+        batch.resize(HEADER_LEN, 0);
+        let compressed = compress(Compression::Lz4, &self.plain[HEADER_LEN..], &mut batch);
+        if compressed.is_ok() && batch.len() < self.plain.len() {
+            self.header.attributes |= LZ4;
+        } else {
+            batch = self.plain;
+        }
+        self.header.seal(&mut batch);
+        batch.shrink_to_fit();
+        batch.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RecordReader;
+    use TimestampType::{CreateTime, LogAppendTime};
+
+    fn record(offset: i64, timestamp: i64, timestamp_type: TimestampType) -> CopiedRecord<'static> {
+        CopiedRecord {
+            offset: Offset(offset),
+            timestamp,
+            timestamp_type,
+            key: None,
+            value: Some(&[7; 500]),
+            headers: vec![HeaderView { key: b"h", value: None }],
+        }
+    }
+
+    #[test]
+    fn copied_records_keep_their_offsets_and_times() {
+        for (kind, times) in [(CreateTime, [9, -1, 12]), (LogAppendTime, [9, 9, 9])] {
+            let records = [0, 1, 2].map(|index| record(40 + 3 * index as i64, times[index], kind));
+            let mut batch = CopiedBatch::new(&records[0]);
+            assert!(records[1..].iter().all(|record| batch.try_push(record)));
+            let bytes = batch.build();
+            let mut reader = RecordReader::new(&bytes, 1 << 20).unwrap();
+            let header = *reader.header();
+            assert_eq!(header.compression(), Some(Compression::Lz4));
+            for expected in records {
+                assert_eq!(CopiedRecord::of(reader.next().unwrap().unwrap(), &header), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn a_batch_refuses_a_record_that_it_would_change() {
+        for (kind, next) in [
+            (CreateTime, record(1 << 31, 9, CreateTime)),
+            (CreateTime, record(1, i64::MIN, CreateTime)),
+            (CreateTime, record(1, 9, LogAppendTime)),
+            (LogAppendTime, record(1, 10, LogAppendTime)),
+        ] {
+            assert!(!CopiedBatch::new(&record(0, 9, kind)).try_push(&next), "{next:?}");
+        }
+    }
+}
