@@ -4,8 +4,10 @@
 //! that a wrong file ends the process before it joins a group.
 
 mod kafka;
+mod move_file;
 
 pub use kafka::{KafkaProperties, Purpose};
+pub use move_file::{MoveConfig, MoveSection, TopicSelection};
 pub use tessaridb_registry::{ConfigError, RegistryConfig, Secret};
 
 use bytesize::ByteSize;
@@ -230,23 +232,29 @@ fn not_literal(name: &str, value: &Secret) -> Result<(), ConfigError> {
     }
 }
 
+fn read_file(path: &Path) -> Result<String, ConfigError> {
+    std::fs::read_to_string(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))
+}
+
+/// An error leaves out the line itself, which `toml` would show: it may hold a secret.
+fn parse_toml<T: serde::de::DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigError> {
+    toml::from_str(text).map_err(|e| {
+        let line = e.span().map_or(1, |at| text[..at.start].matches('\n').count() + 1);
+        invalid(format!("{}: line {line}: {}", path.display(), with_hint(e.message())))
+    })
+}
+
 impl ConnectorConfig {
     /// Reads and checks the file at `path`. Secrets are read, too, so that a missing one is found now.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text =
-            std::fs::read_to_string(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))?;
-        let mut config = Self::parse(&text, path)?;
+        let mut config = Self::parse(&read_file(path)?, path)?;
         config.kafka.resolve()?;
         config.kafka.verify()?;
         Ok(config)
     }
 
     fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
-        // Without the line itself, which `toml` would show: it may hold a secret.
-        let mut config: Self = toml::from_str(text).map_err(|e| {
-            let line = e.span().map_or(1, |at| text[..at.start].matches('\n').count() + 1);
-            invalid(format!("{}: line {line}: {}", path.display(), with_hint(e.message())))
-        })?;
+        let mut config: Self = parse_toml(text, path)?;
         let name = path.file_stem().map(|stem| stem.to_string_lossy());
         config.name = name.as_deref().unwrap_or("connector").to_owned();
         config.check()?;

@@ -1,16 +1,25 @@
-//! Queries of the cluster that read and write no records: ids, end offsets, and what the user may do (KIP-430).
+//! Queries of the cluster that read and write no records: topics, offsets, groups, and what the user may do (KIP-430).
+
+mod groups;
+mod request;
+mod security;
+mod topics;
+
+pub(crate) use groups::{GroupInspector, KafkaGroup};
+pub(crate) use topics::OffsetKind;
 
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
+use crate::librdkafka::{Owned, text};
 use parking_lot::Mutex;
 use rdkafka::bindings::*;
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{DeliveryResult, Producer, ProducerContext, ThreadedProducer};
+use request::{AdminRequest, check_option};
 use std::collections::BTreeMap;
-use std::ffi::{CStr, CString, c_char};
-use std::ptr::null_mut;
+use std::ffi::{CString, c_char};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,6 +49,8 @@ pub(crate) struct TopicDescription {
 pub(crate) enum Operation {
     Read = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ as u32,
     Write = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE as u32,
+    Describe = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_DESCRIBE as u32,
+    DescribeConfigs = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS as u32,
 }
 
 /// What the cluster says of a topic or a group.
@@ -205,39 +216,12 @@ impl ClusterInspector {
         kind: rd_kafka_admin_op_t,
         send: impl FnOnce(*mut rd_kafka_t, *const rd_kafka_AdminOptions_t, *mut rd_kafka_queue_t),
     ) -> Result<Owned<rd_kafka_event_t>, EngineError> {
-        let client = self.client.client().native_ptr();
-        // SAFETY: the client outlives the guards, which free what is made here. Each is freed once.
-        unsafe {
-            let options = Owned(rd_kafka_AdminOptions_new(client, kind), rd_kafka_AdminOptions_destroy);
-            let error = rd_kafka_AdminOptions_set_include_authorized_operations(options.0, 1);
-            if !error.is_null() {
-                drop(Owned(error, rd_kafka_error_destroy));
-                return Err(unexpected());
-            }
-            let timeout = i32::try_from(QUERY_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
-            rd_kafka_AdminOptions_set_request_timeout(options.0, timeout, null_mut(), 0);
-            let queue = Owned(rd_kafka_queue_new(client), rd_kafka_queue_destroy);
-            send(client, options.0, queue.0);
-            let event = rd_kafka_queue_poll(queue.0, timeout.saturating_add(1000));
-            if event.is_null() {
-                return Err(EngineError::Client(format!("no answer within {QUERY_TIMEOUT:?}")));
-            }
-            let event = Owned(event, rd_kafka_event_destroy);
-            match rd_kafka_event_error(event.0) {
-                rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR => Ok(event),
-                _ => Err(EngineError::Client(text(rd_kafka_event_error_string(event.0)))),
-            }
-        }
-    }
-}
-
-/// An object of librdkafka, and the function that frees it.
-struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
-
-impl<T> Drop for Owned<T> {
-    fn drop(&mut self) {
-        // SAFETY: only made from objects that no other code frees.
-        unsafe { (self.1)(self.0) }
+        let request = AdminRequest::send(self.client.client(), kind, |client, options, queue| {
+            // SAFETY: the options are alive.
+            check_option(unsafe { rd_kafka_AdminOptions_set_include_authorized_operations(options, 1) });
+            send(client, options, queue);
+        });
+        request.response()
     }
 }
 
@@ -248,16 +232,6 @@ fn unexpected() -> EngineError {
 /// Names without NUL, which no topic or group has.
 fn c_strings(names: &[&str]) -> Vec<CString> {
     names.iter().filter_map(|name| CString::new(*name).ok()).collect()
-}
-
-/// # Safety
-/// `text` is null or a C string.
-unsafe fn text(text: *const c_char) -> String {
-    if text.is_null() {
-        return String::new();
-    }
-    // SAFETY: as the caller promises.
-    unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
 }
 
 /// # Safety

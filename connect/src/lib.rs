@@ -15,6 +15,7 @@ pub mod exit;
 mod inspector;
 pub mod ledger;
 mod librdkafka;
+pub mod mover;
 mod oauth;
 pub mod observe;
 pub mod produce;

@@ -1,4 +1,4 @@
-//! What our clients of librdkafka share: how its log lines and errors are shown.
+//! What our clients of librdkafka share: how its objects are freed, and its log lines and errors shown.
 
 use rdkafka::bindings::{self, rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR};
 use rdkafka::client::ClientContext;
@@ -6,7 +6,36 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
-use std::ffi::CStr;
+use std::ffi::{CStr, c_char};
+
+/// An object of librdkafka, and the function that frees it.
+pub struct Owned<T>(pub *mut T, pub unsafe extern "C" fn(*mut T));
+
+impl<T> Drop for Owned<T> {
+    fn drop(&mut self) {
+        if !self.0.is_null() {
+            // SAFETY: only made from objects that no other code frees.
+            unsafe { (self.1)(self.0) }
+        }
+    }
+}
+
+/// # Safety
+/// `text` is null or a C string.
+pub unsafe fn text(text: *const c_char) -> String {
+    if text.is_null() {
+        return String::new();
+    }
+    // SAFETY: as the caller promises.
+    unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
+}
+
+/// # Safety
+/// `first` is null, or points to `count` items that live for `'a`.
+pub unsafe fn nullable_slice<'a, T>(first: *const T, count: usize) -> Option<&'a [T]> {
+    // SAFETY: as the caller promises.
+    (!first.is_null()).then(|| unsafe { std::slice::from_raw_parts(first, count) })
+}
 
 /// Writes a line of librdkafka to the log.
 pub fn write(level: RDKafkaLogLevel, facility: &str, message: &str) {

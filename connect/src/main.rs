@@ -4,10 +4,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tessaridb_connect::config::ConnectorConfig;
+use tessaridb_connect::config::{ConnectorConfig, MoveConfig};
 use tessaridb_connect::exit::{ConnectError, survive_hangups};
 use tessaridb_connect::observe::Terminal;
-use tessaridb_connect::{check, connector, produce, redrive};
+use tessaridb_connect::{check, connector, mover, produce, redrive};
 use tracing_subscriber::EnvFilter;
 
 /// Hand each record of Kafka topics to a run, and commit only what was accepted.
@@ -57,6 +57,16 @@ enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+
+    /// Move topics from Kafka into a store, with their offsets, groups, settings and ACLs.
+    Move {
+        /// The step of the move.
+        #[arg(value_enum)]
+        step: mover::MoveStep,
+
+        /// The file with the sections kafka and move.
+        file: PathBuf,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -101,6 +111,7 @@ async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), Con
             produce::run(&ConnectorConfig::load(&file.path)?, topic, quiet).await
         }
         Command::Redrive { file, dry_run } => redrive::run(ConnectorConfig::load(&file.path)?, dry_run).await,
+        Command::Move { step, file } => mover::run(step, MoveConfig::load(&file)?, terminal).await,
     }
 }
 

@@ -17,6 +17,11 @@ impl Terminal {
         self.0.suspend(|| eprintln!("{text}"));
     }
 
+    /// Shows a bar below the log lines, until it is dropped.
+    pub(crate) fn add(&self, bar: ProgressBar) -> ProgressBar {
+        self.0.add(bar)
+    }
+
     /// Shows the observer's state under `title`. Dropping the future clears it.
     pub async fn show_progress(self, title: String, observer: Arc<Observer>) {
         let bar = self.0.add(ProgressBar::new_spinner());

@@ -1,0 +1,88 @@
+//! The old cluster: queries that are repeated while its leaders move.
+
+use super::StepError;
+use crate::config::KafkaProperties;
+use crate::engine::EngineError;
+use crate::inspector::{ClusterInspector, GroupInspector, KafkaGroup, Operation};
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+/// How long a query is repeated.
+const RETRY_TIME: Duration = Duration::from_secs(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+
+/// What to do if Kafka refuses a request.
+pub(super) const GRANT_ADVICE: &str = "With kafka-acls.sh, allow the user of [kafka] Describe on the cluster and on \
+    all groups, and Read and DescribeConfigs on the topics";
+
+/// The connection to Kafka for everything but records.
+pub(super) struct SourceCluster {
+    properties: KafkaProperties,
+    pub inspector: ClusterInspector,
+    groups: Cell<Option<GroupInspector>>,
+}
+
+impl SourceCluster {
+    pub fn connect(properties: &KafkaProperties) -> Result<Self, StepError> {
+        let inspector = ClusterInspector::connect(properties).map_err(|e| {
+            StepError::Failed(format!(
+                "cannot connect to Kafka: {e}. Check bootstrap.servers, security.protocol and credentials in [kafka]"
+            ))
+        })?;
+        Ok(Self {
+            properties: properties.clone(),
+            inspector,
+            groups: Cell::new(None),
+        })
+    }
+
+    /// Repeats `query` until it succeeds, is denied, or the time is over.
+    pub fn query<T>(&self, query: impl Fn(&ClusterInspector) -> Result<T, EngineError>) -> Result<T, StepError> {
+        let start = Instant::now();
+        loop {
+            let text = match query(&self.inspector) {
+                Ok(found) => return Ok(found),
+                Err(EngineError::Denied(reason)) => format!("Kafka denies access: {reason}. {GRANT_ADVICE}"),
+                Err(e) if start.elapsed() >= RETRY_TIME => {
+                    format!("{e}. Check that all of Kafka's brokers can be reached, and repeat the command")
+                }
+                Err(e) => {
+                    tracing::debug!("{e}; trying again");
+                    std::thread::sleep(RETRY_PAUSE);
+                    // librdkafka keeps a former leader until it gets new metadata.
+                    let _ = self.inspector.metadata();
+                    continue;
+                }
+            };
+            return Err(StepError::Failed(text));
+        }
+    }
+
+    /// The cluster id. Fails without DESCRIBE on the cluster, because groups and ACLs would be missing silently.
+    pub fn id(&self) -> Result<String, StepError> {
+        self.query(|inspector| match inspector.cluster()? {
+            (id, access) if access.lacking(&[Operation::Describe]).is_empty() => Ok(id),
+            _ => Err(EngineError::Denied(
+                "DESCRIBE on the cluster is missing, so groups and ACLs are hidden".into(),
+            )),
+        })
+    }
+
+    /// All groups, with their members and positions.
+    pub fn groups(&self) -> Result<Vec<KafkaGroup>, StepError> {
+        self.id()?;
+        self.query(|inspector| {
+            let mut groups = inspector.list_groups()?;
+            // In a cluster without groups, the client's search for a coordinator would create `__consumer_offsets`.
+            if !groups.is_empty() {
+                let client = self
+                    .groups
+                    .take()
+                    .map_or_else(|| GroupInspector::new(&self.properties), Ok)?;
+                client.describe(&mut groups)?;
+                self.groups.set(Some(client));
+            }
+            Ok(groups)
+        })
+    }
+}

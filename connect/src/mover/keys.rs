@@ -1,0 +1,101 @@
+//! Compares the last value of each key in two copies of a compacted partition, in bounded memory.
+
+use super::compare::Fingerprint;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// One of the two copies.
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Kafka,
+    Store,
+}
+
+/// Stands for the offset of a key that is missing or deleted.
+const NO_VALUE: i64 = -1;
+
+/// The keys whose hashes lie in a range. If they are too many, the range shrinks, and the rest needs another pass.
+pub(super) struct KeyTable {
+    hashes: RangeInclusive<u64>,
+    max_keys: usize,
+    /// The offset of each key's value on each side.
+    values: BTreeMap<u64, [i64; 2]>,
+}
+
+impl KeyTable {
+    /// A table for the hashes from `first` on.
+    pub fn new(first: u64, max_keys: usize) -> Self {
+        Self {
+            hashes: first..=u64::MAX,
+            max_keys,
+            values: BTreeMap::new(),
+        }
+    }
+
+    /// Takes the next record of one side.
+    pub fn add(&mut self, side: Side, record: &Fingerprint) {
+        let Some(key) = record.key.filter(|key| self.hashes.contains(key)) else {
+            return;
+        };
+        let offset = if record.value.is_some() {
+            record.offset
+        } else {
+            NO_VALUE
+        };
+        self.values.entry(key).or_insert([NO_VALUE; 2])[side as usize] = offset;
+        if self.values.len() > self.max_keys
+            && let Some((highest, _)) = self.values.pop_last()
+        {
+            self.hashes = *self.hashes.start()..=highest - 1;
+        }
+    }
+
+    /// Excludes the key of a record that was written after the cut-over.
+    pub fn forget(&mut self, record: &Fingerprint) {
+        if let Some(key) = record.key {
+            self.values.remove(&key);
+        }
+    }
+
+    /// For each key whose last values differ, their offsets in Kafka and in the store.
+    pub fn differences(&self) -> impl Iterator<Item = [Option<i64>; 2]> {
+        let different = self.values.values().filter(|[kafka, store]| kafka != store);
+        different.map(|offsets| offsets.map(|offset| (offset != NO_VALUE).then_some(offset)))
+    }
+
+    /// The first hash of the next pass, if one is needed.
+    pub fn next_pass(&self) -> Option<u64> {
+        self.hashes.end().checked_add(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_table_finds_each_lost_tombstone_in_some_pass() {
+        let record = |offset: i64, value| Fingerprint {
+            offset,
+            key: Some(offset.unsigned_abs() * 37 % 100),
+            value,
+            ..Fingerprint::default()
+        };
+        let (mut next, mut found) = (Some(0), Vec::new());
+        while let Some(first) = next {
+            let mut table = KeyTable::new(first, 8);
+            for offset in 0..100 {
+                table.add(Side::Kafka, &record(offset, Some(1)));
+                table.add(Side::Store, &record(offset, Some(1)));
+                assert!(table.values.len() <= 8);
+            }
+            for offset in 100..150 {
+                table.add(Side::Kafka, &record(offset, None));
+            }
+            found.extend(table.differences());
+            next = table.next_pass();
+        }
+        found.sort();
+        assert_eq!(found, Vec::from_iter((0..50).map(|offset| [None, Some(offset)])));
+    }
+}
