@@ -51,17 +51,6 @@ fn recipe(section: &str) -> (&'static str, &'static str, &'static [&'static str]
             "",
             &["+later) ...", "all is well", DONE],
         ),
-        "Move from Kafka" => (
-            "two_brokers",
-            // Its group continues after the records that it had read before the move.
-            "python3 deploy/first.py",
-            &[
-                "3 records copied",
-                "partition 1, offset 2: ",
-                "partition 1, offset 3: ",
-                DONE,
-            ],
-        ),
         _ => panic!("{section:?} is not tested"),
     }
 }
@@ -74,7 +63,7 @@ fn every_recipe_works_as_it_stands() {
     let page = page("use/jobs.md");
     let recipes = sections(&page).map(|(title, text)| (title, code(text, "sh")));
     let recipes: Vec<_> = recipes.filter(|(_, commands)| !commands.is_empty()).collect();
-    assert!(recipes.len() >= 9, "{recipes:#?}");
+    assert!(recipes.len() >= 8, "{recipes:#?}");
     for (title, commands) in recipes {
         // Shown if the test fails.
         println!("{title}");

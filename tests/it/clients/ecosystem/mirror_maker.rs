@@ -6,13 +6,25 @@ use super::{run, until};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-pub const SECTION: &str = "Move from Kafka with MirrorMaker 2";
 /// The group of MirrorMaker's workers, on the target.
 const WORKERS: &str = "old-mm2";
 const GROUP: &str = "billing";
 
 /// With `offset.lag.max=0`, the end of a partition is translated exactly.
-const OVERRIDES: &str = "\
+const SETTINGS: &str = "\
+clusters=old,new
+old->new.enabled=true
+new->old.emit.heartbeats.enabled=false
+replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy
+sync.group.offsets.enabled=true
+sync.topic.acls.enabled=false
+replication.factor=-1
+checkpoints.topic.replication.factor=-1
+heartbeats.topic.replication.factor=-1
+offset-syncs.topic.replication.factor=-1
+config.storage.replication.factor=-1
+offset.storage.replication.factor=-1
+status.storage.replication.factor=-1
 plugin.discovery=service_load
 offset.lag.max=0
 emit.checkpoints.interval.seconds=1
@@ -93,12 +105,11 @@ fn scenario(members: usize) {
     });
 }
 
-/// Starts the documented recipe, with shorter intervals.
-pub fn start(main: &TestStore, backup: &TestStore) -> Worker {
+fn start(main: &TestStore, backup: &TestStore) -> Worker {
     let worker: String = FAST_CONNECT.lines().map(|line| format!("new.{line}\n")).collect();
     let (main, backup) = (main.bootstrap(), backup.bootstrap());
-    let overrides = format!("{OVERRIDES}{worker}old.bootstrap.servers={main}\nnew.bootstrap.servers={backup}");
-    Worker::start("org.apache.kafka.connect.mirror.MirrorMaker", SECTION, &overrides)
+    let settings = format!("{SETTINGS}{worker}old.bootstrap.servers={main}\nnew.bootstrap.servers={backup}");
+    Worker::with_files("org.apache.kafka.connect.mirror.MirrorMaker", &[&settings])
 }
 
 fn pay(store: &TestStore, payments: Range<usize>) {

@@ -107,7 +107,6 @@ impl TestTopic<'_> {
             .store
             .client()
             .set("enable.idempotence", "true")
-            .set("message.max.bytes", "10000000")
             .create()
             .expect("a producer");
         for (key, value) in records {
@@ -116,20 +115,6 @@ impl TestTopic<'_> {
             producer.send(record).expect("room in the queue");
         }
         producer.flush(DEADLINE).expect("answers");
-    }
-
-    /// Writes values in a transaction, and aborts it. Only Apache Kafka has transactions.
-    pub fn produce_aborted(&self, values: &[&str]) {
-        let mut client = self.store.client();
-        let producer: BaseProducer = client.set("transactional.id", "aborts").create().expect("a producer");
-        producer.init_transactions(DEADLINE).expect("a producer id");
-        producer.begin_transaction().expect("a transaction");
-        for value in values {
-            let record = BaseRecord::to(self.name).key("key").payload(*value);
-            producer.send(record).expect("room in the queue");
-        }
-        producer.flush(DEADLINE).expect("answers");
-        producer.abort_transaction(DEADLINE).expect("the abort");
     }
 
     /// All records, by partition and offset. Waits until the topic exists.
