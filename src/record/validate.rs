@@ -8,7 +8,7 @@
 
 use super::fault::RecordFault;
 use super::header::{BatchHeader, Compression, HeaderError};
-use super::walk::{RecordSummary, walk};
+use super::walk::{HeaderKeys, RecordSummary, walk};
 use crate::Offset;
 
 /// End of the length field.
@@ -141,6 +141,9 @@ pub enum RecordBatchError {
     /// Records without a key, by their indexes in the batch.
     #[error("the topic is compacted: give each record a key")]
     NoKey(Vec<i32>),
+    /// A batch from another cluster has kept state of that cluster, or would mislead searches by time.
+    #[error("a moved batch needs leader epoch 0, no producer, and the largest timestamp of its records")]
+    Foreign,
 }
 
 impl RecordBatchError {
@@ -162,10 +165,7 @@ impl RecordBatchError {
 /// to one chunk of decompressed records, whatever length the batch claims.
 pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBatchError> {
     let batch = first_batch(sent)?;
-    let header = BatchHeader::parse(batch).map_err(|error| match error {
-        HeaderError::Short(len) => RecordBatchError::Length((len - LENGTH_END) as i32),
-        HeaderError::Magic(magic) => RecordBatchError::Magic(magic),
-    })?;
+    let header = parse_header(batch)?;
     if header.base_offset != Offset(0) {
         return Err(RecordBatchError::BaseOffset(header.base_offset.0));
     }
@@ -175,16 +175,12 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
             limit: limits.max_batch_bytes,
         });
     }
-    let computed = batch_crc(batch);
-    if computed != header.crc {
-        let stored = header.crc;
-        return Err(RecordBatchError::Crc { stored, computed });
-    }
+    check_crc(batch, &header)?;
     // Check this after the CRC: a wrong length also leaves extra bytes, but is damage.
     if sent.len() - batch.len() >= MAGIC_END {
         return Err(RecordBatchError::SeveralBatches);
     }
-    let compression = check_header(&header)?;
+    let compression = check_header(&header, header.offset_count())?;
     let (mut without_key, mut min_timestamp) = (Vec::new(), i64::MAX);
     let mut note = |index, RecordSummary { timestamp, has_key }| {
         if timestamp != NO_TIMESTAMP {
@@ -195,7 +191,7 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         }
     };
     let max_timestamp = if limits.walk || limits.needs_keys {
-        walk(batch, &header, limits.max_decompressed_bytes, note)
+        walk(batch, &header, limits.max_decompressed_bytes, HeaderKeys::Utf8, note)
             .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?
     } else {
         let (timestamp, has_key) = (header.base_timestamp, true);
@@ -212,6 +208,44 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         max_timestamp,
         min_timestamp,
     })
+}
+
+/// Validates one batch that was copied from another cluster. It may have any base offset, size, times and header
+/// keys, gaps, and records without keys: the other cluster has accepted them, maybe under other settings.
+///
+/// # Errors
+/// As for [`validate`], and [`RecordBatchError::Foreign`].
+pub fn validate_moved(batch: &[u8]) -> Result<(), RecordBatchError> {
+    if first_batch(batch)?.len() != batch.len() {
+        return Err(RecordBatchError::SeveralBatches);
+    }
+    let header = parse_header(batch)?;
+    check_crc(batch, &header)?;
+    check_header(&header, 1)?;
+    let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
+    let max_timestamp = walk(batch, &header, limit, HeaderKeys::Any, |_, _| {})
+        .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?;
+    let has_producer = header.producer_id != -1 || header.is_transactional();
+    if header.leader_epoch != 0 || has_producer || header.max_timestamp != max_timestamp {
+        return Err(RecordBatchError::Foreign);
+    }
+    Ok(())
+}
+
+fn parse_header(batch: &[u8]) -> Result<BatchHeader, RecordBatchError> {
+    BatchHeader::parse(batch).map_err(|error| match error {
+        HeaderError::Short(len) => RecordBatchError::Length((len - LENGTH_END) as i32),
+        HeaderError::Magic(magic) => RecordBatchError::Magic(magic),
+    })
+}
+
+fn check_crc(batch: &[u8], header: &BatchHeader) -> Result<(), RecordBatchError> {
+    let computed = batch_crc(batch);
+    if computed != header.crc {
+        let stored = header.crc;
+        return Err(RecordBatchError::Crc { stored, computed });
+    }
+    Ok(())
 }
 
 /// CRC-32C of a batch. `batch` must have at least a whole header.
@@ -237,8 +271,8 @@ fn first_batch(sent: &[u8]) -> Result<&[u8], RecordBatchError> {
     sent.get(..length as usize + LENGTH_END).ok_or(none)
 }
 
-fn check_header(header: &BatchHeader) -> Result<Compression, RecordBatchError> {
-    if header.record_count <= 0 || header.offset_count() != i64::from(header.record_count) {
+fn check_header(header: &BatchHeader, min_records: i64) -> Result<Compression, RecordBatchError> {
+    if header.record_count <= 0 || !(min_records..=header.offset_count()).contains(&i64::from(header.record_count)) {
         return Err(RecordBatchError::Count {
             count: header.record_count,
             last_offset_delta: header.last_offset_delta,

@@ -17,21 +17,53 @@ pub(super) struct RecordSummary {
     pub(super) has_key: bool,
 }
 
+/// Which keys a record's headers may have. The protocol demands UTF-8, but Kafka stores any bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HeaderKeys {
+    Utf8,
+    Any,
+}
+
+/// Checks that offset deltas rise, and stay within the batch. Without unused offsets, they must count up from 0.
+struct OffsetDeltas {
+    /// The number of offsets without a record so far.
+    skipped: i64,
+    /// Their number in the whole batch.
+    unused: i64,
+}
+
+impl OffsetDeltas {
+    #[inline]
+    fn check(&mut self, index: i32, found: i32) -> Result<(), RecordFault> {
+        let skipped = i64::from(found) - i64::from(index);
+        if skipped < self.skipped || skipped > self.unused {
+            return Err(RecordFault::OffsetDelta { expected: index, found });
+        }
+        self.skipped = skipped;
+        Ok(())
+    }
+}
+
 /// Validates the records of `batch`. The header gives their number and codec. Returns their largest timestamp; an error
 /// includes the index of the invalid record. `each` gets each record with its index.
 pub(super) fn walk(
     batch: &[u8],
     header: &BatchHeader,
     cap: u64,
+    keys: HeaderKeys,
     mut each: impl FnMut(i32, RecordSummary),
 ) -> Result<i64, (i32, RecordFault)> {
     let mut plain = batch.get(HEADER_LEN..).unwrap_or_default();
     let mut decompressor = Decompressor::new(header, plain, cap).map_err(|fault| (0, fault))?;
     let mut max_timestamp = i64::MIN;
+    let mut deltas = OffsetDeltas {
+        skipped: 0,
+        unused: header.offset_count() - i64::from(header.record_count),
+    };
     for expected in 0..header.record_count {
         let checked = match &mut decompressor {
-            None => check_record(&mut plain, header, expected),
-            Some(input) => walk_record(input, header, expected),
+            None => check_record(&mut plain, header, expected, &mut deltas, keys),
+            Some(input) => walk_record(input, header, expected, &mut deltas, keys),
         };
         let record = checked.map_err(|fault| (expected, fault))?;
         max_timestamp = max_timestamp.max(record.timestamp);
@@ -50,13 +82,17 @@ pub(super) fn walk(
 }
 
 /// Validates the next record of an uncompressed batch.
-fn check_record(rest: &mut &[u8], header: &BatchHeader, expected: i32) -> Result<RecordSummary, RecordFault> {
+fn check_record(
+    rest: &mut &[u8],
+    header: &BatchHeader,
+    expected: i32,
+    deltas: &mut OffsetDeltas,
+    keys: HeaderKeys,
+) -> Result<RecordSummary, RecordFault> {
     let mut record = next_record(rest, header, expected)?;
     let found = (record.offset - header.base_offset) as i32;
-    if found != expected {
-        return Err(RecordFault::OffsetDelta { expected, found });
-    }
-    if !record.headers.all(|header| std::str::from_utf8(header.key).is_ok()) {
+    deltas.check(expected, found)?;
+    if keys == HeaderKeys::Utf8 && !record.headers.all(|header| std::str::from_utf8(header.key).is_ok()) {
         return Err(RecordFault::HeaderKey);
     }
     let (timestamp, has_key) = (record.timestamp, record.key.is_some());
@@ -69,6 +105,8 @@ fn walk_record(
     input: &mut Decompressor<'_>,
     header: &BatchHeader,
     expected: i32,
+    deltas: &mut OffsetDeltas,
+    keys: HeaderKeys,
 ) -> Result<RecordSummary, RecordFault> {
     let len = varint::read_i32(|| input.byte())?;
     let end = input.position() + u64::try_from(len).map_err(|_| RecordFault::Length(len.into()))?;
@@ -79,9 +117,7 @@ fn walk_record(
         .checked_add(timestamp_delta)
         .ok_or(RecordFault::Timestamp)?;
     let found = varint::read_i32(|| input.byte())?;
-    if found != expected {
-        return Err(RecordFault::OffsetDelta { expected, found });
-    }
+    deltas.check(expected, found)?;
     let has_key = skip_nullable(input, end)?;
     skip_nullable(input, end)?; // value
     let headers = varint::read_i32(|| input.byte())?;
@@ -92,7 +128,10 @@ fn walk_record(
     for _ in 0..headers {
         let len = varint::read_i32(|| input.byte())?;
         let len = within(len, input.position(), end)?;
-        skip_utf8(input, len)?;
+        match keys {
+            HeaderKeys::Utf8 => skip_utf8(input, len)?,
+            HeaderKeys::Any => skip(input, len)?,
+        }
         skip_nullable(input, end)?;
     }
     if input.position() != end {
@@ -108,11 +147,17 @@ fn skip_nullable(input: &mut Decompressor<'_>, end: u64) -> Result<bool, RecordF
     if len == -1 {
         return Ok(false);
     }
-    let mut left = within(len, input.position(), end)?;
+    let len = within(len, input.position(), end)?;
+    skip(input, len)?;
+    Ok(true)
+}
+
+#[inline]
+fn skip(input: &mut Decompressor<'_>, mut left: usize) -> Result<(), RecordFault> {
     while left > 0 {
         left -= input.read(left)?.len();
     }
-    Ok(true)
+    Ok(())
 }
 
 #[inline]
