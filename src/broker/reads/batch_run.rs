@@ -198,11 +198,12 @@ impl LocalReader {
                 continue;
             }
             let bytes = slice.load().map_err(|why| storage(from, why))?;
-            let is_gap = BatchHeader::parse(&bytes).is_ok_and(|first| first.base_offset >= range.end);
+            let is_gap =
+                BatchHeader::parse(&bytes).is_ok_and(|first| first.base_offset >= range.end || first.record_count == 0);
             if !is_gap || from == range.start {
                 return Ok(bytes);
             }
-            // Compaction removed these offsets. Look further back, in growing steps.
+            // These offsets have no records. Look further back, in growing steps.
             range.end = from;
             count = count.saturating_mul(2);
         }
