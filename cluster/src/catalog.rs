@@ -21,6 +21,7 @@ mod lag;
 mod machine;
 mod member;
 mod model;
+mod move_in;
 mod moves;
 mod names;
 mod queues;
@@ -51,6 +52,7 @@ pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, RestoreSource, Role, Scope, Split, Topic,
     User,
 };
+pub use move_in::{KafkaSource, MOVE_IN_VERSION, MoveInCommand, MovingTopic};
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};

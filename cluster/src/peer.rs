@@ -49,4 +49,4 @@ pub(crate) use dial::PeerChannel;
 
 /// The newest store version that this build supports. It supports all lower ones, too. The catalog has the
 /// version of the store.
-pub const SUPPORTED_STORE_VERSION: u32 = 1;
+pub const SUPPORTED_STORE_VERSION: u32 = 2;

@@ -251,7 +251,7 @@ impl Archiver {
         });
         if self.chain.needs_full && (point.lags.is_empty() || !planted::has(Bug::PartialNeverExpires)) {
             let catalog = self.backup.broker.catalog().view();
-            let restoring = catalog.running_restores().map(|restore| restore.spec.manifest);
+            let restoring = catalog.running_bucket_restores().map(|restore| restore.spec.manifest);
             let unsaved = topics_to_save(&catalog)
                 .into_values()
                 .filter(|topic| !point.has_topic(topic));

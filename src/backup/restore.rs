@@ -107,6 +107,7 @@ impl Backup {
         };
         let spec = RestoreSpec {
             id: Uuid::new_v4(),
+            cluster: None,
             topic: request.topic.as_ref().map(|topic| topic.from.join(".")),
             manifest: read.id.number,
             checksum: read.id.checksum,
@@ -141,7 +142,7 @@ impl Backup {
     /// The restore that this member should carry out.
     fn own_restore(&self) -> Option<Arc<Restore>> {
         if self.leads_catalog() {
-            self.broker.catalog().view().running_restores().next().cloned()
+            self.broker.catalog().view().running_bucket_restores().next().cloned()
         } else {
             None
         }

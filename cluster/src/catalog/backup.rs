@@ -3,6 +3,7 @@
 use super::command::CatalogCommand;
 use super::group_settings::GroupSettings;
 use super::model::Scope;
+use super::move_in::MoveInCommand;
 use super::queues::Queue;
 use super::restore_report::RestoreReport;
 use super::state::{CatalogState, KeptTopic, SavedCatalog};
@@ -33,11 +34,14 @@ impl Default for BackupSchedule {
 }
 
 /// What a restore reads, and how.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreSpec {
     /// Chosen by the proposer. A repeated command does nothing.
     pub id: Uuid,
+    /// Kafka's cluster id, if a mover feeds the restore. Then `point_ms` is its begin, and no other field is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
     pub topic: Option<String>,
     /// The number of the point's manifest.
@@ -73,7 +77,7 @@ pub enum RestoreState {
 pub struct Restore {
     /// What it reads.
     pub spec: RestoreSpec,
-    /// While it runs: the id of each topic in the backup, and its id here.
+    /// While it runs: the id of each topic in the backup, and its id here. A move has its id here twice.
     pub topics: Vec<(TopicId, TopicId)>,
     /// How far it is.
     pub state: RestoreState,
@@ -112,6 +116,8 @@ pub enum BackupCommand {
     AbortRestore { id: Uuid, why: String },
     /// Lets the ranges delete these [kept topics](KeptTopic).
     Release(BTreeSet<TopicId>),
+    /// Changes a restore that a mover feeds.
+    MoveIn(MoveInCommand),
 }
 
 impl From<BackupCommand> for CatalogCommand {
@@ -154,5 +160,10 @@ impl CatalogState {
     /// The restores that run, the oldest first.
     pub fn running_restores(&self) -> impl Iterator<Item = &Arc<Restore>> {
         self.restores().filter(|restore| restore.state == RestoreState::Running)
+    }
+
+    /// Those of them that read the bucket. They run one after another, and wait for no move.
+    pub fn running_bucket_restores(&self) -> impl Iterator<Item = &Arc<Restore>> {
+        self.running_restores().filter(|restore| restore.spec.cluster.is_none())
     }
 }

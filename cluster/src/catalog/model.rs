@@ -2,6 +2,7 @@
 
 use super::cleanup::Cleanup;
 use super::grants::Grants;
+use super::move_in::KafkaSource;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,6 +99,9 @@ pub struct Topic {
     /// Set if it was restored from this store's backup. The backup then uses the saved objects for this topic, too.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<RestoreSource>,
+    /// Set if it moves in from Kafka, or has done so.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub moved_from: Option<Arc<KafkaSource>>,
 }
 
 /// A topic in a restore point.

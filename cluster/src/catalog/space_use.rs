@@ -2,6 +2,7 @@
 
 use super::backup::BackupCommand;
 use super::command::{CatalogCommand, TopicChange};
+use super::move_in::MoveInCommand;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
 /// The need of an encoded command.
@@ -43,10 +44,13 @@ impl CatalogCommand {
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
                 BackupCommand::Schedule(_) | BackupCommand::NotePoint(_) => SpaceUse::Upkeep,
-                BackupCommand::AbortRestore { .. } | BackupCommand::Release(_) => SpaceUse::Deletion,
+                BackupCommand::AbortRestore { .. }
+                | BackupCommand::Release(_)
+                | BackupCommand::MoveIn(MoveInCommand::Discard(_)) => SpaceUse::Deletion,
                 BackupCommand::BeginRestore { .. }
                 | BackupCommand::SkipDamaged { .. }
-                | BackupCommand::FinishRestore { .. } => SpaceUse::Growth,
+                | BackupCommand::FinishRestore { .. }
+                | BackupCommand::MoveIn(_) => SpaceUse::Growth,
             },
             Self::AlterTopic { changes, .. } => topic_space_use(changes),
             Self::OnBehalfOf { command, .. }

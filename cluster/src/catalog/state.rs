@@ -27,6 +27,7 @@ mod groups;
 mod invariants;
 mod kept;
 mod members;
+mod move_in;
 mod pool;
 mod queues;
 mod racks;

@@ -22,8 +22,40 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Most partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
+/// A move leaves room for so many further writes of the same size, because it sends several at once.
+const PARALLEL_WRITES: u64 = 8;
 
 impl Backup {
+    /// Checks that partitions which move in from Kafka have room for so many more bytes.
+    ///
+    /// # Errors
+    /// [`BackupError::Invalid`] if that would fill a disk or a storage quota, and so stop other topics.
+    pub async fn check_room(&self, mut writes: Vec<(PartitionId, u64)>) -> Result<()> {
+        let catalog = self.broker.catalog().view();
+        let mut by_scope = BTreeMap::<Scope, u64>::new();
+        for (id, bytes) in &writes {
+            if let Some(topic) = catalog.topic_by_id(id.topic) {
+                *by_scope.entry(Scope::Database(topic.database)).or_default() += bytes;
+                *by_scope.entry(Scope::Namespace(topic.namespace)).or_default() += bytes;
+            }
+        }
+        for (scope, bytes) in by_scope {
+            if let Some(quota) = catalog.scope_quota(QuotaKind::Storage, scope)
+                && stored_bytes(self, scope, size_queries(&catalog, scope)).await + bytes >= quota
+            {
+                return Err(BackupError::Invalid(format!(
+                    "the move does not fit: {}* would use up its storage quota of {quota} bytes. Raise the quota, and \
+                     repeat the command",
+                    catalog.name_prefix(scope)
+                )));
+            }
+        }
+        for (_, bytes) in &mut writes {
+            *bytes *= PARALLEL_WRITES;
+        }
+        check_disks(self, writes).await
+    }
+
     /// The space on this member's disk.
     pub(crate) fn disk_space(&self) -> DiskSpace {
         let space = self.broker.catalog().disk_space();
@@ -76,8 +108,9 @@ async fn check_disk(backup: &Backup, node: NodeId, bytes: u64) -> Result<()> {
     let needed = bytes + bytes.min(headroom / 4) + headroom;
     if free < needed {
         return Err(BackupError::Invalid(format!(
-            "the restore does not fit: {member} needs {} MiB of free disk space, including its headroom, and has {} MiB. \
-             Free some space, and repeat the statement. A dropped topic frees its space only at the next checkpoint",
+            "the data does not fit, and a disk would be full: {member} needs {} MiB of free disk space, including its \
+             headroom, and has {} MiB. Free some space, and try again. A dropped topic frees its space only at the \
+             next checkpoint",
             needed.div_ceil(1 << 20),
             free >> 20
         )));
@@ -119,10 +152,11 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Poi
     Ok(())
 }
 
-/// A query for each partition that is served in a scope.
+/// A query for each partition that is served in a scope, or moves into it.
 fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     let mut queries = Vec::new();
-    for topic in catalog.topics() {
+    let moved = catalog.moved_topics().map(|(topic, _)| topic);
+    for topic in catalog.topics().chain(moved.filter(|topic| topic.is_restoring)) {
         if catalog.is_within(Scope::Database(topic.database), scope) {
             let indexes = 0..topic.partitions.len() as u32;
             queries.extend(indexes.map(|index| PartitionQuery::new(topic, index, OffsetQuery::Unconfirmed)));

@@ -38,7 +38,13 @@ impl Positions {
     ) -> Result<(Self, Arc<CatalogState>)> {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
-            done.last().map(|restore| restore.spec.id)
+            // Moves end in any order, and may serve some of their topics before.
+            let moved = catalog.topics().filter(|topic| topic.moved_from.is_some());
+            let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
+            (
+                last.map(|restore| restore.spec.id),
+                Vec::from_iter(moved.map(|topic| topic.id)),
+            )
         };
         loop {
             let positions = Self::read(backup, &before, point, query, failed).await;

@@ -264,10 +264,11 @@ pub(super) fn lag(status: &Status) -> Value {
 /// `progress`: of the oldest restore that runs.
 fn describe_restore(restore: &Restore, catalog: &CatalogState, progress: &RestoreProgress) -> Fields {
     let is_first = catalog
-        .running_restores()
+        .running_bucket_restores()
         .next()
         .is_some_and(|first| first.spec.id == restore.spec.id);
     let mut fields = match &restore.state {
+        RestoreState::Running if restore.spec.cluster.is_some() => vec![("state", "running".into())],
         RestoreState::Running if is_first => vec![
             ("state", "running".into()),
             ("bytes", progress.bytes.into()),
@@ -278,6 +279,13 @@ fn describe_restore(restore: &Restore, catalog: &CatalogState, progress: &Restor
         RestoreState::Done => vec![("state", "done".into())],
         RestoreState::Failed(why) => vec![("state", "failed".into()), ("why", why.as_str().into())],
     };
+    if let Some(cluster) = &restore.spec.cluster {
+        let hidden = restore.topics.iter().filter_map(|(_, id)| catalog.topic_by_id(*id));
+        fields.push(("cluster", cluster.as_str().into()));
+        fields.push(("since", Value::from_millis(restore.spec.point_ms)));
+        fields.push(("topics", texts(&Vec::from_iter(hidden.map(|topic| topic.full_name())))));
+        return fields;
+    }
     let report = &restore.report;
     if !report.lacks.is_empty() {
         let lacks = report.lacks.iter().map(|lack| Value::String(lack.to_string()));

@@ -30,6 +30,7 @@ impl CatalogState {
                 }
             }
             BackupCommand::Release(topics) => self.release_kept(|kept| topics.contains(&kept.topic.id)),
+            BackupCommand::MoveIn(command) => self.apply_move_in(command)?,
             BackupCommand::BeginRestore { spec, saved, report } => self.begin_restore(spec, &saved, report)?,
             BackupCommand::SkipDamaged { id, report } => {
                 if let Some(restore) = self.add_to_report(id, report) {
@@ -76,14 +77,7 @@ impl CatalogState {
                 topic.full_name()
             )));
         }
-        if self.backup.restores.len() == MAX_RESTORES {
-            let ended = self
-                .restores()
-                .position(|restore| restore.state != RestoreState::Running);
-            let full =
-                || CatalogError::InvalidValue(format!("{MAX_RESTORES} restores are running; wait for one to end"));
-            self.backup.restores.remove(ended.ok_or_else(full)?);
-        }
+        self.make_room_for_restore()?;
         if saved.store != self.store {
             self.first_producer_id = self.first_producer_id.max(spec.min_producer_id);
         }
@@ -108,6 +102,18 @@ impl CatalogState {
         Ok(())
     }
 
+    pub(super) fn make_room_for_restore(&mut self) -> Result<(), CatalogError> {
+        if self.backup.restores.len() == MAX_RESTORES {
+            let ended = self
+                .restores()
+                .position(|restore| restore.state != RestoreState::Running);
+            let full =
+                || CatalogError::InvalidValue(format!("{MAX_RESTORES} restores are running; wait for one to end"));
+            self.backup.restores.remove(ended.ok_or_else(full)?);
+        }
+        Ok(())
+    }
+
     fn restore_containers(&mut self, saved: &Self) -> Result<(), CatalogError> {
         for namespace in saved.namespaces() {
             if self.namespace(&namespace.name).is_none() {
@@ -126,7 +132,7 @@ impl CatalogState {
         Ok(())
     }
 
-    fn define_if_missing(&mut self, namespace: &str, database: &str) -> Result<(), CatalogError> {
+    pub(super) fn define_if_missing(&mut self, namespace: &str, database: &str) -> Result<(), CatalogError> {
         let commands = self.commands_to_define(namespace, database);
         self.apply_command(CatalogCommand::Batch(commands)).map(drop)
     }

@@ -81,6 +81,7 @@ impl CatalogState {
             previous: None,
             is_restoring: false,
             restored_from: None,
+            moved_from: None,
         };
         self.place_new_topic(&mut topic, spec.partitions);
         self.check_room_for(&topic)?;

@@ -8,7 +8,7 @@ use cluster::catalog::{CatalogState, RestoreState};
 
 /// `None` if neither the backup nor a restore runs, or if the catalog's leader does not answer. Other problems report that.
 pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<Status> {
-    if catalog.backup_schedule().is_none() && catalog.running_restores().next().is_none() {
+    if catalog.backup_schedule().is_none() && catalog.running_bucket_restores().next().is_none() {
         return None;
     }
     engine.backup.as_ref()?.status().await.ok()
@@ -18,6 +18,7 @@ pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<St
 pub(super) fn missing(catalog: &CatalogState) -> Option<Problem> {
     let is_restored = catalog
         .restores()
+        .filter(|restore| restore.spec.cluster.is_none())
         .any(|restore| restore.spec.topic.is_none() && restore.state == RestoreState::Done);
     (is_restored && catalog.backup_schedule().is_none()).then(|| {
         let what = "this store was restored, and has no backup".to_owned();
