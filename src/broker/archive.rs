@@ -4,7 +4,7 @@ use super::command::{RangeAnswer, RangeCommand, RestoreBatches};
 use super::positions::store::changed;
 use super::ranges::{LocalRange, Ranges, not_leader};
 use super::{Position, PositionError, ReaderChange, StoredReader, encode_clock};
-use cluster::catalog::Account;
+use cluster::catalog::{Account, Cleanup, Topic};
 use cluster::raft::ProposeError;
 use partition_log::{AppendClock, Offset, PartitionLog, StampedBatch};
 use std::collections::BTreeSet;
@@ -14,6 +14,8 @@ use storage::machine::Payload;
 
 /// Approximate limit on the memory of a [`ReaderJournal`]. Beyond it, the backup reads all readers of the range.
 const MAX_JOURNAL_BYTES: usize = 4 << 20;
+/// A move closes no segment whose records span fewer milliseconds.
+const MIN_SEGMENT_MS: u64 = 60_000;
 
 /// The readers of a range that have changed since the backup last read them.
 #[derive(Default)]
@@ -125,6 +127,46 @@ impl ArchiveAccess {
         clock: &AppendClock,
         batches: Vec<StampedBatch>,
     ) -> Result<impl Future<Output = Result<Offset, ProposeError>> + Send + use<>, ProposeError> {
+        let command = RestoreBatches {
+            start: start.0,
+            min_term,
+            clock: Some(encode_clock(clock)),
+            ..RestoreBatches::default()
+        };
+        self.submit_batches(id, command, batches).await
+    }
+
+    /// Like [`Self::restore_batches`], for batches from Kafka. An append time below that of the batch before is raised.
+    ///
+    /// # Errors
+    /// As for any command.
+    pub async fn move_batches(
+        &self,
+        topic: &Topic,
+        index: u32,
+        batches: Vec<StampedBatch>,
+    ) -> Result<impl Future<Output = Result<Offset, ProposeError>> + Send + use<>, ProposeError> {
+        // Retention deletes whole segments. With Kafka's `segment.ms`, old records expire about when they would there.
+        let expires = topic.cleanup.policy.deletes() && topic.retain_ms.is_some();
+        let segment_ms = topic
+            .cleanup
+            .segment_ms
+            .unwrap_or(Cleanup::SEGMENT_MS)
+            .max(MIN_SEGMENT_MS);
+        let command = RestoreBatches {
+            segment_ms: expires.then_some(segment_ms),
+            ..RestoreBatches::default()
+        };
+        self.submit_batches(PartitionId::new(topic.id.0, index), command, batches)
+            .await
+    }
+
+    async fn submit_batches(
+        &self,
+        id: PartitionId,
+        command: RestoreBatches,
+        batches: Vec<StampedBatch>,
+    ) -> Result<impl Future<Output = Result<Offset, ProposeError>> + Send + use<>, ProposeError> {
         let range = self
             .ranges
             .current(id)
@@ -132,10 +174,8 @@ impl ArchiveAccess {
         let command = RangeCommand::Restore(RestoreBatches {
             topic: id.topic.0,
             index: id.index,
-            start: start.0,
-            min_term,
-            clock: Some(encode_clock(clock)),
             append_ms: batches.iter().map(|batch| batch.append_ms).collect(),
+            ..command
         });
         let parts: Vec<_> = batches.into_iter().flat_map(|batch| [batch.head, batch.rest]).collect();
         let answer = self.ranges.submit(range, Payload::new(command.encode(), parts)).await?;
@@ -158,25 +198,39 @@ impl ArchiveAccess {
         account: Account,
         positions: Vec<(PartitionId, Position)>,
     ) -> Result<(), PositionError> {
+        let set = |(id, position)| ReaderChange::SetIf(id, None, position);
+        let changes = positions.into_iter().map(set).collect();
+        match self.change_positions(database, reader, account, changes).await {
+            Err(PositionError::Moved) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Changes a reader, even if its account has no room.
+    ///
+    /// # Errors
+    /// As for any command, a condition does not hold, or the database was dropped.
+    pub async fn change_positions(
+        &self,
+        database: DatabaseId,
+        reader: String,
+        account: Account,
+        mut changes: Vec<ReaderChange>,
+    ) -> Result<(), PositionError> {
         let range = self
             .ranges
             .catalog
             .view()
             .coordinator_range(database)
             .ok_or(PositionError::NoDatabase)?;
-        let changes = positions
-            .into_iter()
-            .map(|(id, position)| ReaderChange::SetIf(id, None, position));
+        changes.push(ReaderChange::ChargeTo(account));
         let command = RangeCommand::ChangePositions {
             database,
             reader,
-            changes: changes.chain([ReaderChange::ChargeTo(account)]).collect(),
+            changes,
             max_bytes: u64::MAX,
             term: None,
         };
-        match changed(&self.ranges.propose(range, command).await?) {
-            Err(PositionError::Moved) => Ok(()),
-            result => result,
-        }
+        changed(&self.ranges.propose(range, command).await?)
     }
 }

@@ -119,7 +119,7 @@ impl StampedBatch {
     }
 
     /// A whole batch that was read from a log.
-    fn stored(header: &BatchHeader, batch: &Bytes, append_ms: i64) -> Self {
+    pub fn stored(header: &BatchHeader, batch: &Bytes, append_ms: i64) -> Self {
         Self {
             head: batch.slice(..HEADER_LEN),
             rest: batch.slice(HEADER_LEN..),

@@ -1,4 +1,4 @@
-//! Applies batches from a backup. They keep their offsets, leader epochs and append times.
+//! Applies batches from a backup or from Kafka. They bring their offsets, leader epochs and append times.
 
 use super::append::IncomingBatch;
 use super::{Partition, PartitionMachine};
@@ -39,21 +39,26 @@ impl PartitionMachine {
         partition.log.skip_to(first);
         partition.end = end.max(first);
         let mut heads = BytesMut::with_capacity(HEADER_LEN * batches.len());
-        for (batch, append_ms) in batches.into_iter().zip(&restore.append_ms) {
+        for (batch, mut append_ms) in batches.into_iter().zip(restore.append_ms.iter().copied()) {
             let header = batch.header;
             if header.base_offset != partition.end {
                 continue;
             }
             partition.end += header.offset_count();
+            if restore.clock.is_none() {
+                append_ms = append_ms.max(partition.log.clock().last_ms);
+                partition.log.advance_clock(header.base_offset, append_ms);
+            }
             // A log that was fetched from another member may have the batch already.
             let missing = partition.log.log_end()..partition.end;
             if missing.start == header.base_offset {
+                partition.log.roll_if(append_ms, restore.segment_ms, None);
                 partition
                     .log
-                    .append(batch.stamp(header.base_offset, header.leader_epoch, *append_ms, &mut heads));
+                    .append(batch.stamp(header.base_offset, header.leader_epoch, append_ms, &mut heads));
             } else {
                 // Its last filler may end within this one.
-                StampedBatch::fillers(missing, *append_ms).for_each(|filler| partition.log.append(filler));
+                StampedBatch::fillers(missing, append_ms).for_each(|filler| partition.log.append(filler));
             }
         }
         // A late repeat must not set the clock back.

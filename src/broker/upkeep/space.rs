@@ -35,7 +35,11 @@ impl SpaceWatch {
         loop {
             let view = self.catalog.view();
             if !view.has_topics_of(&known) {
-                let compacted = view.topics().filter(|topic| topic.cleanup.policy.compacts());
+                let moved = view.moved_topics().map(|(topic, _)| topic);
+                let compacted = view
+                    .topics()
+                    .chain(moved)
+                    .filter(|topic| topic.cleanup.policy.compacts());
                 self.logs.set_compacted(compacted.map(|topic| topic.id).collect());
                 known = view;
             }
