@@ -6,11 +6,12 @@
 //!   GET  /metrics  Prometheus text             GET /         the web console, with its files in /console/
 //!   GET  /formed   whether the named members have joined
 //!   POST /decode   keys and values as typed JSON, for the console
+//!   POST /move     a step of a move from Kafka, for the connector
 //!   POST /session  a token for 12 hours        DELETE /session   ends the session
 //! ```
 //!
-//! If the store has users, `/script`, `/decode` and `/metrics` need a signed-in user. `/health`, `/ready` and the
-//! console's files reveal nothing about the store and stay open. So does `/formed`, which only confirms names
+//! If the store has users, `/script`, `/decode`, `/move` and `/metrics` need a signed-in user. `/health`, `/ready` and
+//! the console's files reveal nothing about the store and stay open. So does `/formed`, which only confirms names
 //! and addresses that its caller knows.
 //!
 //! While the node starts, `/health` and the console answer, and everything else says why the node is not ready
@@ -21,6 +22,7 @@
 mod admission;
 mod console;
 mod decode;
+mod move_in;
 mod probes;
 mod rebinding;
 mod response;
@@ -42,6 +44,7 @@ use axum::{Extension, Router};
 use connections::{Port, PortLimits};
 pub use decode::RecordDecoder;
 use metrics::{Collector, HttpMetrics};
+pub use move_in::MoveHandler;
 pub use probes::Readiness;
 use ql::exec::Scripts;
 pub use server::NotReadyReason;
@@ -61,6 +64,8 @@ pub type ReadinessCheck = Arc<dyn Fn(Readiness) -> Result<Option<String>, String
 pub struct Server {
     /// Its listener and its connections.
     pub port: Port,
+    /// Serves `/move`, if it is set before [`Self::set_ready`].
+    pub moves: Option<MoveHandler>,
     shared: Arc<server::HttpPort>,
     script_slots: ScriptSlots,
 }
@@ -75,6 +80,7 @@ pub struct ConsoleSettings {
 }
 
 struct HttpContext {
+    moves: Option<MoveHandler>,
     scripts: Arc<dyn Scripts>,
     script_slots: ScriptSlots,
     auth: Arc<Auth>,
@@ -100,6 +106,7 @@ impl Server {
         let port = Port::open(listener, acceptor, shared.clone(), limits);
         Self {
             port,
+            moves: None,
             shared,
             script_slots,
         }
@@ -121,6 +128,7 @@ impl Server {
         let own = metrics.clone();
         collectors.push(self.port.collector_with("http", move |to| own.register(to)));
         let context = HttpContext {
+            moves: self.moves.clone(),
             scripts,
             script_slots: self.script_slots.clone(),
             auth,
@@ -137,6 +145,7 @@ impl Server {
             .route("/console/{file}", get(console::file))
             .route("/script", post(script::script))
             .route("/decode", post(decode::decode))
+            .route(move_api::PATH, post(move_in::serve))
             .route("/session", post(sign_in::open).delete(sign_in::end))
             .route("/health", get(health))
             .route("/ready", get(probes::ready))

@@ -3,7 +3,7 @@
 use super::admission::{self, ScriptSlot};
 use super::response::invalid;
 use super::server::HttpClient;
-use super::{HttpContext, MAX_BODY, response, sign_in};
+use super::{HttpContext, move_in, response, sign_in};
 use auth::Caller;
 use axum::Extension;
 use axum::body::Body;
@@ -77,7 +77,7 @@ pub(super) async fn receive(
         }
     };
     let holder = shared.auth.quota_holder(&caller.subject, client.remote.ip());
-    let read = read_body(client, holder, &mut body).await;
+    let read = read_body(client, holder, &mut body, move_in::body_limit(shared, parts, &caller)).await;
     client.activity.set_frame_length(0);
     client.activity.frame_paused();
     // The rest of a late body is not waited for.
@@ -135,7 +135,12 @@ pub(super) fn answer_memory(shared: &HttpContext, client: &HttpClient, caller: &
 
 /// Reads the body. Takes memory for the bytes received, not for the length announced. The port closes the connection if
 /// the body stalls, and sooner if others wait for its memory.
-async fn read_body(client: &HttpClient, holder: QuotaHolder, body: &mut Body) -> Result<(Bytes, BytePermit), Response> {
+async fn read_body(
+    client: &HttpClient,
+    holder: QuotaHolder,
+    body: &mut Body,
+    max_bytes: usize,
+) -> Result<(Bytes, BytePermit), Response> {
     let no_memory = |_| response::refusal(Code::Unavailable, "no memory for the script in time; try again later");
     let deadline = time::Instant::now() + BODY_TIMEOUT;
     let (mut part, mut held) = (BytePermit::default(), BytePermit::default());
@@ -150,12 +155,12 @@ async fn read_body(client: &HttpClient, holder: QuotaHolder, body: &mut Body) ->
             None => break,
         };
         let length = script.len() + data.len();
-        if length > MAX_BODY {
-            let message = format!("a script may have {MAX_BODY} bytes at most");
+        if length > max_bytes {
+            let message = format!("a request may have {max_bytes} bytes at most");
             return Err(invalid(StatusCode::PAYLOAD_TOO_LARGE, &message));
         }
         if length > capacity {
-            let more = length.max(capacity * 2).min(MAX_BODY);
+            let more = length.max(capacity * 2).min(max_bytes);
             client.activity.frame_paused();
             let arriving = client.budget.arriving.for_holder(holder);
             let grown = timeout_at(deadline, arriving.grow(&mut part, more - capacity)).await;
@@ -294,6 +299,7 @@ fn parse_body(body: Bytes) -> Result<(Bytes, Parameters), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::MAX_BODY;
     use connections::{ConnectionActivity, MemoryBudget};
     use futures::stream::{self, StreamExt};
     use std::io;
@@ -307,7 +313,7 @@ mod tests {
     async fn status(budget: &MemoryBudget, mut body: Body) -> StatusCode {
         let address = ([127, 0, 0, 1], 1).into();
         let client = HttpClient::new(address, budget.clone(), Arc::new(ConnectionActivity::new(true)));
-        match read_body(&client, QuotaHolder::Address(client.remote.ip()), &mut body).await {
+        match read_body(&client, QuotaHolder::Address(client.remote.ip()), &mut body, MAX_BODY).await {
             Ok(_) => StatusCode::OK,
             Err(refusal) => refusal.status(),
         }

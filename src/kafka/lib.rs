@@ -47,8 +47,10 @@ mod watch;
 mod write;
 
 pub use config::KafkaConfig;
+pub use handlers::acls::grant_of_acl;
 pub use listener::{BoundListener, Listener};
 #[cfg(feature = "testing")]
 pub use probe::{DecodedFrame, Filling, decode_frame, largest_frames};
 pub use server::KafkaServer;
 pub use table::{Api, TABLE};
+pub use topic_configs::{adopt_settings, topic_setting};

@@ -17,6 +17,7 @@ use cluster::catalog::{CatalogState, Topic, TopicChange, TopicSpec};
 use consumer_groups::GroupConfig;
 use kafka_protocol::ResponseError;
 use keys::{MAX_BYTES, MIN_IN_SYNC, REMOTE_STORAGE, SEGMENT_BYTES};
+use std::collections::BTreeMap;
 
 /// Kafka's codes for the source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,6 +136,34 @@ pub(crate) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) -> 
     fields::set(settings, name, Some(&value));
     settings.kafka_configs.insert(name.to_owned(), value);
     Ok(())
+}
+
+/// The settings for a topic that has these effective ones in another cluster, and the reason for each that is refused.
+/// `replication`: the REPLICATION clause of its namespace.
+pub fn adopt_settings(
+    effective: &BTreeMap<String, String>,
+    config: &KafkaConfig,
+    state: &CatalogState,
+    replication: Option<u8>,
+) -> (TopicSpec, Vec<String>) {
+    let mut settings = TopicSpec::default();
+    let mut refusals = Vec::new();
+    for (name, value) in effective {
+        if find(name).is_ok_and(|key| node_value(config, key).0 == *value) {
+            continue;
+        }
+        let mut changed = settings.clone();
+        match set(&mut changed, name, Some(value)).and_then(|()| check(&changed, state, replication)) {
+            Ok(()) => settings = changed,
+            Err(error) => refusals.push(error.message),
+        }
+    }
+    (settings, refusals)
+}
+
+/// The value of a topic's setting; `None` for an unknown key.
+pub fn topic_setting(topic: &Topic, config: &KafkaConfig, name: &str) -> Option<String> {
+    Some(topic_value(&settings(topic), config, find(name).ok()?).0)
 }
 
 /// The value of a topic key, with its source.

@@ -10,8 +10,9 @@ use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use acl::{ALL_HOSTS, ALLOW, Acl};
+use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
-use cluster::catalog::{CatalogCommand, CatalogState, User};
+use cluster::catalog::{CatalogCommand, CatalogState, Grant, User};
 use connections::NoMemory;
 use filter::AclFilter;
 use itertools::Itertools;
@@ -161,6 +162,14 @@ fn check_creation<'s>(
         .apply(acl.grant_command())
         .map_err(|error| invalid_request(error.to_string()))?;
     Ok(acl)
+}
+
+/// The grant that CreateAcls would give to a user whose clients have these `names`.
+///
+/// # Errors
+/// Says why no grant can express the ACL.
+pub fn grant_of_acl(user: &User, acl: &AclCreation, state: &CatalogState, names: &TopicNames) -> Result<Grant, String> {
+    Acl::of_creation(user, acl, state, names).map(|acl| acl.grant)
 }
 
 pub(crate) async fn delete_acls(call: &KafkaCall, request: DeleteAclsRequest) -> Result<DeleteAclsResponse, NoMemory> {

@@ -1,0 +1,63 @@
+//! `POST /move`: the requests of `tessaridb connect move`. Only the store's owners may send them.
+
+use super::server::HttpClient;
+use super::{HttpContext, MAX_BODY, admission, response, script};
+use auth::{AccessTarget, Action, Caller, access_rights};
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use move_api::MoveError;
+use ql::Code;
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// Turns the body of an owner's request into that of the response.
+pub type MoveHandler = Arc<dyn Fn(Caller, Bytes) -> PendingResponse + Send + Sync>;
+
+type PendingResponse = Pin<Box<dyn Future<Output = Result<Vec<u8>, MoveError>> + Send>>;
+
+fn is_owner(shared: &HttpContext, caller: &Caller) -> bool {
+    access_rights(&shared.auth.view(), &caller.subject)
+        .is_ok_and(|rights| rights.may(Action::Administer, AccessTarget::Store))
+}
+
+/// The largest body of a request in bytes. A move must take the largest record that Kafka has.
+pub(super) fn body_limit(shared: &HttpContext, request: &Parts, caller: &Caller) -> usize {
+    if request.uri.path() == move_api::PATH && is_owner(shared, caller) {
+        move_api::MAX_REQUEST_BYTES
+    } else {
+        MAX_BODY
+    }
+}
+
+pub(super) async fn serve(
+    State(shared): State<Arc<HttpContext>>,
+    Extension(client): Extension<Arc<HttpClient>>,
+    request: Request,
+) -> Result<Response, Response> {
+    let (head, body) = request.into_parts();
+    let (caller, body, _held) = script::receive(&shared, &client, &head, body).await?;
+    if !is_owner(&shared, &caller) {
+        shared
+            .auth
+            .audit()
+            .refused(&caller.subject, &caller.origin, "move topics in");
+        let message = "only an owner of the whole store may move topics in; name such a user in [move]";
+        return Err(response::refusal(Code::Forbidden, message));
+    }
+    let Some(handler) = &shared.moves else {
+        return Err(response::invalid(StatusCode::NOT_FOUND, "not found"));
+    };
+    let slot = admission::admit(&shared, &client, &caller).ok_or_else(admission::refusal)?;
+    let memory = caller.answer.clone();
+    let response = match handler(caller, body).await {
+        Ok(body) => body.into_response(),
+        Err(MoveError::Invalid(why)) => response::refusal(Code::Invalid, &why),
+        Err(MoveError::Stale(why)) => response::refusal(Code::Conflict, &why),
+        Err(MoveError::Unavailable(why)) => response::refusal(Code::Unavailable, &why),
+    };
+    Ok(script::charge(&client, memory, Some(Arc::new(slot)), response).await)
+}

@@ -1,0 +1,179 @@
+//! The requests that change the catalog.
+
+use crate::review::Review;
+use crate::{MoveService, Result, ended, not_stored, unavailable};
+use auth::{AccessTarget, Action, Caller, access_rights};
+use cluster::catalog::{CatalogCommand, CatalogFailure, CatalogState, MoveInCommand, MovingTopic, Requester, Topic};
+use futures::FutureExt;
+use move_api::{Findings, MoveError, Source};
+use std::ops::Range;
+use std::sync::Arc;
+use storage::ids::TopicId;
+
+/// The offsets that movers have declared for the partitions of a topic.
+pub(crate) fn declared_offsets(topic: &Topic) -> &[Range<i64>] {
+    topic.moved_from.as_ref().map_or(&[], |source| &source.offsets)
+}
+
+impl Review {
+    fn declarations(&self) -> Vec<CatalogCommand> {
+        let declare = |topic: &MovingTopic| MoveInCommand::Declare(Box::new(topic.clone())).into();
+        self.topics.iter().map(declare).collect()
+    }
+
+    fn audit_lines(&self, step: &str) -> Vec<String> {
+        let cluster = &self.source.scope.cluster;
+        let line = |topic: &MovingTopic| format!("{step} the move of {} from cluster {cluster}", topic.path.join("."));
+        self.topics.iter().map(line).collect()
+    }
+
+    /// The rows of [`Self::topics`], which must still be hidden.
+    fn hidden_topics(&self, state: &CatalogState) -> Result<Vec<Arc<Topic>>> {
+        let find = |moving: &MovingTopic| {
+            let [namespace, database, name] = &moving.path;
+            let (topic, _) = state.moving_topic(state.declared_topic(namespace, database, name)?.id)?;
+            Some(topic.clone())
+        };
+        self.topics
+            .iter()
+            .map(|moving| find(moving).ok_or_else(ended))
+            .collect()
+    }
+}
+
+impl MoveService {
+    pub(crate) async fn declare(
+        &self,
+        caller: &Caller,
+        state: Arc<CatalogState>,
+        mut source: Source,
+    ) -> Result<Findings> {
+        source.groups.clear();
+        source.acls.clear();
+        let review = self.review(state, source).await?;
+        if !review.is_blocked() {
+            self.declare_topics(caller, &review).await?;
+        }
+        Ok(review.findings)
+    }
+
+    /// Returns the topics. Their partitions have the declared starts.
+    async fn declare_topics(&self, caller: &Caller, review: &Review) -> Result<Vec<Arc<Topic>>> {
+        self.propose(caller, review.declarations(), review.audit_lines("declare"))
+            .await?;
+        let state = self.current_catalog().await?;
+        let topics = review.hidden_topics(&state)?;
+        self.raise_starts(&topics).boxed().await?;
+        Ok(topics)
+    }
+
+    pub(crate) async fn finish(
+        &self,
+        caller: &Caller,
+        state: Arc<CatalogState>,
+        mut source: Source,
+    ) -> Result<Findings> {
+        for topic in &mut source.topics {
+            topic.starts_anew = false;
+        }
+        let review = self.review(state.clone(), source).await?;
+        if review.is_blocked() || review.topics.is_empty() {
+            return Ok(review.findings);
+        }
+        // Settings and starts may have changed since the last round. But only a round adds topics.
+        review.hidden_topics(&state)?;
+        let topics = self.declare_topics(caller, &review).await?;
+        self.check_complete(&review, &topics).await?;
+        self.store_positions(&review, &topics).boxed().await?;
+
+        // A late request of another mover may have brought older settings back.
+        let mut commands = review.declarations();
+        let mut lines = review.audit_lines("finish");
+        for topic in &topics {
+            let offsets = declared_offsets(topic).to_vec();
+            commands.push(
+                MoveInCommand::Finish {
+                    topic: topic.id,
+                    offsets,
+                }
+                .into(),
+            );
+        }
+        for (line, grant) in review.grants {
+            lines.push(line);
+            commands.push(grant);
+        }
+        self.propose(caller, commands, lines).await?;
+        Ok(review.findings)
+    }
+
+    /// Once a partition has its declared offsets, each write that is still on its way is a repeat.
+    async fn check_complete(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
+        let stored = self.stored_offsets(topics).await?;
+        for ((topic, moving), stored) in topics.iter().zip(&review.topics).zip(stored) {
+            let in_kafka = moving.source.offsets.iter().map(|offsets| offsets.end);
+            if stored != declared_offsets(topic) || !in_kafka.eq(stored.iter().map(|offsets| offsets.end)) {
+                return Err(MoveError::Stale(format!(
+                    "topic {}: the copy does not have Kafka's offsets; stop its producers, and repeat the command",
+                    topic.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn note_round(
+        &self,
+        caller: &Caller,
+        state: &CatalogState,
+        topics: &[u64],
+        started_ms: i64,
+    ) -> Result<()> {
+        let mut commands = Vec::new();
+        for topic in topics.iter().copied().map(TopicId) {
+            state.moving_topic(topic).ok_or_else(ended)?;
+            commands.push(MoveInCommand::NoteRound { topic, started_ms }.into());
+        }
+        self.propose(caller, commands, Vec::new()).await
+    }
+
+    pub(crate) async fn discard(&self, caller: &Caller, state: &CatalogState, topics: &[u64]) -> Result<()> {
+        let mut commands = Vec::new();
+        let mut lines = Vec::new();
+        for (topic, _) in topics.iter().filter_map(|id| state.moving_topic(TopicId(*id))) {
+            commands.push(MoveInCommand::Discard(topic.id).into());
+            lines.push(format!("discard the move of {}", topic.full_name()));
+        }
+        self.propose(caller, commands, lines).await
+    }
+
+    /// Applies all commands or none, and waits until the members know that.
+    async fn propose(&self, caller: &Caller, commands: Vec<CatalogCommand>, audit_lines: Vec<String>) -> Result<()> {
+        if commands.is_empty() {
+            return Ok(());
+        }
+        let command = CatalogCommand::Batch(commands).on_behalf_of(Some(self.requester(caller)?));
+        let begin = |line| self.auth.audit().begin(&caller.subject, caller.origin, line);
+        let entries: Vec<_> = audit_lines.into_iter().map(begin).collect();
+        let result = self.broker.declarations.declare(command).boxed().await;
+        for entry in entries {
+            entry.finish(&result, |failure| matches!(failure, CatalogFailure::Range(_)));
+        }
+        match result {
+            Ok(_) => Ok(()),
+            Err(CatalogFailure::Range(error)) => Err(not_stored(error)),
+            // The catalog has changed since the review. That of the repeated request names the cause.
+            Err(CatalogFailure::Refused(error)) => Err(unavailable(error)),
+        }
+    }
+
+    fn requester(&self, caller: &Caller) -> Result<Requester> {
+        let state = self.auth.view();
+        match access_rights(&state, &caller.subject) {
+            Ok(rights) if rights.may(Action::Administer, AccessTarget::Store) => Ok(rights.user().into()),
+            _ => Err(MoveError::Invalid(
+                "this user no longer owns the store; name an owner in [move]".to_owned(),
+            )),
+        }
+    }
+}
