@@ -6,6 +6,7 @@ mod deploy;
 mod docs;
 mod jobs;
 mod metrics;
+mod move_route;
 mod node;
 mod panics;
 mod shell;

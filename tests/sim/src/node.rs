@@ -15,6 +15,7 @@ use consumer_groups::{Coordinator, GroupConfig};
 use dead_letters::DeadLetterWriter;
 use http_api::{Readiness, ReadinessCheck};
 use kafka::{BoundListener, KafkaConfig, KafkaServer, Listener};
+use move_in::MoveService;
 use partition_log::{LogConfig, Logs};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -43,6 +44,7 @@ pub struct Node {
     pub id: NodeId,
     pub broker: Arc<Broker>,
     pub backup: Arc<Backup>,
+    pub moves: MoveService,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
     pub folder_damage: watch::Receiver<Option<String>>,
@@ -131,6 +133,12 @@ impl Beginning {
             readiness: store.readiness(serving.subscribe()),
             broker: store.broker.clone(),
             backup: store.backup.clone(),
+            moves: MoveService {
+                broker: store.broker.clone(),
+                backup: store.backup.clone(),
+                auth: auth.clone(),
+                kafka: Arc::new(config.clone()),
+            },
             host: store.host.clone(),
             logs: store.logs.clone(),
             folder_damage: store.folder_damage.clone(),

@@ -8,6 +8,7 @@ mod declare;
 mod fetches;
 mod groups;
 mod members;
+mod move_in;
 pub mod pipeline;
 mod producer;
 mod queues;
@@ -152,6 +153,10 @@ impl Clients {
         working.producers.push(tokio::spawn(table::run(self.clone())));
         if self.plan.backup.deletion == Some(Deletion::Pipeline) {
             working.producers.push(tokio::spawn(pipeline::run(self.clone())));
+        }
+        // Only some seeds have movers, which keeps the others short.
+        if self.plan.partitions != 4 && self.plan.links.is_none() && self.plan.absent.is_none() {
+            working.producers.push(tokio::spawn(move_in::run(self.clone())));
         }
         working
     }

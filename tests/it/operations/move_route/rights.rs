@@ -1,0 +1,144 @@
+//! Who may move topics, and which rights arrive.
+
+use super::{Mover, PASSWORD, assert_has, scope, source, start, with_position};
+use harness::process::Process;
+use harness::wait::until;
+use move_api::{Findings, MoveRequest, Source, SourceAcl};
+
+/// A store with an owner, and the user `billing` without rights.
+fn secured() -> (Process, Mover) {
+    let (node, mover) = start();
+    node.script(&format!("DEFINE USER root ROLE owner PASSWORD '{PASSWORD}'"));
+    as_root(&node, &format!("DEFINE USER billing ROLE none PASSWORD '{PASSWORD}'"));
+    (node, mover)
+}
+
+fn as_root(node: &Process, script: &str) -> String {
+    node.script_as("root", PASSWORD, script)
+}
+
+/// The topic `paid` with one ACL. Unless it is changed, it lets `billing` read the topic.
+fn with_acl(change: fn(&mut SourceAcl)) -> Source {
+    let mut acl = SourceAcl {
+        resource_type: 2,
+        resource_name: "paid".to_owned(),
+        pattern_type: 3,
+        principal: "User:billing".to_owned(),
+        host: "*".to_owned(),
+        operation: 3,
+        permission: 3,
+    };
+    change(&mut acl);
+    Source {
+        acls: vec![acl],
+        ..source("paid", 0..0)
+    }
+}
+
+#[test]
+fn only_an_owner_of_the_store_may_move_topics() {
+    let (node, mover) = secured();
+    mover.declare(&source("paid", 0..0));
+    as_root(
+        &node,
+        &format!("DEFINE USER team ON main.main ROLE owner PASSWORD '{PASSWORD}'"),
+    );
+    for (user, status) in [("billing", 403), ("team", 403), ("stranger", 401)] {
+        assert_eq!(
+            Mover { user, ..mover }.send(&MoveRequest::Status(scope()), &[]).0,
+            status
+        );
+    }
+    until("the change is audited", || {
+        node.log().contains("declare the move of main.main.paid")
+    });
+}
+
+#[test]
+fn grants_appear_with_their_topics_and_only_once() {
+    let (node, mover) = secured();
+    let kafka = with_acl(|_| {});
+    let read = || {
+        node.try_script_as(Some(("billing", PASSWORD)), "READ FROM main.main.paid")
+            .0
+    };
+    mover.declare(&kafka);
+    assert_eq!(read(), 403);
+    mover.finish(&kafka);
+    assert_eq!(read(), 200);
+    as_root(&node, "REVOKE read ON main.main.paid FROM billing");
+    mover.finish(&kafka);
+    assert_eq!(read(), 403);
+}
+
+#[test]
+fn an_acl_without_an_equal_grant_blocks_the_move() {
+    let (node, mover) = secured();
+    mover.declare(&source("paid", 0..0));
+    as_root(&node, "DEFINE TOPIC main.main.salaries");
+    for (kafka, cause) in [
+        (with_acl(|acl| acl.permission = 2), "instead of DENY"),
+        (with_acl(|acl| acl.host = "10.0.0.1".into()), "all hosts"),
+        (with_acl(|acl| acl.principal = "User:*".into()), "such a user"),
+        (with_acl(|acl| acl.principal = "User:CN=app".into()), "such a user"),
+        (
+            with_acl(|acl| acl.principal = "User:a-b".into()),
+            "DEFINE USER `a-b` ROLE none",
+        ),
+        (with_acl(|acl| acl.resource_name = "*".into()), "main.main.salaries"),
+    ] {
+        assert_has(&mover.findings(MoveRequest::Finish, &kafka).blocks, cause);
+    }
+    assert!(!mover.status()[0].is_finished);
+
+    let findings = mover.findings(MoveRequest::Finish, &with_acl(|acl| acl.resource_type = 5));
+    assert_has(&findings.differs, "transactional-id paid");
+    assert!(mover.status()[0].is_finished);
+}
+
+#[test]
+fn no_acl_silently_opens_the_topics_of_another_cluster() {
+    let (node, mover) = secured();
+    let first = with_acl(|acl| acl.resource_name = "*".into());
+    let mut second = source("salaries", 0..0);
+    second.scope.cluster = "other".to_owned();
+    mover.findings(MoveRequest::Declare, &second);
+    assert_has(&mover.findings(MoveRequest::Plan, &first).blocks, "main.main.salaries");
+
+    as_root(&node, "CANCEL RESTORE");
+    mover.declare(&first);
+    mover.finish(&first);
+    let findings = mover.findings(MoveRequest::Plan, &second);
+    assert_has(&findings.differs, "read on main.main.salaries");
+    second.acls = first.acls;
+    assert_eq!(mover.findings(MoveRequest::Plan, &second), Findings::default());
+}
+
+#[test]
+fn a_right_to_create_topics_in_other_databases_is_named() {
+    let (_node, mover) = secured();
+    let kafka = with_acl(|acl| {
+        acl.resource_type = 4;
+        acl.resource_name = "kafka-cluster".into();
+        acl.operation = 5;
+    });
+    assert_has(&mover.findings(MoveRequest::Plan, &kafka).differs, "other databases");
+}
+
+#[test]
+fn a_comparison_names_positions_settings_and_grants_that_differ() {
+    let (_node, mover) = secured();
+    mover.declare(&source("paid", 0..0));
+    mover.finish(&with_position(with_acl(|_| {}), "billing", 5));
+    let earlier = with_position(with_acl(|_| {}), "billing", 4);
+    assert_eq!(mover.findings(MoveRequest::Compare, &earlier), Findings::default());
+
+    let mut later = with_position(with_acl(|acl| acl.operation = 4), "billing", 6);
+    later.topics[0]
+        .settings
+        .insert("retention.ms".to_owned(), "9".to_owned());
+    let findings = mover.findings(MoveRequest::Compare, &later);
+    assert_has(&findings.blocks, "6 in Kafka, and 5 in the store");
+    assert_has(&findings.differs, "retention.ms is 9 in Kafka");
+    assert_has(&findings.differs, "User:billing Write");
+}
