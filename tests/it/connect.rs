@@ -10,6 +10,7 @@ mod connector;
 mod console;
 pub mod file;
 mod letters;
+mod move_in;
 mod on_kafka;
 mod order;
 mod page;

@@ -126,7 +126,10 @@ impl Drop for Kafka {
 }
 
 /// The folder of Kafka's jars: `$KAFKA_HOME/libs`. Default: `target/kafka/libs` in the workspace.
-fn jars() -> Result<PathBuf> {
+///
+/// # Errors
+/// The folder is missing, and Maven cannot fill it.
+pub fn jars() -> Result<PathBuf> {
     // Another test must not take a half-filled folder for a complete one.
     static DOWNLOAD: Mutex<()> = Mutex::new(());
     let _download = DOWNLOAD.lock().unwrap_or_else(PoisonError::into_inner);

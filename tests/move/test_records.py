@@ -1,0 +1,110 @@
+"""Records, offsets, positions and settings arrive as they are."""
+
+import os
+import time
+
+from case import MoveCase
+from clients import COMPACTED, numbered, until
+from segment import PRODUCER_ID, Segment, split_batches, with_time
+from servers import Store
+
+
+class Records(MoveCase):
+    def test_unusual_records_arrive_unchanged(self):
+        self.kafka.create("odd", {"retention.ms": -1, "message.timestamp.after.max.ms": 2**63 - 1})
+        for _ in range(3):
+            self.kafka.produce("odd", [{"value": "patched", "headers": [("name", b"value")]}])
+        segment = Segment(self.kafka, "odd")
+        segment.replace(0, with_time(segment.batches[0], -1))
+        segment.replace(1, with_time(segment.batches[1], 0))
+        segment.replace(2, segment.batches[2].replace(b"name", b"n\0\xffe"))
+        records = [{"key": key, "value": value} for key in [None, b"", b"\xff"] for value in [None, b"", b"\0"]]
+        records += [{"headers": [("a", None), ("a", b""), ("", b"\xff"), ("ä", b"1")]}]
+        records += [{"timestamp": timestamp} for timestamp in [2**62, 1, 5000, 4000]]
+        for codec in ["none", "gzip", "snappy", "lz4", "zstd"]:
+            producer = self.kafka.producer({"compression.type": codec})
+            self.kafka.produce("odd", records + numbered(20, size=100), producer)
+        for kind in ["LogAppendTime", "LogAppendTime", "CreateTime"]:
+            self.kafka.alter("odd", "message.timestamp.type", kind)
+            self.kafka.produce("odd", numbered(3))
+        self.finish_and_compare()
+
+    def test_empty_trimmed_and_compacted_topics_keep_their_offsets(self):
+        self.kafka.create("empty", partitions=3)
+        for topic, start in {"trimmed": 4, "emptied": 10}.items():
+            self.fill(topic)
+            self.kafka.trim(topic, start)
+        self.fill("compacted", settings=COMPACTED)
+        self.kafka.produce("compacted", numbered(5) + [{"key": "key-7"}])
+        self.kafka.compact("compacted", lambda keys: keys.count("key-0") == 1)
+        self.finish_and_compare()
+        self.store.produce("emptied", numbered(1))
+        self.assertEqual([record.offset() for record in self.store.read("emptied")], [10])
+
+    def test_aborted_records_become_gaps_that_consumers_pass(self):
+        for topic in ["mixed", "aborted"]:
+            self.kafka.create(topic)
+            self.kafka.end(topic, self.kafka.begin(topic, numbered(3)).abort_transaction)
+        self.kafka.end("mixed", self.kafka.begin("mixed", numbered(2)).commit_transaction)
+        self.move("copy")
+        self.kafka.end("mixed", self.kafka.begin("mixed", numbered(3)).abort_transaction)
+        self.finish_and_compare()
+        self.assertEqual([record.offset() for record in self.store.read("mixed")], [4, 5])
+        self.assertEqual(self.store.read("aborted"), [])
+
+    def test_a_record_above_the_limit_of_its_topic_does_not_end_the_copy(self):
+        self.fill("large", settings={"max.message.bytes": 30_000_000})
+        self.kafka.produce("large", [{"value": os.urandom(20_000_000)}, *numbered(3)])
+        self.kafka.alter("large", "max.message.bytes", "1000")
+        self.finish_and_compare()
+
+    def test_no_producer_id_is_copied(self):
+        idempotent = {"enable.idempotence": True}
+        self.kafka.create("orders")
+        self.kafka.produce("orders", numbered(5), self.kafka.producer(idempotent))
+        self.move("finish")
+        _, batches = self.route({"read": {"topic": self.copies()[0]["id"], "partition": 0, "from": 0}})
+        self.assertEqual({batch[PRODUCER_ID] for batch in split_batches(batches)}, {b"\xff" * 8})
+        self.store.produce("orders", numbered(5), self.store.producer(idempotent))
+        self.assertEqual(len(self.store.read("orders")), 10)
+
+    def test_a_position_loses_its_leader_epoch(self):
+        self.fill("orders")
+        self.kafka.commit("billing", "orders", 7, leader_epoch=57)
+        self.assertEqual(self.kafka.position("billing", "orders").leader_epoch, 57)
+        self.move("finish")
+        self.assertIsNone(self.store.position("billing", "orders").leader_epoch)
+        self.assertEqual([record.offset() for record in self.store.read("orders", "billing")], [7, 8, 9])
+
+    def test_no_position_is_translated(self):
+        self.kafka.create("orders", {"retention.ms": -1})
+        self.kafka.produce("orders", [{"value": "same time", "timestamp": 1000}] * 10)
+        self.kafka.trim("orders", 2)
+        offsets = {"before the start": 0, "lagging": 3, "at/the:end": 10, "beyond": 99}
+        for group, offset in offsets.items():
+            self.kafka.commit(group, "orders", offset, metadata=f"é {group}")
+        self.finish_and_compare()
+        self.assertEqual({group: self.store.position(group, "orders").offset for group in offsets}, offsets)
+
+    def test_kafkas_retention_applies_and_counts_from_the_time_of_a_record(self):
+        self.store.script("ALTER STORE DEFAULT RETAIN 1h")
+        self.fill("default")
+        self.kafka.create("old", {"retention.ms": -1})
+        self.kafka.produce("old", [{"value": "two days old", "timestamp": int(time.time() - 2 * 86_400) * 1000}])
+        self.finish_and_compare()
+        self.assertEqual(self.store.setting("default", "retention.ms"), "360000000")
+        self.store.alter("old", "retention.ms", "86400000")
+        until("the record expires", lambda: not self.store.read("old"))
+
+    def test_plan_warns_of_old_records_that_only_a_marker_keeps_in_kafka(self):
+        self.kafka.create("replayed")
+        self.kafka.end("replayed", self.kafka.begin("replayed", numbered(1)).abort_transaction)
+        self.kafka.produce("replayed", [{"value": "old", "timestamp": 1000}])
+        self.assert_lines(self.move("plan"), "differs .*replayed.*older than retention.ms")
+
+    def test_a_setting_that_the_store_refuses_is_named(self):
+        self.store = Store(self.stack, size=3)
+        self.kafka.create("orders", {"min.insync.replicas": 3})
+        for step in ["plan", "finish"]:
+            self.assert_lines(self.move(step), "differs .*orders.*min.insync.replicas")
+        self.store.produce("orders", numbered(1))
