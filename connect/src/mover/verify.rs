@@ -4,9 +4,9 @@ use super::clients::live_groups;
 use super::reader::SpanReader;
 use super::report::counted;
 use super::steps::late_change;
-use super::survey::SurveyedTopic;
+use super::survey::{Survey, SurveyedTopic};
 use super::{Mover, StepError, repeat};
-use move_api::MoveRequest;
+use move_api::{MoveRequest, SourcePosition};
 
 impl Mover {
     pub(super) fn verify(&mut self) -> Result<(), StepError> {
@@ -28,6 +28,17 @@ impl Mover {
         let live = live_groups(&groups, |topic| survey.topics.contains_key(topic));
         for line in survey.topics.values().filter_map(late_change).chain(live) {
             self.report.blocks(line);
+        }
+        for group in &groups {
+            for position in &group.positions {
+                if lost_unread_records(&survey, position) == Some(true) {
+                    self.report.differs(format!(
+                        "group {}: the store has deleted records of {} that the group had not read in Kafka. Unless it \
+                         has read them since, keep Kafka's topic, which still has them",
+                        group.id, position.topic
+                    ));
+                }
+            }
         }
         // Without their copies, the finished topics select the same groups and ACLs as they did in `finish`.
         survey
@@ -77,4 +88,12 @@ impl Mover {
         }
         Ok(())
     }
+}
+
+/// Whether only Kafka still has offsets from this position on. `None` if its partition has not moved.
+fn lost_unread_records(survey: &Survey, position: &SourcePosition) -> Option<bool> {
+    let topic = survey.topics.get(&position.topic)?;
+    let kafka = topic.kafka.partitions.get(position.partition as usize)?;
+    let stored = topic.copy.as_ref()?.stored.get(position.partition as usize)?;
+    Some(position.offset.max(kafka.start) < stored.start.min(kafka.end))
 }
