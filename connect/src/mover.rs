@@ -6,6 +6,7 @@
 mod acls;
 mod clients;
 mod compare;
+mod fetcher;
 mod kafka;
 mod keys;
 mod message;
@@ -72,6 +73,13 @@ struct Mover {
 
 /// Runs a step, and prints its findings. Every failure but a wrong file is [`ConnectError::Incomplete`].
 pub async fn run(step: MoveStep, config: MoveConfig, terminal: Option<Terminal>) -> Result<(), ConnectError> {
+    // By default, glibc keeps the freed buffers of large records, separately for each thread.
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: the calls only change limits of the allocator.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 4 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+    }
     let client = StoreClient::new(&config.section)?;
     let store = client.clone();
     let work = tokio::task::spawn_blocking(move || {

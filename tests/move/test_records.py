@@ -1,7 +1,9 @@
 """Records, offsets, positions and settings arrive as they are."""
 
 import os
+import re
 import time
+from pathlib import Path
 
 from case import MoveCase
 from clients import COMPACTED, numbered, until
@@ -57,6 +59,24 @@ class Records(MoveCase):
         self.kafka.produce("large", [{"value": os.urandom(20_000_000)}, *numbered(3)])
         self.kafka.alter("large", "max.message.bytes", "1000")
         self.finish_and_compare()
+
+    def test_neither_large_nor_repetitive_records_take_200_mb_of_memory(self):
+        self.kafka.create("large", {"max.message.bytes": 30_000_000}, partitions=4)
+        value = os.urandom(20_000_000)
+        self.kafka.produce("large", [{"value": value, "partition": number % 4} for number in range(6)])
+        self.kafka.create("repetitive")
+        producer = self.kafka.producer({"compression.type": "zstd"})
+        self.kafka.produce("repetitive", [{"value": "x" * 100_000}] * 3000, producer)
+        mover = self.start("copy")
+        status, peaks_kib = Path(f"/proc/{mover.child.pid}/status"), []
+
+        def has_ended():
+            peaks_kib.extend(map(int, re.findall(r"VmHWM:\s*(\d+)", status.read_text())))
+            return mover.child.poll() is not None
+
+        until("the copy ends", has_ended)
+        mover.ended()
+        self.assertLess(peaks_kib[-1] * 1024, 200_000_000)
 
     def test_no_producer_id_is_copied(self):
         idempotent = {"enable.idempotence": True}

@@ -1,33 +1,25 @@
 //! Reads the committed records of spans of Kafka's partitions.
 //!
-//! It uses librdkafka's simple consumer, which has no group: it commits nothing, and its errors name their partition.
+//! The size of a fetch counts compressed bytes, and librdkafka decompresses a whole response at once. So the reader
+//! samples each topic, and reads those that expand very much with small fetches.
 
 use super::StepError;
-use super::kafka::GRANT_ADVICE;
-use super::message::FetchedMessage;
-use crate::config::{KafkaProperties, Purpose};
-use crate::engine::EngineError;
-use crate::librdkafka::{Owned, error_message};
-use rdkafka::bindings::*;
-use rdkafka::client::ClientContext;
-use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use super::fetcher::SpanFetcher;
+use crate::config::KafkaProperties;
 use record::CopiedRecord;
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::ffi::CString;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-/// Partitions that are read at the same time.
-const PARTITIONS_AT_ONCE: usize = 16;
-/// A read fails after this time without a record and with fewer than [`STALL_BYTES`] of other data.
-const STALL_TIME: Duration = Duration::from_secs(30);
-const STALL_BYTES: u64 = 4 << 20;
-/// The default size of a fetch. It counts compressed bytes, and librdkafka decompresses a whole response at once.
-const FETCH_BYTES: &str = "262144";
+const SMALL_FETCH_BYTES: &str = "4096";
+/// The default of `fetch.max.bytes`.
+const LARGE_FETCH_BYTES: &str = "262144";
+/// Records that large fetches read ahead.
+const QUEUED_RECORDS: usize = 2000;
+/// If a small fetch takes this much memory, it is fast enough, and a large one could take 100 MB.
+const EXPANDED_BYTES: usize = 1536 << 10;
+/// A span of so few offsets is not worth a sample.
+const SHORT_SPAN: i64 = 4;
 
 /// The offsets `from..to` of a partition.
 #[derive(Clone, Copy, Debug, derive_more::Display)]
@@ -47,72 +39,22 @@ pub(super) enum SpanEvent<'a> {
     Gone,
 }
 
-/// A consumer for a fixed set of topics. The client is the last field, because it must be dropped last.
+/// A reader for a fixed set of topics.
 pub(super) struct SpanReader {
-    /// When the client's logs and statistics were last taken from their queue.
-    polled: Cell<Instant>,
-    queue: Owned<rd_kafka_queue_t>,
-    topics: BTreeMap<String, Owned<rd_kafka_topic_t>>,
-    consumer: Arc<BaseConsumer<ReceivedBytes>>,
-}
-
-/// A partition that is being fetched, until this is dropped.
-struct ActiveSpan {
-    index: usize,
-    topic: *mut rd_kafka_topic_t,
-    partition: i32,
-    /// The offset behind the last record so far.
-    next: i64,
-}
-
-impl Drop for ActiveSpan {
-    fn drop(&mut self) {
-        // SAFETY: the reader owns the topic, and outlives its reads.
-        unsafe { rd_kafka_consume_stop(self.topic, self.partition) };
-    }
+    small: SpanFetcher,
+    large: SpanFetcher,
+    /// Whether each sampled topic may be read with large fetches.
+    allows_large: RefCell<BTreeMap<String, bool>>,
 }
 
 impl SpanReader {
     pub fn new<'a>(kafka: &KafkaProperties, names: impl Iterator<Item = &'a str>) -> Result<Self, StepError> {
-        let fetch_bytes = kafka.get("fetch.max.bytes").unwrap_or(FETCH_BYTES);
-        let consumer: BaseConsumer<_> = kafka
-            .client(Purpose::Inspect)
-            .set("isolation.level", "read_committed")
-            .set("check.crcs", "true")
-            .set("auto.offset.reset", "error")
-            .set("enable.auto.commit", "false")
-            .set("enable.auto.offset.store", "false")
-            .set("enable.partition.eof", "true")
-            .set("fetch.max.bytes", fetch_bytes)
-            .set("max.partition.fetch.bytes", fetch_bytes)
-            // It must not exceed the size of a fetch, and does not limit the records that are read.
-            .set("message.max.bytes", fetch_bytes)
-            .set("receive.message.max.bytes", "2147483647")
-            .set("queued.min.messages", "2000")
-            .set("queued.max.messages.kbytes", "4096")
-            .set("fetch.queue.backoff.ms", "2")
-            // A fetch that waits at the end of one partition delays the next partition.
-            .set("fetch.wait.max.ms", "2")
-            .set("statistics.interval.ms", "10000")
-            .create_with_context(ReceivedBytes::default())
-            .map_err(|e| StepError::Failed(format!("cannot create a consumer: {e}. Check [kafka]")))?;
-        let consumer = kafka.share(consumer, |consumer| consumer.client().native_ptr());
-        let client = consumer.client().native_ptr();
-        let mut topics = BTreeMap::new();
-        for name in names {
-            let c_name = CString::new(name).unwrap_or_default();
-            // SAFETY: the call copies the name, and the client outlives the guard.
-            let topic = unsafe { rd_kafka_topic_new(client, c_name.as_ptr(), std::ptr::null_mut()) };
-            assert!(!topic.is_null(), "librdkafka refuses the name of Kafka's topic {name}");
-            topics.insert(name.to_owned(), Owned(topic, rd_kafka_topic_destroy));
-        }
-        // SAFETY: the client outlives the guard.
-        let queue = Owned(unsafe { rd_kafka_queue_new(client) }, rd_kafka_queue_destroy);
+        let names = Vec::from_iter(names);
+        let large_bytes = kafka.get("fetch.max.bytes").unwrap_or(LARGE_FETCH_BYTES);
         Ok(Self {
-            polled: Cell::new(Instant::now()),
-            queue,
-            topics,
-            consumer,
+            small: SpanFetcher::new(kafka, &names, SMALL_FETCH_BYTES, 1)?,
+            large: SpanFetcher::new(kafka, &names, large_bytes, QUEUED_RECORDS)?,
+            allows_large: RefCell::default(),
         })
     }
 
@@ -122,129 +64,30 @@ impl SpanReader {
         spans: &[Span<'_>],
         mut visit: impl FnMut(usize, SpanEvent<'_>) -> Result<(), StepError>,
     ) -> Result<(), StepError> {
-        let mut waiting = spans.iter().enumerate();
-        let mut active: Vec<ActiveSpan> = Vec::new();
-        loop {
-            while active.len() < PARTITIONS_AT_ONCE
-                && let Some((index, span)) = waiting.next()
-            {
-                if span.from < span.to {
-                    active.push(self.start(index, span));
-                } else {
-                    visit(index, SpanEvent::Complete)?;
-                }
-            }
-            let Some(oldest) = active.first() else {
-                return Ok(());
-            };
-            let message = self.receive(&spans[oldest.index])?;
-            let fields = message.fields();
-            let is_source = |span: &ActiveSpan| span.topic == fields.rkt && span.partition == fields.partition;
-            let Some(slot) = active.iter().position(is_source) else {
+        self.sample(spans)?;
+        let allows_large = |index: &usize| self.allows_large.borrow().get(spans[*index].topic) == Some(&true);
+        let (large, small): (Vec<usize>, Vec<usize>) = (0..spans.len()).partition(allows_large);
+        for (fetcher, indexes) in [(&self.small, small), (&self.large, large)] {
+            let selected: Vec<Span<'_>> = indexes.iter().map(|index| spans[*index]).collect();
+            fetcher.read(&selected, |index, event| visit(indexes[index], event))?;
+        }
+        Ok(())
+    }
+
+    /// Samples the longest span of each new topic, in two places: one large batch must not slow the whole topic down.
+    fn sample(&self, spans: &[Span<'_>]) -> Result<(), StepError> {
+        let mut sampled = self.allows_large.borrow_mut();
+        let mut spans = Vec::from_iter(spans.iter().filter(|span| span.to - span.from > SHORT_SPAN));
+        spans.sort_by_key(|span| Reverse(span.to - span.from));
+        for span in spans {
+            if sampled.contains_key(span.topic) {
                 continue;
-            };
-            let index = active[slot].index;
-            let span = &spans[index];
-            let last = match RDKafkaErrorCode::from(fields.err) {
-                RDKafkaErrorCode::NoError | RDKafkaErrorCode::PartitionEOF if fields.offset >= span.to => {
-                    SpanEvent::Complete
-                }
-                RDKafkaErrorCode::NoError if fields.offset < active[slot].next => continue,
-                RDKafkaErrorCode::NoError => {
-                    let damaged = || unreadable(span, fields.offset, RDKafkaErrorCode::BadMessage);
-                    visit(index, SpanEvent::Record(message.record().ok_or_else(damaged)?))?;
-                    active[slot].next = fields.offset + 1;
-                    if active[slot].next < span.to {
-                        continue;
-                    }
-                    SpanEvent::Complete
-                }
-                RDKafkaErrorCode::PartitionEOF
-                | RDKafkaErrorCode::AutoOffsetReset
-                | RDKafkaErrorCode::LogTruncation
-                | RDKafkaErrorCode::UnknownPartition
-                | RDKafkaErrorCode::UnknownTopic
-                | RDKafkaErrorCode::UnknownTopicOrPartition => SpanEvent::Gone,
-                code => return Err(unreadable(span, active[slot].next, code)),
-            };
-            active.remove(slot);
-            visit(index, last)?;
+            }
+            let from = span.from.midpoint(span.to);
+            let allows_large = self.small.measure_fetch(span)? < EXPANDED_BYTES
+                || self.small.measure_fetch(&Span { from, ..*span })? < EXPANDED_BYTES;
+            sampled.insert(span.topic.to_owned(), allows_large);
         }
-    }
-
-    fn start(&self, index: usize, span: &Span<'_>) -> ActiveSpan {
-        let (topic, partition) = (self.topics[span.topic].0, span.partition as i32);
-        // SAFETY: the reader owns the topic and the queue.
-        let status = unsafe { rd_kafka_consume_start_queue(topic, partition, span.from, self.queue.0) };
-        assert_eq!(status, 0, "librdkafka refuses {span:?}");
-        ActiveSpan {
-            index,
-            topic,
-            partition,
-            next: span.from,
-        }
-    }
-
-    /// Waits for a message. If none comes, the error names the `oldest` active span.
-    fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage, StepError> {
-        let received = || self.consumer.context().0.load(Ordering::Relaxed);
-        let (mut since, mut before) = (Instant::now(), received());
-        loop {
-            if self.polled.get().elapsed() >= Duration::from_millis(100) {
-                while self.consumer.poll(Duration::ZERO).is_some() {}
-                self.polled.set(Instant::now());
-            }
-            if let Some(message) = FetchedMessage::receive(&self.queue, 100) {
-                return Ok(message);
-            }
-            // A long run of aborted records yields no message.
-            if received() > before + STALL_BYTES {
-                (since, before) = (Instant::now(), received());
-            }
-            if since.elapsed() >= STALL_TIME {
-                return Err(StepError::Failed(format!(
-                    "{oldest}: Kafka has sent no record for {STALL_TIME:?}. Check that the partition's leader can be \
-                     reached, and repeat the command"
-                )));
-            }
-        }
+        Ok(())
     }
 }
-
-fn unreadable(span: &Span<'_>, offset: i64, code: RDKafkaErrorCode) -> StepError {
-    let cure = if EngineError::is_denial(code) {
-        GRANT_ADVICE
-    } else {
-        "Repeat the command. If Kafka's log is damaged, elect another leader, or delete the records up to the damage"
-    };
-    StepError::Failed(format!(
-        "{span}: cannot read offset {offset} from Kafka: {}. {cure}",
-        error_message(code)
-    ))
-}
-
-/// The bytes that the client has received, as of its last statistics.
-#[derive(Default)]
-struct ReceivedBytes(AtomicU64);
-
-impl ClientContext for ReceivedBytes {
-    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
-        tracing::debug!("kafka client: {facility}: {message}");
-    }
-
-    fn error(&self, _: KafkaError, reason: &str) {
-        tracing::warn!("kafka: {reason}");
-    }
-
-    fn stats_raw(&self, json: &[u8]) {
-        #[derive(serde::Deserialize)]
-        struct Totals {
-            rx_bytes: u64,
-        }
-        if let Ok(Totals { rx_bytes }) = serde_json::from_slice(json) {
-            self.0.store(rx_bytes, Ordering::Relaxed);
-        }
-    }
-}
-
-impl ConsumerContext for ReceivedBytes {}

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use tokio::runtime::Handle;
 
 /// Requests for last records that are in flight together.
-const READS_AT_ONCE: usize = 4;
+const READS_AT_ONCE: usize = 16;
 const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean election";
 
 /// Why topics must be copied anew, by their names.

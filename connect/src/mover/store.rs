@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tessaridb_registry::http_client;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
 /// Time for one request, without the upload. The store responds within 30 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
@@ -26,6 +27,7 @@ const FIRST_RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// The shortest time between two new sessions. Behind a load balancer, each token is soon refused.
 const SESSION_INTERVAL: Duration = Duration::from_secs(30);
+const LARGE_RESPONSE_BYTES: u64 = 2 << 20;
 /// Idle connections that are kept.
 const CONNECTIONS: usize = 16;
 
@@ -36,6 +38,8 @@ pub(super) struct StoreClient {
     url: Url,
     credentials: Option<(String, String)>,
     session: Arc<Mutex<Session>>,
+    /// Only one large response is received at a time.
+    large_response: Arc<Semaphore>,
     has_responded: Arc<AtomicBool>,
 }
 
@@ -55,6 +59,7 @@ impl StoreClient {
             url,
             credentials: section.user.clone().zip(password),
             session: Arc::default(),
+            large_response: Arc::new(Semaphore::new(1)),
             has_responded: Arc::default(),
         })
     }
@@ -142,6 +147,10 @@ impl StoreClient {
             .send()
             .await?;
         self.has_responded.store(true, Ordering::Relaxed);
+        let _turn = match response.content_length() {
+            Some(..LARGE_RESPONSE_BYTES) => None,
+            _ => self.large_response.acquire().await.ok(),
+        };
         Ok((response.status(), response.bytes().await?))
     }
 

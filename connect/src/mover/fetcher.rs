@@ -1,0 +1,251 @@
+//! Fetches spans of partitions with one client, whose fetches have a fixed size.
+//!
+//! It uses librdkafka's simple consumer, which has no group: it commits nothing, and its errors name their partition.
+
+use super::StepError;
+use super::kafka::GRANT_ADVICE;
+use super::message::FetchedMessage;
+use super::reader::{Span, SpanEvent};
+use crate::config::{KafkaProperties, Purpose};
+use crate::engine::EngineError;
+use crate::librdkafka::{Owned, error_message};
+use rdkafka::bindings::*;
+use rdkafka::client::ClientContext;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// Partitions that are read at the same time.
+const PARTITIONS_AT_ONCE: usize = 16;
+/// A read fails after this time without a record and with fewer than [`STALL_BYTES`] of other data.
+const STALL_TIME: Duration = Duration::from_secs(30);
+const STALL_BYTES: u64 = 4 << 20;
+/// librdkafka's memory for a record, without its bytes.
+const RECORD_OVERHEAD_BYTES: usize = 400;
+
+/// A consumer for a fixed set of topics. The client is the last field, because it must be dropped last.
+pub(super) struct SpanFetcher {
+    /// When the client's logs and statistics were last taken from their queue.
+    polled: Cell<Instant>,
+    queue: Owned<rd_kafka_queue_t>,
+    topics: BTreeMap<String, Owned<rd_kafka_topic_t>>,
+    consumer: Arc<BaseConsumer<ReceivedBytes>>,
+}
+
+/// A partition that is being fetched, until this is dropped.
+struct ActiveSpan {
+    index: usize,
+    topic: *mut rd_kafka_topic_t,
+    partition: i32,
+    /// The offset behind the last record so far.
+    next: i64,
+}
+
+impl Drop for ActiveSpan {
+    fn drop(&mut self) {
+        // SAFETY: the reader owns the topic, and outlives its reads.
+        unsafe { rd_kafka_consume_stop(self.topic, self.partition) };
+    }
+}
+
+impl SpanFetcher {
+    /// A client that fetches `fetch_bytes`, or one batch, whenever fewer than `queued_records` wait.
+    pub fn new(
+        kafka: &KafkaProperties,
+        names: &[&str],
+        fetch_bytes: &str,
+        queued_records: usize,
+    ) -> Result<Self, StepError> {
+        let consumer: BaseConsumer<_> = kafka
+            .client(Purpose::Inspect)
+            .set("isolation.level", "read_committed")
+            .set("check.crcs", "true")
+            .set("auto.offset.reset", "error")
+            .set("enable.auto.commit", "false")
+            .set("enable.auto.offset.store", "false")
+            .set("enable.partition.eof", "true")
+            .set("fetch.max.bytes", fetch_bytes)
+            .set("max.partition.fetch.bytes", fetch_bytes)
+            // It must not exceed the size of a fetch, and does not limit the records that are read.
+            .set("message.max.bytes", fetch_bytes)
+            .set("receive.message.max.bytes", "2147483647")
+            .set("queued.min.messages", queued_records.to_string())
+            .set("queued.max.messages.kbytes", "4096")
+            .set("fetch.queue.backoff.ms", "1")
+            // A fetch that waits at the end of one partition delays the next partition.
+            .set("fetch.wait.max.ms", "2")
+            .set("statistics.interval.ms", "10000")
+            .create_with_context(ReceivedBytes::default())
+            .map_err(|e| StepError::Failed(format!("cannot create a consumer: {e}. Check [kafka]")))?;
+        let consumer = kafka.share(consumer, |consumer| consumer.client().native_ptr());
+        let client = consumer.client().native_ptr();
+        let mut topics = BTreeMap::new();
+        for &name in names {
+            let c_name = CString::new(name).unwrap_or_default();
+            // SAFETY: the call copies the name, and the client outlives the guard.
+            let topic = unsafe { rd_kafka_topic_new(client, c_name.as_ptr(), std::ptr::null_mut()) };
+            assert!(!topic.is_null(), "librdkafka refuses the name of Kafka's topic {name}");
+            topics.insert(name.to_owned(), Owned(topic, rd_kafka_topic_destroy));
+        }
+        // SAFETY: the client outlives the guard.
+        let queue = Owned(unsafe { rd_kafka_queue_new(client) }, rd_kafka_queue_destroy);
+        Ok(Self {
+            polled: Cell::new(Instant::now()),
+            queue,
+            topics,
+            consumer,
+        })
+    }
+
+    /// Reads spans of different partitions. `visit` gets each event with the index of its span.
+    pub fn read(
+        &self,
+        spans: &[Span<'_>],
+        mut visit: impl FnMut(usize, SpanEvent<'_>) -> Result<(), StepError>,
+    ) -> Result<(), StepError> {
+        let mut waiting = spans.iter().enumerate();
+        let mut active: Vec<ActiveSpan> = Vec::new();
+        loop {
+            while active.len() < PARTITIONS_AT_ONCE
+                && let Some((index, span)) = waiting.next()
+            {
+                if span.from < span.to {
+                    active.push(self.start(index, span));
+                } else {
+                    visit(index, SpanEvent::Complete)?;
+                }
+            }
+            let Some(oldest) = active.first() else {
+                return Ok(());
+            };
+            let message = self.receive(&spans[oldest.index])?;
+            let fields = message.fields();
+            let is_source = |span: &ActiveSpan| span.topic == fields.rkt && span.partition == fields.partition;
+            let Some(slot) = active.iter().position(is_source) else {
+                continue;
+            };
+            let index = active[slot].index;
+            let span = &spans[index];
+            let last = match RDKafkaErrorCode::from(fields.err) {
+                RDKafkaErrorCode::NoError | RDKafkaErrorCode::PartitionEOF if fields.offset >= span.to => {
+                    SpanEvent::Complete
+                }
+                RDKafkaErrorCode::NoError if fields.offset < active[slot].next => continue,
+                RDKafkaErrorCode::NoError => {
+                    let damaged = || unreadable(span, fields.offset, RDKafkaErrorCode::BadMessage);
+                    visit(index, SpanEvent::Record(message.record().ok_or_else(damaged)?))?;
+                    active[slot].next = fields.offset + 1;
+                    if active[slot].next < span.to {
+                        continue;
+                    }
+                    SpanEvent::Complete
+                }
+                RDKafkaErrorCode::PartitionEOF
+                | RDKafkaErrorCode::AutoOffsetReset
+                | RDKafkaErrorCode::LogTruncation
+                | RDKafkaErrorCode::UnknownPartition
+                | RDKafkaErrorCode::UnknownTopic
+                | RDKafkaErrorCode::UnknownTopicOrPartition => SpanEvent::Gone,
+                code => return Err(unreadable(span, active[slot].next, code)),
+            };
+            active.remove(slot);
+            visit(index, last)?;
+        }
+    }
+
+    /// The memory in bytes that the first fetch of a span takes. The client must not fetch ahead.
+    pub fn measure_fetch(&self, span: &Span<'_>) -> Result<usize, StepError> {
+        let _active = self.start(0, span);
+        let first = self.receive(span)?;
+        // SAFETY: the queue is alive. It gets all records of a fetch at once.
+        let queued = unsafe { rd_kafka_queue_length(self.queue.0) };
+        let others = (0..queued).map_while(|_| FetchedMessage::receive(&self.queue, 0));
+        let size = |message: FetchedMessage| match message.fields().err.into() {
+            RDKafkaErrorCode::NoError => RECORD_OVERHEAD_BYTES + message.record().map_or(0, |record| record.size()),
+            _ => 0,
+        };
+        Ok(size(first) + others.map(size).sum::<usize>())
+    }
+
+    fn start(&self, index: usize, span: &Span<'_>) -> ActiveSpan {
+        let (topic, partition) = (self.topics[span.topic].0, span.partition as i32);
+        // SAFETY: the reader owns the topic and the queue.
+        let status = unsafe { rd_kafka_consume_start_queue(topic, partition, span.from, self.queue.0) };
+        assert_eq!(status, 0, "librdkafka refuses {span:?}");
+        ActiveSpan {
+            index,
+            topic,
+            partition,
+            next: span.from,
+        }
+    }
+
+    /// Waits for a message. If none comes, the error names the `oldest` active span.
+    fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage, StepError> {
+        let received = || self.consumer.context().0.load(Ordering::Relaxed);
+        let (mut since, mut before) = (Instant::now(), received());
+        loop {
+            if self.polled.get().elapsed() >= Duration::from_millis(100) {
+                while self.consumer.poll(Duration::ZERO).is_some() {}
+                self.polled.set(Instant::now());
+            }
+            if let Some(message) = FetchedMessage::receive(&self.queue, 100) {
+                return Ok(message);
+            }
+            // A long run of aborted records yields no message.
+            if received() > before + STALL_BYTES {
+                (since, before) = (Instant::now(), received());
+            }
+            if since.elapsed() >= STALL_TIME {
+                return Err(StepError::Failed(format!(
+                    "{oldest}: Kafka has sent no record for {STALL_TIME:?}. Check that the partition's leader can be \
+                     reached, and repeat the command"
+                )));
+            }
+        }
+    }
+}
+
+fn unreadable(span: &Span<'_>, offset: i64, code: RDKafkaErrorCode) -> StepError {
+    let cure = if EngineError::is_denial(code) {
+        GRANT_ADVICE
+    } else {
+        "Repeat the command. If Kafka's log is damaged, elect another leader, or delete the records up to the damage"
+    };
+    StepError::Failed(format!(
+        "{span}: cannot read offset {offset} from Kafka: {}. {cure}",
+        error_message(code)
+    ))
+}
+
+/// The bytes that the client has received, as of its last statistics.
+#[derive(Default)]
+struct ReceivedBytes(AtomicU64);
+
+impl ClientContext for ReceivedBytes {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        tracing::debug!("kafka client: {facility}: {message}");
+    }
+
+    fn error(&self, _: KafkaError, reason: &str) {
+        tracing::warn!("kafka: {reason}");
+    }
+
+    fn stats_raw(&self, json: &[u8]) {
+        #[derive(serde::Deserialize)]
+        struct Totals {
+            rx_bytes: u64,
+        }
+        if let Ok(Totals { rx_bytes }) = serde_json::from_slice(json) {
+            self.0.store(rx_bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+impl ConsumerContext for ReceivedBytes {}
