@@ -116,14 +116,15 @@ class Records(MoveCase):
         self.store.alter("old", "retention.ms", "86400000")
         until("the record expires", lambda: not self.store.read("old"))
 
-    def test_plan_and_verify_warn_of_old_records_that_only_a_marker_keeps_in_kafka(self):
+    def test_each_command_warns_of_old_records_that_only_a_marker_keeps_in_kafka(self):
         self.kafka.create("replayed")
         self.kafka.end("replayed", self.kafka.begin("replayed", numbered(1)).abort_transaction)
         self.kafka.produce("replayed", [{"value": "old", "timestamp": 1000}])
         self.assert_lines(self.move("plan"), "differs .*replayed.*older than retention.ms")
         self.kafka.commit("lagging", "replayed", 2)
         self.kafka.commit("current", "replayed", 3)
-        self.move("finish")
+        for command in "copy", "finish":
+            self.assert_lines(self.move(command), "differs .*replayed.*older than retention.ms")
         until("the record expires", lambda: self.copies()[0]["stored"][0]["start"] == 3)
         output = self.move("verify")
         self.assert_lines(output, "differs group lagging: .*replayed")

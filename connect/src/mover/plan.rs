@@ -70,12 +70,6 @@ impl Mover {
         if topic.is_compacted() && topic.number("delete.retention.ms") < Some(SHORT_TOMBSTONE_MS) {
             self.warn_of_tombstones(topic);
         }
-        if topic.number("retention.bytes") >= Some(0) {
-            self.report.differs(format!(
-                "topic {name}: the copy is compressed with lz4, so retention.bytes may keep fewer records. If its \
-                 producers use gzip or zstd, raise that setting before `finish`"
-            ));
-        }
     }
 
     pub(super) fn warn_of_tombstones(&self, topic: &SurveyedTopic) {
@@ -88,15 +82,22 @@ impl Mover {
     }
 
     /// Kafka deletes only whole segments, so it may have records that the store's retention deletes at once.
-    fn warn_of_expired(&self, survey: &Survey, reader: &SpanReader) -> Result<(), StepError> {
+    pub(super) fn warn_of_expired(&self, survey: &Survey, reader: &SpanReader) -> Result<(), StepError> {
         let (mut spans, mut limits_ms) = (Vec::new(), Vec::new());
         for topic in survey.pending().filter(|topic| topic.has_policy("delete")) {
+            let name = &topic.kafka.name;
+            if topic.number("retention.bytes") >= Some(0) {
+                self.report.differs(format!(
+                    "topic {name}: the copy is compressed with lz4, so retention.bytes may keep fewer records. If its \
+                     producers use gzip or zstd, raise that setting before `finish`"
+                ));
+            }
             let Some(retention_ms @ 0..) = topic.number("retention.ms") else {
                 continue;
             };
             for (partition, bounds) in topic.kafka.partitions.iter().enumerate() {
                 spans.push(Span {
-                    topic: &topic.kafka.name,
+                    topic: name,
                     partition,
                     from: bounds.start,
                     to: bounds.end.min(bounds.start + FIRST_OFFSETS),

@@ -48,6 +48,7 @@ impl Mover {
                         .note(format!("topic {name}: it is copied up to an open transaction"));
                 }
             }
+            repeat(|| self.warn_of_expired(&survey, &self.reader(&survey)?))?;
             let topics = counted(survey.pending().count(), "hidden topic");
             return self.done(format!(
                 "the store has {topics}, and the last round {round}. Next: stop the clients, and run `move finish`"
@@ -62,9 +63,11 @@ impl Mover {
             return Ok(());
         };
         let groups = self.kafka.groups()?;
+        let looked = Instant::now();
         self.warn_of_groups(&first, &groups);
+        repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
         // The wait comes before the round, so that a refusal never waits for a long copy.
-        std::thread::sleep(QUIET_TIME);
+        std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
         let mut first_request = None;
         let moved = repeat(|| {
             let (mut survey, source) = self.look_again(&first, &groups)?;
