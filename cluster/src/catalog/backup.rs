@@ -39,7 +39,7 @@ impl Default for BackupSchedule {
 pub struct RestoreSpec {
     /// Chosen by the proposer. A repeated command does nothing.
     pub id: Uuid,
-    /// Kafka's cluster id, if a mover feeds the restore. Then `point_ms` is its begin, and no other field is set.
+    /// Kafka's cluster id, if a mover feeds the restore. Then `point_ms` is its start, and no other field is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
