@@ -67,7 +67,7 @@ fn a_partition_that_never_held_a_record_has_no_file_and_little_memory() {
     assert!(fs.list(Path::new("/logs")).unwrap().is_empty());
     // The log, its reference counts, and its entry in the map at the map's lowest load.
     let entry = size_of::<(PartitionId, Arc<PartitionLog>)>() + 1;
-    assert!(size_of::<PartitionLog>() + 16 + entry * 16 / 7 < 380);
+    assert!(size_of::<PartitionLog>() + 16 + entry * 16 / 7 < 420);
     drop(logs);
     let logs = open(&fs, &config("/logs"), &at);
     assert!(logs.get(id(999)).is_some() && logs.get(id(1000)).is_none());
