@@ -1,7 +1,7 @@
 //! The identity of a caller.
 
 use cluster::catalog::User;
-use connections::AnswerMemory;
+use connections::ResponseReservation;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use storage::ids::UserId;
@@ -78,7 +78,7 @@ pub struct Caller {
     /// Cancelled when the client disconnects. It does not get the answer then.
     pub disconnected: CancellationToken,
     /// The memory of its answer. By default, it takes none of the shared memory.
-    pub answer: Arc<AnswerMemory>,
+    pub reservation: Arc<ResponseReservation>,
 }
 
 impl Caller {
@@ -88,7 +88,7 @@ impl Caller {
             subject,
             origin,
             disconnected: CancellationToken::new(),
-            answer: Arc::default(),
+            reservation: Arc::default(),
         }
     }
 }

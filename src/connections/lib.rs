@@ -4,11 +4,10 @@
 //! ```text
 //!   Port: accepted -> ConnectionRegistry::enter (total, per address, unauthenticated) -> ConnectionActivity: its progress
 //!                          ^ reap, once a second: idle, stalled, not signed in            PortMetrics: why it was closed
-//!   bytes arrive -> MemoryBudget::arriving -> complete -> MemoryBudget::memory -> response -> MemoryBudget::answers
+//!   bytes arrive -> MemoryBudget::arriving -> complete -> MemoryBudget::memory -> response -> MemoryBudget::responses
 //! ```
 
 mod activity;
-mod answer_memory;
 mod connection_share;
 mod disconnect;
 mod limits;
@@ -21,7 +20,8 @@ pub mod rate_limited_log;
 mod receive_buffer;
 mod registry;
 mod repeat_filter;
-mod response_memory;
+mod response_pool;
+mod response_reservation;
 mod shared_limit;
 mod stream;
 
@@ -30,13 +30,13 @@ pub use listen::{ListenSocket, SimulatedConnection};
 pub use memory::MemoryBudget;
 
 pub use activity::{ConnectionActivity, EvictionGuard, HeldRequest};
-pub use answer_memory::{AnswerMemory, MAX_ANSWER_MEMORY, NoMemory};
 pub use connection_share::{ConnectionShare, TooManyConnections};
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;
 pub use port::{LocalEnd, Port, Protocol, TrafficMeter};
 pub use receive_buffer::ReceiveBuffer;
 pub use repeat_filter::RepeatFilter;
-pub use response_memory::{QuotaHolder, ResponseMemory, ResponsePermit, ResponseQuota, SMALL_RESPONSE_BYTES};
+pub use response_pool::{QuotaHolder, ResponsePool, SMALL_RESPONSE_BYTES};
+pub use response_reservation::{MAX_RESPONSE_MEMORY, NoMemory, ResponseReservation};
 pub use shared_limit::{SharePermit, SharedLimit};
 pub use stream::{TrackedStream, send_last};

@@ -2,7 +2,7 @@
 
 use super::limits::GRACE_PERIOD;
 use super::memory_shares::{HeldShares, ShareTable, Shares, share_bytes};
-use super::response_memory::{QuotaHolder, ResponseMemory};
+use super::response_pool::{QuotaHolder, ResponsePool};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub struct MemoryBudget {
     /// For complete requests.
     pub memory: Arc<BytePool>,
     /// For responses, as far as their records are in memory.
-    pub answers: Arc<ResponseMemory>,
+    pub responses: Arc<ResponsePool>,
 }
 
 impl MemoryBudget {
@@ -28,7 +28,7 @@ impl MemoryBudget {
         Self {
             arriving: Arc::new(BytePool::new(arriving)),
             memory: Arc::new(BytePool::new(bytes - arriving)),
-            answers: Arc::new(ResponseMemory::new(bytes)),
+            responses: Arc::new(ResponsePool::new(bytes)),
         }
     }
 
@@ -37,20 +37,20 @@ impl MemoryBudget {
         Self {
             arriving: Arc::new(self.arriving.for_holder(holder)),
             memory: Arc::new(self.memory.for_holder(holder)),
-            answers: self.answers.clone(),
+            responses: self.responses.clone(),
         }
     }
 
     /// Bytes in use and their limit: of incomplete requests, of complete ones, and of responses.
     pub fn usage(&self) -> [(usize, usize); 3] {
         let usage = |pool: &BytePool| (pool.used(), pool.budget());
-        [usage(&self.arriving), usage(&self.memory), self.answers.usage()]
+        [usage(&self.arriving), usage(&self.memory), self.responses.usage()]
     }
 
     pub(super) fn pressure(&self) -> MemoryPressure {
         MemoryPressure {
             requests: self.arriving.longest_wait().is_some(),
-            responses: self.answers.is_contended(),
+            responses: self.responses.is_contended(),
         }
     }
 

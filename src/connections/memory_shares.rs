@@ -2,7 +2,7 @@
 //!
 //! Each share is a semaphore, so a request waits for its own share without holding up the requests of others.
 
-use super::response_memory::QuotaHolder;
+use super::response_pool::QuotaHolder;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -103,8 +103,9 @@ impl HeldShares {
 #[cfg(test)]
 mod tests {
     use crate::QuotaHolder::{Database, Tenant};
-    use crate::{BytePermit, BytePool, ResponseMemory, ResponsePermit};
+    use crate::{BytePermit, BytePool, ResponsePool, ResponseReservation};
     use futures::FutureExt;
+    use std::sync::Arc;
 
     async fn take(pool: &BytePool, bytes: usize) -> BytePermit {
         let mut held = BytePermit::default();
@@ -141,10 +142,9 @@ mod tests {
     #[test]
     fn fetches_and_other_answers_of_a_database_have_one_share() {
         const MIB: usize = 1 << 20;
-        let memory = ResponseMemory::new(16 * MIB);
-        let mut answer = ResponsePermit::default();
-        let quota = memory.quota(Database(1, 1));
-        quota.grow(&mut answer, 4 * MIB, 4 * MIB).now_or_never().unwrap();
+        let memory = Arc::new(ResponsePool::new(16 * MIB));
+        let reservation = ResponseReservation::new(&memory, Database(1, 1));
+        reservation.try_reserve(4 * MIB).unwrap();
         let fetch_all = |holder| Vec::from_iter(std::iter::from_fn(|| memory.for_fetches(holder).try_take(MIB)));
         let held = [Database(1, 1), Database(1, 2), Tenant(2)].map(fetch_all);
         assert_eq!(held.map(|permits| permits.len()), [4, 3, 4]);

@@ -137,7 +137,7 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
     let name = (decoder.names.short_name(topic)).map_or_else(|| topic.full_name(), str::to_owned);
 
     caller
-        .answer
+        .reservation
         .reserve(3 * MAX_JSON_BYTES)
         .await
         .map_err(|error| response::refusal(Code::Unavailable, &error.to_string()))?;
@@ -151,7 +151,7 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
     let failed = |_| response::refusal(Code::Internal, "decoding failed");
     let parts = decoded.await.map_err(failed)?;
     let response = response::json(StatusCode::OK, &json!({ "parts": parts }));
-    Ok(script::charge(client, caller.answer, None, response).await)
+    Ok(script::charge(client, caller.reservation, None, response).await)
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, String> {

@@ -173,7 +173,7 @@ async fn read_metrics(
     let sees_names = access_rights(&shared.auth.view(), &caller.subject)
         .is_ok_and(|rights| rights.may(Action::Read, AccessTarget::Store));
     // With many partitions, they take some MiB.
-    let memory = script::answer_memory(&shared, &client, &caller);
+    let memory = script::new_reservation(&shared, &client, &caller);
     let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;
     reserved.map_err(|error| response::refusal(ql::Code::Unavailable, &error.to_string()))?;
     let context = shared.clone();

@@ -52,7 +52,7 @@ pub(super) async fn serve(
         return Err(response::invalid(StatusCode::NOT_FOUND, "not found"));
     };
     let slot = admission::admit(&shared, &client, &caller).ok_or_else(admission::refusal)?;
-    let memory = caller.answer.clone();
+    let memory = caller.reservation.clone();
     let response = match handler(caller, body).await {
         Ok(body) => body.into_response(),
         Err(MoveError::Invalid(why)) => response::refusal(Code::Invalid, &why),

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use cluster::catalog::identifier::is_word;
 use cluster::lease::Origin;
 use connections::BytePermit;
-use connections::{AnswerMemory, MAX_ANSWER_MEMORY, QuotaHolder};
+use connections::{MAX_RESPONSE_MEMORY, QuotaHolder, ResponseReservation};
 use http_body_util::BodyExt;
 use metrics::InProgress;
 use ql::{Code, Error, ErrorKind, Parameters};
@@ -42,7 +42,7 @@ pub(super) async fn script(
     let response = match receive(&shared, &client, &parts, body).await {
         Ok((caller, script, held)) => match admission::admit(&shared, &client, &caller).map(Arc::new) {
             Some(slot) => {
-                let memory = caller.answer.clone();
+                let memory = caller.reservation.clone();
                 let response = run(&shared, caller, &parts.headers, script, held, slot.clone()).await;
                 charge(&client, memory, Some(slot), response).await
             }
@@ -66,7 +66,7 @@ pub(super) async fn receive(
     // Before the body: an unauthorized client must not use memory.
     let caller = match sign_in::caller(shared, parts).await {
         Ok(caller) => Caller {
-            answer: answer_memory(shared, client, &caller),
+            reservation: new_reservation(shared, client, &caller),
             ..caller
         },
         Err(refusal) => {
@@ -105,7 +105,7 @@ impl<P> AsRef<[u8]> for ChargedBytes<P> {
 /// Keeps the memory and the slot of a response until it is written. Waits if it is larger than was reserved.
 pub(super) async fn charge(
     client: &HttpClient,
-    memory: Arc<AnswerMemory>,
+    memory: Arc<ResponseReservation>,
     slot: Option<Arc<ScriptSlot>>,
     response: Response,
 ) -> Response {
@@ -115,7 +115,7 @@ pub(super) async fn charge(
     if memory.try_resize(bytes.len()).is_err() {
         // The script has run, so its answer must not be replaced by an error.
         memory.shrink_to(0);
-        let _ = memory.reserve(bytes.len().min(MAX_ANSWER_MEMORY)).await;
+        let _ = memory.reserve(bytes.len().min(MAX_RESPONSE_MEMORY)).await;
     }
     client.activity.set_write_memory(memory.shared_bytes());
     let charged = Bytes::from_owner(ChargedBytes {
@@ -126,9 +126,9 @@ pub(super) async fn charge(
 }
 
 /// The memory for an answer to this caller.
-pub(super) fn answer_memory(shared: &HttpContext, client: &HttpClient, caller: &Caller) -> Arc<AnswerMemory> {
-    Arc::new(AnswerMemory::new(
-        &client.budget.answers,
+pub(super) fn new_reservation(shared: &HttpContext, client: &HttpClient, caller: &Caller) -> Arc<ResponseReservation> {
+    Arc::new(ResponseReservation::new(
+        &client.budget.responses,
         shared.auth.quota_holder(&caller.subject, client.remote.ip()),
     ))
 }

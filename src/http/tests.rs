@@ -26,7 +26,7 @@ impl Scripts for Fake {
         Box::pin(async move {
             // Without the memory of its answer, which must be freed.
             *self.caller.lock() = Some(Caller {
-                answer: Arc::default(),
+                reservation: Arc::default(),
                 ..caller
             });
             let mut outcomes = Vec::new();
@@ -309,7 +309,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
     drop(greedy);
     // All memory is returned, whether the response was written or not.
     let freed = async {
-        while budget.answers.try_take(15 << 20).is_none() {
+        while budget.responses.try_take(15 << 20).is_none() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };

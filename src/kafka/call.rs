@@ -24,9 +24,9 @@ use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
 use bytes::BytesMut;
 use cluster::catalog::{Catalog, CatalogState, Topic};
-use connections::AnswerMemory;
+use connections::ResponseReservation;
 use connections::rate_limited_log::RateLimitedLog;
-use connections::{BytePool, RepeatFilter, ResponseMemory};
+use connections::{BytePool, RepeatFilter, ResponsePool};
 use consumer_groups::{Client, Coordinator};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use metrics::KafkaMetrics;
@@ -63,7 +63,7 @@ pub(crate) struct KafkaContext {
     pub arriving: Arc<BytePool>,
     pub memory: Arc<BytePool>,
     /// Memory for responses, as far as their records are in memory.
-    pub answers: Arc<ResponseMemory>,
+    pub responses: Arc<ResponsePool>,
     /// Limits the parallel validation of compressed batches to the number of cores.
     pub validators: Semaphore,
     /// Validates batches that decompress to much, one request at a time.
@@ -108,9 +108,9 @@ impl KafkaPeer {
 
 impl KafkaContext {
     /// The memory for an answer to this client.
-    pub(crate) fn answer_memory(&self, subject: &Subject, remote: SocketAddr) -> Arc<AnswerMemory> {
-        Arc::new(AnswerMemory::new(
-            &self.answers,
+    pub(crate) fn new_reservation(&self, subject: &Subject, remote: SocketAddr) -> Arc<ResponseReservation> {
+        Arc::new(ResponseReservation::new(
+            &self.responses,
             self.auth.quota_holder(subject, remote.ip()),
         ))
     }
@@ -180,7 +180,7 @@ pub(crate) struct KafkaCall {
     /// The error for the groups in the request, if their coordinator can't be reached.
     pub refused: Option<consumer_groups::GroupError>,
     /// The memory of the answer. A handler reserves it for each part whose size depends on stored state.
-    pub answer: Arc<AnswerMemory>,
+    pub reservation: Arc<ResponseReservation>,
 }
 
 impl KafkaCall {
@@ -200,7 +200,7 @@ impl KafkaCall {
     /// The caller's share of the memory for fetched records.
     pub fn fetch_memory(&self) -> BytePool {
         let holder = self.shared.auth.quota_holder(&self.subject, self.peer.remote.ip());
-        self.shared.answers.for_fetches(holder)
+        self.shared.responses.for_fetches(holder)
     }
 
     /// Decides whether the connection may send this request now, and as which user.
@@ -228,10 +228,12 @@ impl KafkaCall {
         let size = response
             .compute_size(self.version)
             .map_err(|error| RequestError::Answer(error.to_string()))?;
-        self.answer.reserve(size.saturating_sub(self.answer.bytes())).await?;
+        self.reservation
+            .reserve(size.saturating_sub(self.reservation.bytes()))
+            .await?;
         let encoded = encode(self.api, self.version, self.correlation, &response, HEADER_BYTES + size);
         drop(response);
-        self.answer.shrink_to(size);
+        self.reservation.shrink_to(size);
         encoded
     }
 

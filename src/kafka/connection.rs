@@ -25,8 +25,8 @@ use super::write::{self, ResponseSink};
 use auth::Subject;
 use bytes::{Bytes, BytesMut};
 use cluster::lease::Origin;
-use connections::{AnswerMemory, HeldRequest};
 use connections::{BytePermit, BytePool, ConnectionActivity, ReceiveBuffer};
+use connections::{HeldRequest, ResponseReservation};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use kafka_protocol::messages::ApiKey;
@@ -63,7 +63,7 @@ struct RequestResources {
     timed: Option<Timer>,
     _ahead: Option<OwnedSemaphorePermit>,
     counted: Option<HeldRequest>,
-    answer: Option<Arc<AnswerMemory>>,
+    reservation: Option<Arc<ResponseReservation>>,
 }
 
 /// A request with a decoded header.
@@ -177,7 +177,7 @@ async fn read<R: AsyncRead + Unpin>(
             held: frame.held,
             timed: None,
             counted: None,
-            answer: None,
+            reservation: None,
             _ahead: activity
                 .watching_disconnect(ahead.clone().acquire_many_owned(size))
                 .await
@@ -258,7 +258,7 @@ fn decode_header(
             throttle: Duration::ZERO,
             is_forwarded: false,
             refused: None,
-            answer: Arc::default(),
+            reservation: Arc::default(),
         };
         Arrival::Request(Box::new(Request {
             call,
@@ -357,7 +357,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
             let memory = self
                 .pending
                 .front()
-                .and_then(|(_, hold)| hold.as_ref()?.answer.as_ref());
+                .and_then(|(_, hold)| hold.as_ref()?.reservation.as_ref());
             self.activity
                 .set_write_memory(memory.map_or(0, |memory| memory.shared_bytes()));
             match answer {
@@ -424,10 +424,10 @@ async fn start(request: Box<Request>) -> Pending {
     }
     // The answer to a produce repeats the request, and a fetch reserves its own memory.
     if !matches!(call.api.key, ApiKey::Produce | ApiKey::Fetch) {
-        call.answer = call
+        call.reservation = call
             .shared
-            .answer_memory(&call.peer.sign_in.subject(), call.peer.remote);
-        hold.answer = Some(call.answer.clone());
+            .new_reservation(&call.peer.sign_in.subject(), call.peer.remote);
+        hold.reservation = Some(call.reservation.clone());
     }
     let done = if bare_token {
         dispatch::bare_token(call, body).await.map(RequestProgress::Answered)

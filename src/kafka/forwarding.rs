@@ -210,7 +210,7 @@ async fn forward_request(
         .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not answer"))?
     {
         // The answer is here already, so it can't wait for memory. It may be decoded and encoded again.
-        Part::Kafka(response) => match call.answer.try_reserve(2 * response.len()) {
+        Part::Kafka(response) => match call.reservation.try_reserve(2 * response.len()) {
             Ok(()) => Ok(response),
             Err(error) => Err(ForwardError::Unknown(error.to_string())),
         },
@@ -231,7 +231,7 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
     let subject = user.map_or(Subject::Anonymous, Subject::User);
     let call = KafkaCall {
         peer: Arc::new(KafkaPeer::new(remote, local, None)),
-        answer: shared.answer_memory(&subject, remote),
+        reservation: shared.new_reservation(&subject, remote),
         shared,
         subject,
         api,

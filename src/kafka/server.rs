@@ -58,7 +58,7 @@ impl KafkaServer {
             buffers: Pool::new(POOL_BYTES.min(limits.budget.arriving.budget())),
             arriving: limits.budget.arriving.clone(),
             memory: limits.budget.memory.clone(),
-            answers: limits.budget.answers.clone(),
+            responses: limits.budget.responses.clone(),
             metrics: KafkaMetrics::default(),
             validators: Semaphore::new(threads::parallelism(
                 std::thread::available_parallelism().map_or(1, usize::from),

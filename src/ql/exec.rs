@@ -64,7 +64,7 @@ use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
 use implied_database::ImpliedDatabase;
 
-use connections::{AnswerMemory, NoMemory, SharedLimit};
+use connections::{NoMemory, ResponseReservation, SharedLimit};
 use members::MemberDirectory;
 use queues::QueuePlan;
 use read::MessageReader;
@@ -111,17 +111,17 @@ pub trait Scripts: Send + Sync + 'static {
 /// Parses a script, and reserves the memory of its statements. It waits until other answers are sent or their slow
 /// readers are closed.
 async fn parse_within(
-    answer: &AnswerMemory,
+    reservation: &ResponseReservation,
     script: &Bytes,
     parameters: &Parameters,
 ) -> Result<Vec<LocatedStatement>, Error> {
     let (statements, memory) = parse_measured(script, parameters)?;
-    match answer.try_reserve(memory) {
+    match reservation.try_reserve(memory) {
         Ok(()) => Ok(statements),
         Err(NoMemory::Busy) if memory <= MAX_AWAITED_SCRIPT_MEMORY => {
             // Nothing would account for the statements during the wait.
             drop(statements);
-            answer.reserve(memory).await.map_err(ErrorKind::from)?;
+            reservation.reserve(memory).await.map_err(ErrorKind::from)?;
             Ok(parse_measured(script, parameters)?.0)
         }
         Err(error) => Err(ErrorKind::from(error).into()),
@@ -133,7 +133,7 @@ impl Scripts for Engine {
         Box::pin(async move {
             let view = self.broker.catalog().view();
             let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
-            let statements = parse_within(&caller.answer, &script, &parameters).boxed().await?;
+            let statements = parse_within(&caller.reservation, &script, &parameters).boxed().await?;
             drop((script, parameters));
             let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
             let mut run = ScriptRun {
@@ -150,7 +150,7 @@ impl Scripts for Engine {
             };
             let mut outcomes = Vec::with_capacity(statements.len());
             for LocatedStatement { span, statement } in statements {
-                if caller.answer.shared_bytes() > 0 {
+                if caller.reservation.shared_bytes() > 0 {
                     // Others may need this memory, so READ no longer waits for messages.
                     run.waits_until = Instant::now();
                 }
@@ -277,7 +277,7 @@ impl Engine {
             state: view,
             session,
             names: &self.settings.kafka_names,
-            memory: &caller.answer,
+            memory: &caller.reservation,
         })
     }
 }

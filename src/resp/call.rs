@@ -13,7 +13,7 @@ use auth::topic_names::{NameError, TopicAccessError};
 use auth::{Action, Auth, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
 use cluster::catalog::{CatalogState, Topic};
-use connections::{MemoryBudget, RepeatFilter, ResponseQuota};
+use connections::{MemoryBudget, RepeatFilter, ResponseReservation};
 use metrics::RespMetrics;
 use parking_lot::Mutex;
 use ql::exec::MessageWriter;
@@ -49,8 +49,9 @@ impl RespContext {
         self.broker.catalog().view()
     }
 
-    fn quota(&self, subject: &Subject, remote: SocketAddr) -> ResponseQuota {
-        self.budget.answers.quota(self.auth.quota_holder(subject, remote.ip()))
+    fn new_reservation(&self, subject: &Subject, remote: SocketAddr) -> Arc<ResponseReservation> {
+        let holder = self.auth.quota_holder(subject, remote.ip());
+        Arc::new(ResponseReservation::new(&self.budget.responses, holder))
     }
 
     /// True if clients need not sign in.
@@ -65,8 +66,8 @@ pub(crate) struct RespPeer {
     pub remote: SocketAddr,
     /// The denials and the trims of XADD that are in the audit log already.
     pub logged: RepeatFilter,
-    /// Memory for its responses.
-    quota: Mutex<ResponseQuota>,
+    /// The memory of the response that is being built or written.
+    reservation: Mutex<Arc<ResponseReservation>>,
     /// Memory for its requests.
     budget: Mutex<Arc<MemoryBudget>>,
     /// The client has sent its last byte and may have disconnected. Reads that can end early then do.
@@ -79,7 +80,7 @@ impl RespPeer {
         Self {
             remote,
             logged: RepeatFilter::default(),
-            quota: Mutex::new(shared.quota(&Subject::Anonymous, remote)),
+            reservation: Mutex::new(shared.new_reservation(&Subject::Anonymous, remote)),
             budget: Mutex::new(Arc::new(shared.budget.clone())),
             shared,
             has_ended: AtomicBool::new(false),
@@ -107,7 +108,6 @@ impl RespPeer {
 
     /// Changes the user.
     pub fn set_subject(&self, subject: Subject) {
-        *self.quota.lock() = self.shared.quota(&subject, self.remote);
         let holder = self.shared.auth.quota_holder(&subject, self.remote.ip());
         *self.budget.lock() = Arc::new(self.shared.budget.for_holder(holder));
         *self.subject.lock() = subject;
@@ -117,8 +117,13 @@ impl RespPeer {
         self.budget.lock().clone()
     }
 
-    pub fn quota(&self) -> ResponseQuota {
-        self.quota.lock().clone()
+    pub fn reservation(&self) -> Arc<ResponseReservation> {
+        self.reservation.lock().clone()
+    }
+
+    /// Charges further responses to the current user. This returns the reserved memory, so write large responses first.
+    pub fn renew_reservation(&self) {
+        *self.reservation.lock() = self.shared.new_reservation(&self.subject(), self.remote);
     }
 
     /// Begins the entry of a change in the audit log.
@@ -177,6 +182,12 @@ impl RespCall<'_> {
     /// Bytes of the reply that precede this command's part.
     pub fn bytes_before(&self) -> usize {
         self.exec_bytes.unwrap_or(0)
+    }
+
+    /// Waits until memory is reserved for `bytes` of this command's reply, and for the replies before it within EXEC.
+    pub async fn reserve(&self, bytes: usize) {
+        let (total, limit) = (self.bytes_before() + bytes, self.shared.config.answer_bytes);
+        self.peer.reservation().grow_to(total, limit).await;
     }
 
     /// Maximum size of this command's reply.

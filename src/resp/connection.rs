@@ -18,7 +18,7 @@ use auth::{AboveQuota, QuotaClient};
 use bytes::{BufMut, BytesMut};
 use cluster::catalog::QuotaKind;
 use cluster::lease::Origin;
-use connections::{BytePermit, ConnectionActivity, ResponsePermit, TooManyConnections, TrackedStream, send_last};
+use connections::{BytePermit, ConnectionActivity, TooManyConnections, TrackedStream, send_last};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
@@ -88,7 +88,6 @@ pub(crate) async fn serve(
         part: BytePermit::default(),
         pending: VecDeque::new(),
         out: Vec::new(),
-        answer: ResponsePermit::default(),
         throttle: Duration::ZERO,
         refusal: None,
         shared: &peer.shared,
@@ -116,8 +115,6 @@ struct RespConnection<'s> {
     part: BytePermit,
     pending: VecDeque<PendingAppend>,
     out: Vec<u8>,
-    /// The memory of these responses.
-    answer: ResponsePermit,
     /// How long the next command must wait, because the last one has exceeded a quota.
     throttle: Duration,
     /// Set if the connection closes because its user has no room for it.
@@ -295,9 +292,8 @@ impl RespConnection<'_> {
             self.session.is_closing = true;
             return Ok(());
         };
-        if peer.subject().user_id() != user
-            && let Err(full) = self.activity.share.charge_to(shared.auth.account(&peer.subject()))
-        {
+        let has_new_user = peer.subject().user_id() != user;
+        if has_new_user && let Err(full) = self.activity.share.charge_to(shared.auth.account(&peer.subject())) {
             reply = RespError::try_again(full).into();
             self.refusal = Some(full);
             self.session.is_closing = true;
@@ -312,9 +308,12 @@ impl RespConnection<'_> {
             self.activity.set_frame_length(kept.bytes());
         }
         // Return the memory of the data read, or of a response that was replaced by an error.
-        self.answer.shrink_to(self.out.len());
+        peer.reservation().shrink_to(self.out.len());
         if self.out.len() >= WRITE_BATCH_BYTES || self.session.is_closing {
             self.flush().await?;
+        }
+        if has_new_user {
+            peer.renew_reservation();
         }
         if !self.activity.is_admitted() && peer.is_authenticated() {
             self.activity.admit();
@@ -390,7 +389,7 @@ impl RespConnection<'_> {
             self.flush().await?;
         }
         let (stream, buffer, peer) = (&mut self.stream, &mut self.buffer, self.peer);
-        let running = pin!(dispatch::execute(peer, &mut self.session, request, &mut self.answer));
+        let running = pin!(dispatch::execute(peer, &mut self.session, request));
         let mut running = running.map(|reply| reply.unwrap_or_else(Reply::Refused));
         if duration == CommandDuration::Short {
             return Ok(Some(self.activity.watching_disconnect(running).await));
@@ -466,12 +465,12 @@ impl RespConnection<'_> {
             return Ok(());
         }
         Origin::current().wait_for_fences().await;
-        self.activity.set_write_memory(self.answer.bytes());
+        self.activity.set_write_memory(self.peer.reservation().shared_bytes());
         self.stream.write_all(&self.out).await?;
         self.stream.flush().await?;
         self.out.clear();
         self.out.shrink_to(WRITE_BATCH_BYTES);
-        self.answer = ResponsePermit::default();
+        self.peer.reservation().shrink_to(0);
         Ok(())
     }
 }

@@ -11,7 +11,6 @@ use super::transaction::{self, Transaction};
 use super::write::{append, xadd, xtrim};
 use super::xread::{XreadArguments, xread};
 use super::{barrier, groups, locks, read, session};
-use connections::ResponsePermit;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
@@ -122,13 +121,8 @@ pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'stat
     }
 }
 
-/// Runs any other command. Adds the memory of its response to `permit`.
-pub(crate) async fn execute(
-    peer: &RespPeer,
-    session: &mut RespSession,
-    request: &Request,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+/// Runs any other command.
+pub(crate) async fn execute(peer: &RespPeer, session: &mut RespSession, request: &Request) -> Result<Reply, RespError> {
     if let Err(lags) = peer.shared.auth.wait_for_rights().await {
         // EXEC ends its transaction, and without any other command the transaction is incomplete.
         session.transaction.take_if(|_| request.is_exec());
@@ -137,18 +131,13 @@ pub(crate) async fn execute(
     }
     let call = request.admit(peer)?;
     if request.is_exec() {
-        return transaction::exec(peer, session, permit).await;
+        return transaction::exec(peer, session).await;
     }
-    run(&call, session, &request.command, permit).await
+    run(&call, session, &request.command).await
 }
 
 /// Runs a command other than XADD and EXEC.
-pub(crate) async fn run(
-    call: &RespCall<'_>,
-    session: &mut RespSession,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn run(call: &RespCall<'_>, session: &mut RespSession, command: &Command) -> Result<Reply, RespError> {
     barrier::before(call, command).await?;
     match call.row.kind {
         CommandKind::Auth => session::sign_in(call, command).await,
@@ -167,20 +156,16 @@ pub(crate) async fn run(
         CommandKind::Exists => read::exists(call, command),
         CommandKind::Type => read::kind(call, command),
         CommandKind::Xlen => read::xlen(call, command).await,
-        CommandKind::Xrange | CommandKind::Xrevrange => read::xrange(call, command, permit).await,
-        CommandKind::Xinfo => read::xinfo(call, command, permit).await,
-        CommandKind::Xread => xread(call, command, session.protocol, permit).await,
+        CommandKind::Xrange | CommandKind::Xrevrange => read::xrange(call, command).await,
+        CommandKind::Xinfo => read::xinfo(call, command).await,
+        CommandKind::Xread => xread(call, command, session.protocol).await,
         CommandKind::Xtrim => xtrim(call, command).await,
         CommandKind::Xgroup => groups::xgroup(call, command).boxed().await,
-        CommandKind::Xreadgroup => {
-            groups::xreadgroup(call, command, session.protocol, permit)
-                .boxed()
-                .await
-        }
+        CommandKind::Xreadgroup => groups::xreadgroup(call, command, session.protocol).boxed().await,
         CommandKind::Xack => groups::xack(call, command).boxed().await,
-        CommandKind::Xpending => groups::xpending(call, command, permit).boxed().await,
-        CommandKind::Xclaim => groups::xclaim(call, command, permit).boxed().await,
-        CommandKind::Xautoclaim => groups::xautoclaim(call, command, permit).boxed().await,
+        CommandKind::Xpending => groups::xpending(call, command).boxed().await,
+        CommandKind::Xclaim => groups::xclaim(call, command).boxed().await,
+        CommandKind::Xautoclaim => groups::xautoclaim(call, command).boxed().await,
         CommandKind::Script => locks::script(command),
         CommandKind::Set | CommandKind::Evalsha => Err(locks::not_supported(call.row.name)),
         CommandKind::Multi => transaction::multi(session),

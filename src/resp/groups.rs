@@ -26,7 +26,6 @@ use broker::queues::{
     QueueResult, Queues, Records, Worker,
 };
 use cluster::catalog::Queue;
-use connections::ResponsePermit;
 use ql::exec::{check_writable, retry_without_leader};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -86,14 +85,6 @@ fn consumer(text: &[u8]) -> Result<Worker, RespError> {
 fn number(command: &Command, at: usize) -> Result<i64, RespError> {
     integer(command.get(at).ok_or_else(RespError::syntax)?)
         .ok_or_else(|| RespError::invalid("value is not an integer or out of range"))
-}
-
-/// Takes the memory for a reply of this size.
-async fn reserve(call: &RespCall<'_>, permit: &mut ResponsePermit, bytes: usize) {
-    call.peer
-        .quota()
-        .grow(permit, call.bytes_before() + bytes, call.shared.config.answer_bytes)
-        .await;
 }
 
 impl<'c> StreamGroup<'c> {

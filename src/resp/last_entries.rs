@@ -4,7 +4,6 @@ use super::call::RespCall;
 use super::errors::RespError;
 use super::stream::{EncodedEntries, EntryRange, SMALL_READ_BYTES, StreamPartition};
 use broker::{AccessError, BatchQuery, BatchRun};
-use connections::ResponsePermit;
 use partition_log::Offset;
 use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::ops::Range;
@@ -18,14 +17,13 @@ impl StreamPartition {
         &self,
         call: &RespCall<'_>,
         span: EntryRange,
-        permit: &mut ResponsePermit,
     ) -> Result<EncodedEntries, RespError> {
         // Without gaps, the first read finds them all.
         let mut from = span
             .from
             .max(Offset(span.to.0.saturating_sub_unsigned(span.count as u64)));
         loop {
-            let taken = self.read_entries(call, EntryRange { from, ..span }, 0, permit).await?;
+            let taken = self.read_entries(call, EntryRange { from, ..span }, 0).await?;
             if taken.is_cut || taken.len() == span.count || from <= span.from {
                 return Ok(taken);
             }

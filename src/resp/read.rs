@@ -15,7 +15,6 @@ use super::table::CommandKind;
 use auth::Action;
 use auth::topic_names::NameError;
 use broker::{OffsetQuery, PartitionQuery};
-use connections::ResponsePermit;
 use partition_log::Offset;
 
 /// EXISTS key ..: the number of existing keys.
@@ -65,11 +64,7 @@ pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply
 }
 
 /// XRANGE key start end [COUNT n], and XREVRANGE key end start [COUNT n].
-pub(crate) async fn xrange(
-    call: &RespCall<'_>,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xrange(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let backwards = call.row.kind == CommandKind::Xrevrange;
     let part = |at| command.argument(at);
     let key = Key::parse(part(1));
@@ -107,9 +102,9 @@ pub(crate) async fn xrange(
         first_whole: false,
     };
     let taken = if backwards {
-        stream.read_last_entries(call, span, permit).await?
+        stream.read_last_entries(call, span).await?
     } else {
-        stream.read_entries(call, span, 0, permit).await?
+        stream.read_entries(call, span, 0).await?
     };
     if taken.is_cut {
         // The client would take a partial range for the whole.
@@ -133,11 +128,7 @@ pub(crate) fn count(text: &[u8]) -> Result<usize, RespError> {
 }
 
 /// XINFO STREAM key, and the subcommands about groups.
-pub(crate) async fn xinfo(
-    call: &RespCall<'_>,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let subcommand = command.argument(1);
     match (subcommand.to_ascii_lowercase().as_slice(), command.len()) {
         (b"stream", 3) => {}
@@ -146,8 +137,8 @@ pub(crate) async fn xinfo(
                 "XINFO STREAM .. FULL is not supported; read the entries with XRANGE",
             ));
         }
-        (b"groups", 3) => return Box::pin(groups::xinfo_groups(call, command, permit)).await,
-        (b"consumers", 4) => return Box::pin(groups::xinfo_consumers(call, command, permit)).await,
+        (b"groups", 3) => return Box::pin(groups::xinfo_groups(call, command)).await,
+        (b"consumers", 4) => return Box::pin(groups::xinfo_consumers(call, command)).await,
         _ => return Err(unknown_subcommand("XINFO", subcommand)),
     }
     let raw = command.argument(2);
@@ -163,10 +154,10 @@ pub(crate) async fn xinfo(
         bytes: call.answer_bytes(),
         first_whole: true,
     };
-    let first = stream.read_entries(call, one, 0, permit).await?;
+    let first = stream.read_entries(call, one, 0).await?;
     let from = stream.start_of_last(call, start..end, 1).await?;
     let last = stream
-        .read_entries(call, EntryRange { from, ..one }, first.size(), permit)
+        .read_entries(call, EntryRange { from, ..one }, first.size())
         .await?;
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
     let facts = [

@@ -9,7 +9,7 @@ use super::reply::array;
 use broker::entry_ids::{EntryId, entry_id};
 use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionOffsets, StoredBatch};
 use cluster::catalog::Topic;
-use connections::{ResponsePermit, SMALL_RESPONSE_BYTES};
+use connections::SMALL_RESPONSE_BYTES;
 use partition_log::Offset;
 use record::{BatchLimits, RecordReader};
 use std::sync::Arc;
@@ -147,17 +147,14 @@ impl StreamPartition {
         Ok((id.unwrap_or(id::MIN), result.offsets))
     }
 
-    /// Reads a span. `before` is the size of the response so far. The memory for the entries is added to `permit`.
+    /// Reads a span. `before` is the size of the response so far. Reserves the memory for the entries.
     pub(crate) async fn read_entries(
         &self,
         call: &RespCall<'_>,
         span: EntryRange,
         before: usize,
-        permit: &mut ResponsePermit,
     ) -> Result<EncodedEntries, RespError> {
-        let (queries, quota) = (&call.shared.broker.queries, call.peer.quota());
-        let max_bytes = call.shared.config.answer_bytes;
-        let before = call.bytes_before() + before;
+        let queries = &call.shared.broker.queries;
         let mut taken = EncodedEntries {
             next: span.from,
             ..EncodedEntries::default()
@@ -165,9 +162,7 @@ impl StreamPartition {
         // Most reads find little and should not wait for the memory of a large one.
         let mut bytes_wanted = SMALL_READ_BYTES;
         while taken.next < span.to && taken.len() < span.count {
-            quota
-                .grow(permit, before + taken.size() + bytes_wanted, max_bytes)
-                .await;
+            call.reserve(before + taken.size() + bytes_wanted).await;
             let run = queries
                 .read_batches(&self.topic, self.index, taken.next, bytes_wanted)
                 .await?;
@@ -182,7 +177,7 @@ impl StreamPartition {
             taken = tokio::task::spawn_blocking(work)
                 .await
                 .map_err(|_| RespError::invalid("internal error: the read failed"))??;
-            quota.grow(permit, before + taken.size(), max_bytes).await;
+            call.reserve(before + taken.size()).await;
             if taken.is_cut {
                 break;
             }

@@ -18,7 +18,7 @@ use super::locks;
 use super::reply::{Reply, array};
 use super::table::CommandKind;
 use super::write::{append, xadd};
-use connections::{BytePermit, ResponsePermit};
+use connections::BytePermit;
 use std::time::Instant;
 
 #[derive(Default, derive_more::Debug)]
@@ -101,11 +101,7 @@ pub(crate) fn discard(session: &mut RespSession) -> Result<Reply, RespError> {
 }
 
 /// EXEC: runs the queued commands. An error takes the place of its command's reply. The following commands still run.
-pub(crate) async fn exec(
-    peer: &RespPeer,
-    session: &mut RespSession,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<Reply, RespError> {
     let Some(transaction) = session.transaction.take() else {
         return Err(RespError::invalid("EXEC without MULTI"));
     };
@@ -140,7 +136,7 @@ pub(crate) async fn exec(
             let reply = async {
                 let mut call = run[0].admit(peer)?;
                 call.exec_bytes = Some(out.len());
-                dispatch::run(&call, session, &run[0].command, permit).await
+                dispatch::run(&call, session, &run[0].command).await
             };
             vec![reply.await.unwrap_or_else(Reply::Refused)]
         };

@@ -18,7 +18,6 @@ use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader
 use auth::Action;
 use broker::entry_ids::{EntryId, successor};
 use broker::{OffsetQuery, PartitionQuery};
-use connections::ResponsePermit;
 use partition_log::Offset;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -136,12 +135,7 @@ struct StreamCursor<'c> {
     at: Option<(StreamPartition, Offset)>,
 }
 
-pub(crate) async fn xread(
-    call: &RespCall<'_>,
-    command: &Command,
-    protocol: RespVersion,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: RespVersion) -> Result<Reply, RespError> {
     let shared = call.shared;
     let requested = XreadArguments::parse(command)?;
     let deadline = requested.deadline(call);
@@ -160,12 +154,12 @@ pub(crate) async fn xread(
         let streams = || cursors.iter().filter_map(|cursor| cursor.at.as_ref());
         let partitions: Vec<PartitionId> = streams().map(|(stream, _)| stream.partition()).collect();
         let watch = shared.broker.watch_records(&partitions);
-        let found = read(call, requested.count, &mut cursors, permit).await?;
+        let found = read(call, requested.count, &mut cursors).await?;
         if !found.is_empty() {
             return Ok(written(&found, protocol));
         }
         // Release the memory budget while blocked.
-        *permit = ResponsePermit::default();
+        call.peer.reservation().shrink_to(0);
         if std::mem::take(&mut must_confirm) && has_more(call, &cursors).await? {
             continue;
         }
@@ -239,7 +233,6 @@ async fn read<'c>(
     call: &RespCall<'_>,
     max_entries: usize,
     cursors: &mut [StreamCursor<'c>],
-    permit: &mut ResponsePermit,
 ) -> Result<Vec<(&'c [u8], EncodedEntries)>, RespError> {
     let mut found: Vec<(&[u8], EncodedEntries)> = Vec::new();
     let shared = call.shared;
@@ -266,7 +259,7 @@ async fn read<'c>(
             bytes: max_bytes.saturating_sub(size) / (count - at),
             first_whole: found.is_empty(),
         };
-        let taken = stream.read_entries(call, span, size, permit).await?;
+        let taken = stream.read_entries(call, span, size).await?;
         *next = taken.next;
         size += taken.size();
         if taken.len() > 0 {

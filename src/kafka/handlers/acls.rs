@@ -65,7 +65,7 @@ async fn managed_acls<'s>(call: &KafkaCall, access: &Access<'s>) -> Result<Vec<A
             .map(|grant| ACL_BYTES + 3 * (user.name.len() + grant.resource.name.len()))
     });
     let bytes = sizes.sum();
-    call.answer.reserve(bytes).await?;
+    call.reservation.reserve(bytes).await?;
     let acls = users.into_iter().flat_map(|user| {
         let names = call.shared.names.for_scope(state, user.scope);
         user.grants

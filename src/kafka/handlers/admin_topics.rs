@@ -61,7 +61,7 @@ pub(crate) async fn create_topics(
     let state = call.view();
     let access = &Access::new(call, &state);
     let work = distinct(request.topics, |topic| topic.name.clone()).into_iter();
-    call.answer
+    call.reservation
         .reserve(work.len() * TOPIC_KEYS.len() * CONFIG_BYTES)
         .await?;
     let work = work.map(|(topic, checked)| async move {

@@ -77,7 +77,7 @@ pub(crate) async fn describe_log_dirs(
         });
     }
     if request.topics.is_none() {
-        call.answer.reserve(listing_bytes(access.named_topics())).await?;
+        call.reservation.reserve(listing_bytes(access.named_topics())).await?;
     }
     let describe = |(topic, name, all): (&Topic, TopicName, Vec<i32>)| {
         let partitions = all.into_iter().filter_map(|partition| {
@@ -113,7 +113,7 @@ pub(crate) async fn list_partition_reassignments(
     let access = Access::new(call, &state);
     let allowed = access.cluster(Action::Describe);
     if allowed.is_ok() && request.topics.is_none() && !members.moves.is_empty() {
-        call.answer.reserve(listing_bytes(access.named_topics())).await?;
+        call.reservation.reserve(listing_bytes(access.named_topics())).await?;
     }
     let brokers = |nodes: &[NodeId]| {
         let rows = nodes.iter().filter_map(|node| state.member(*node));

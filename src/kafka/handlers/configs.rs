@@ -73,7 +73,7 @@ pub(crate) async fn describe_configs(
     let bytes = resources
         .map(|resource| answer_bytes(&access, resource, key_bytes))
         .sum();
-    call.answer.reserve(bytes).await?;
+    call.reservation.reserve(bytes).await?;
     let results = request.resources.into_iter().map(|resource| {
         // An empty list means all keys, like null.
         let requested = resource.configuration_keys.filter(|keys| !keys.is_empty());

@@ -37,7 +37,7 @@ pub(crate) async fn elect_leaders(
     });
     let is_for_all = request.topic_partitions.is_none();
     if is_for_all && allowed.is_ok() {
-        call.answer
+        call.reservation
             .reserve(partitions::listing_bytes(access.named_topics()))
             .await?;
     }

@@ -103,8 +103,8 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
 /// error, and clients ask for them again.
 async fn reserve_for_group(call: &KafkaCall, stored_bytes: usize) -> Result<(), ResponseError> {
     const MAX_LIST_BYTES: usize = 64 << 20;
-    let reserved = match call.answer.bytes() {
-        ..MAX_LIST_BYTES => call.answer.reserve(2 * stored_bytes).await,
+    let reserved = match call.reservation.bytes() {
+        ..MAX_LIST_BYTES => call.reservation.reserve(2 * stored_bytes).await,
         _ => Err(NoMemory::TooLarge),
     };
     reserved.map_err(errors::no_memory)

@@ -42,7 +42,9 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
         .topics
         .filter(|topics| !topics.is_empty() || call.version > 0)
         .map(distinct);
-    call.answer.reserve(answer_bytes(&access, requested.as_deref())).await?;
+    call.reservation
+        .reserve(answer_bytes(&access, requested.as_deref()))
+        .await?;
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
     let aliases = leaders.brokers().aliases().iter().filter(|_| needs_aliases);

@@ -47,7 +47,7 @@ pub(crate) async fn describe_client_quotas(
     let allowed = Access::new(call, &state).store(Action::DescribeConfigs);
     let checked = allowed.map_err(AdminError::from).and_then(|()| check_filter(&request));
     if checked.is_ok() {
-        call.answer.reserve(state.quotas().count() * ENTITY_BYTES).await?;
+        call.reservation.reserve(state.quotas().count() * ENTITY_BYTES).await?;
     }
     // Kafka's clients know no entity type for a database.
     let found = state

@@ -30,7 +30,7 @@ fn anonymous_call(server: &KafkaServer, key: ApiKey) -> KafkaCall {
         throttle: Duration::ZERO,
         is_forwarded: false,
         refused: None,
-        answer: Default::default(),
+        reservation: Default::default(),
     }
 }
 

@@ -12,7 +12,7 @@ use auth::topic_names::TopicPath;
 use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, Database, Namespace, ObjectKind, ScopeName, Topic, User};
 use cluster::catalog::{Role, Scope};
-use connections::AnswerMemory;
+use connections::ResponseReservation;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(super) struct Rights<'v> {
     /// With plain names, their database stands in for a missing selection. Lists still cover the whole store.
     pub(super) names: &'v TopicNames,
     /// The memory of the script's answer.
-    pub(super) memory: &'v Arc<AnswerMemory>,
+    pub(super) memory: &'v Arc<ResponseReservation>,
 }
 
 impl<'v> Rights<'v> {

@@ -16,7 +16,7 @@ use super::message::memory;
 use super::message::{MessageFilter, record_value, size};
 use broker::{AccessError, BatchQuery, BatchRun, OffsetQuery, OffsetQueryResult, PartitionQuery, Queries};
 use cluster::catalog::Topic;
-use connections::AnswerMemory;
+use connections::ResponseReservation;
 use partition_log::Offset;
 use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ pub(super) struct Scan {
     pub(super) limit: usize,
     pub(super) budget: ResultBudget,
     /// Holds the memory of the batches that were read, and of the messages found.
-    pub(super) memory: Arc<AnswerMemory>,
+    pub(super) memory: Arc<ResponseReservation>,
     /// The partitions to read.
     pub(super) partitions: Vec<PartitionScan>,
     found: BTreeMap<Rank, FoundMessage>,

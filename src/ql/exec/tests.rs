@@ -22,7 +22,7 @@ use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, Topic};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::raft::{HostConfig, HostError, RangeHost, Start};
 use cluster::routes::Routes;
-use connections::{AnswerMemory, QuotaHolder, ResponseMemory};
+use connections::{QuotaHolder, ResponsePool, ResponseReservation};
 use consumer_groups::{Coordinator, GroupConfig};
 use differential::batch::Codec as Compression;
 use futures::FutureExt;
@@ -300,8 +300,8 @@ fn timeless(text: &str) -> String {
 /// Regression test: while 500 workers reserved their answers, their producer's INSERT was refused.
 #[tokio::test]
 async fn a_script_waits_for_the_memory_that_other_answers_hold() {
-    let memory = Arc::new(ResponseMemory::new(16 << 20));
-    let [within, beyond, own] = [(); 3].map(|()| AnswerMemory::new(&memory, QuotaHolder::Tenant(1)));
+    let memory = Arc::new(ResponsePool::new(16 << 20));
+    let [within, beyond, own] = [(); 3].map(|()| ResponseReservation::new(&memory, QuotaHolder::Tenant(1)));
     within.try_reserve(11 << 20).unwrap();
     beyond.try_reserve(12 << 20).unwrap();
     let script = Bytes::from("CREATE jobs = { n: 1 };".repeat(1000));

@@ -2,7 +2,7 @@
 //!
 //! The entries are read first, so that only those in the reply are claimed. The window then checks each one again.
 
-use super::{READ_BYTES, StreamGroup, consumer, encode, number, reserve};
+use super::{READ_BYTES, StreamGroup, consumer, encode, number};
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::errors::RespError;
@@ -12,7 +12,6 @@ use crate::reply::Reply;
 use auth::Action;
 use broker::entry_ids::{EntryId, offset_of};
 use broker::queues::{Claim, FoundRecords, Inspection, MAX_RECORDS, Span, Worker};
-use connections::ResponsePermit;
 use itertools::Itertools;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,12 +30,7 @@ struct Claimed {
 
 impl StreamGroup<'_> {
     /// Reads the first of these entries, until the reply is full. `bytes`: its size so far.
-    pub(super) async fn load(
-        &self,
-        ids: &[EntryId],
-        mut bytes: usize,
-        permit: &mut ResponsePermit,
-    ) -> Result<Loaded, RespError> {
+    pub(super) async fn load(&self, ids: &[EntryId], mut bytes: usize) -> Result<Loaded, RespError> {
         let queues = &self.call.shared.broker.queues;
         let offsets: BTreeSet<i64> = ids.iter().filter_map(|id| Some(offset_of(*id)?.0)).collect();
         let mut entries = BTreeMap::new();
@@ -56,13 +50,13 @@ impl StreamGroup<'_> {
                 .await?;
             // The other offsets lie beyond the end.
             let Some(last) = runs.last() else { break };
-            reserve(self.call, permit, bytes + records.bytes()).await;
+            self.call.reserve(bytes + records.bytes()).await;
             let encoded = encode(records, self.call.answer_bytes() - bytes).await?;
             bytes += encoded.bytes;
             from = encoded.rest.first().map_or(last.end, |rest| rest.start);
             entries.extend(encoded.entries);
         }
-        reserve(self.call, permit, bytes).await;
+        self.call.reserve(bytes).await;
         let passed = ids
             .iter()
             .filter(|id| offset_of(**id).is_some_and(|offset| offset.0 < from));
@@ -70,13 +64,8 @@ impl StreamGroup<'_> {
     }
 
     /// Deleted entries stop being pending. A claim that is no delivery returns only ids.
-    async fn claim(
-        &self,
-        worker: &Worker,
-        mut claim: Claim,
-        permit: &mut ResponsePermit,
-    ) -> Result<Claimed, RespError> {
-        let mut loaded = self.load(&claim.ids, 0, permit).await?;
+    async fn claim(&self, worker: &Worker, mut claim: Claim) -> Result<Claimed, RespError> {
+        let mut loaded = self.load(&claim.ids, 0).await?;
         let left_out = claim.ids.iter().copied().find(|id| !loaded.contains_key(id));
         // An entry whose time was lost matches no stored id, although it may exist.
         let deleted = loaded
@@ -112,11 +101,7 @@ fn begin<'c>(call: &'c RespCall<'c>, command: &Command) -> Result<(StreamGroup<'
 }
 
 /// XCLAIM .. id .., with the options IDLE, TIME, RETRYCOUNT, FORCE and JUSTID.
-pub(crate) async fn xclaim(
-    call: &RespCall<'_>,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xclaim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let (group, worker, mut claim) = begin(call, command)?;
     let ids = command.from(5).map_while(|id| id::parse(id).ok()).collect_vec();
     if ids.len() > MAX_RECORDS {
@@ -152,7 +137,7 @@ pub(crate) async fn xclaim(
             claim.ids.len()
         )));
     }
-    let claimed = group.claim(&worker, claim, permit).await;
+    let claimed = group.claim(&worker, claim).await;
     if let Some(audit) = audit {
         audit.finish(&claimed, |_| true);
     }
@@ -160,11 +145,7 @@ pub(crate) async fn xclaim(
 }
 
 /// XAUTOCLAIM .. start, with the options COUNT and JUSTID.
-pub(crate) async fn xautoclaim(
-    call: &RespCall<'_>,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xautoclaim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let (group, worker, mut claim) = begin(call, command)?;
     let from = id::parse_start(command.argument(5))?;
     let mut count = 100;
@@ -209,7 +190,7 @@ pub(crate) async fn xautoclaim(
         .filter_map(|(id, is_due)| is_due.then_some(id))
         .take(count)
         .collect();
-    let claimed = group.claim(&worker, claim, permit).await?;
+    let claimed = group.claim(&worker, claim).await?;
     let cursor = claimed.left_out.or_else(|| Some(pending.next()?.0));
     Ok(Reply::Array(vec![
         cursor.unwrap_or(id::MIN).into(),

@@ -1,6 +1,6 @@
 //! XPENDING, XINFO GROUPS and XINFO CONSUMERS.
 
-use super::{StreamGroup, consumer, number, reserve};
+use super::{StreamGroup, consumer, number};
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::errors::RespError;
@@ -14,7 +14,6 @@ use broker::PartitionOffsets;
 use broker::entry_ids::EntryId;
 use broker::queues::{InspectedWindow, Inspection, MAX_RECORDS, QueuePartition, WindowSummary};
 use cluster::catalog::Queue;
-use connections::ResponsePermit;
 use itertools::Itertools;
 use partition_log::Offset;
 use std::collections::HashMap;
@@ -36,18 +35,14 @@ pub(crate) fn groups_of(call: &RespCall<'_>, stream: &StreamPartition) -> Result
 }
 
 /// XINFO GROUPS key
-pub(crate) async fn xinfo_groups(
-    call: &RespCall<'_>,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let key = command.argument(2);
     let stream = StreamPartition::new(
         &Key::parse(key),
         call.topic(Action::Read, key)?.ok_or(NameError::Unknown)?,
     )?;
     let groups = groups_of(call, &stream)?;
-    reserve(call, permit, groups.len() * ROW_BYTES).await;
+    call.reserve(groups.len() * ROW_BYTES).await;
     let (newest_id, offsets) = stream.id_before(call, Offset::MAX).await?;
     let (oldest_id, _) = stream.id_before(call, offsets.log_start + 1).await?;
     let targets = groups
@@ -100,9 +95,9 @@ fn estimate_lag(
 }
 
 /// The group with its consumers by name, and with its first pending entry.
-async fn with_consumers(group: &StreamGroup<'_>, permit: &mut ResponsePermit) -> Result<InspectedWindow, RespError> {
+async fn with_consumers(group: &StreamGroup<'_>) -> Result<InspectedWindow, RespError> {
     let consumers = group.inspect(Inspection::default()).await?.summary.workers;
-    reserve(group.call, permit, consumers as usize * ROW_BYTES).await;
+    group.call.reserve(consumers as usize * ROW_BYTES).await;
     let mut answer = group
         .inspect(Inspection {
             has_workers: true,
@@ -115,15 +110,11 @@ async fn with_consumers(group: &StreamGroup<'_>, permit: &mut ResponsePermit) ->
 }
 
 /// XINFO CONSUMERS key group.
-pub(crate) async fn xinfo_consumers(
-    call: &RespCall<'_>,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xinfo_consumers(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     call.topic(Action::Read, command.argument(2))?
         .ok_or(NameError::Unknown)?;
     let group = StreamGroup::get(call, Action::Describe, command.argument(2), command.argument(3))?;
-    let answer = with_consumers(&group, permit).await?;
+    let answer = with_consumers(&group).await?;
     let rows = answer.workers.into_iter().map(|known| {
         let since = |then_ms: i64| (answer.summary.now_ms - then_ms).max(0);
         Reply::Map(vec![
@@ -137,14 +128,10 @@ pub(crate) async fn xinfo_consumers(
 }
 
 /// XPENDING key group, or the same with `[IDLE ms] start end count [consumer]`.
-pub(crate) async fn xpending(
-    call: &RespCall<'_>,
-    command: &Command,
-    permit: &mut ResponsePermit,
-) -> Result<Reply, RespError> {
+pub(crate) async fn xpending(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let group = StreamGroup::get(call, Action::Describe, command.argument(1), command.argument(2))?;
     if command.len() == 3 {
-        return with_consumers(&group, permit).await.map(totals);
+        return with_consumers(&group).await.map(totals);
     }
     let (min_idle_ms, at) = if command.argument(3).eq_ignore_ascii_case(b"idle") {
         (number(command, 4)?, 5)
@@ -162,7 +149,7 @@ pub(crate) async fn xpending(
         .map(consumer)
         .transpose()?
         .map(|worker| worker.key());
-    reserve(call, permit, count.min(MAX_RECORDS) * ROW_BYTES).await;
+    call.reserve(count.min(MAX_RECORDS) * ROW_BYTES).await;
     let answer = group
         .inspect(Inspection {
             has_workers: false,

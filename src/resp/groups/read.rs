@@ -1,6 +1,6 @@
 //! XREADGROUP: gives new entries to a consumer, or its pending ones again.
 
-use super::{READ_BYTES, StreamGroup, consumer, encode, reserve};
+use super::{READ_BYTES, StreamGroup, consumer, encode};
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::errors::RespError;
@@ -10,7 +10,6 @@ use crate::xread::{Start, XreadArguments, written};
 use auth::Action;
 use broker::entry_ids::{EntryId, successor};
 use broker::queues::{AcquireLimits, Claim, Inspection, Turn, Worker};
-use connections::ResponsePermit;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -19,7 +18,6 @@ struct GroupRead<'r> {
     requested: &'r XreadArguments<'r>,
     worker: &'r Worker,
     protocol: RespVersion,
-    permit: &'r mut ResponsePermit,
     /// The size of the reply so far.
     bytes: usize,
     /// The reply has entries that have failed often, so it gets no further new ones.
@@ -30,7 +28,6 @@ pub(crate) async fn xreadgroup(
     call: &RespCall<'_>,
     command: &Command,
     protocol: RespVersion,
-    permit: &mut ResponsePermit,
 ) -> Result<Reply, RespError> {
     let shared = call.shared;
     let requested = &XreadArguments::parse(command)?;
@@ -51,7 +48,6 @@ pub(crate) async fn xreadgroup(
             requested,
             worker,
             protocol,
-            permit,
             bytes: 0,
             is_isolated: false,
         }
@@ -64,7 +60,7 @@ pub(crate) async fn xreadgroup(
         if Instant::now() >= deadline {
             return Ok(Reply::NullArray);
         }
-        *permit = ResponsePermit::default();
+        call.peer.reservation().shrink_to(0);
         let targets: Vec<_> = groups.iter().map(StreamGroup::target).collect();
         turn = tokio::select! {
             turn = shared.broker.queues.wait(worker, &targets, requested.count, deadline - Instant::now()) => turn,
@@ -127,10 +123,10 @@ impl<'r> GroupRead<'r> {
             return Ok(entries);
         }
         self.is_isolated = acquired.is_isolated;
-        reserve(group.call, self.permit, self.bytes + acquired.records.bytes()).await;
+        group.call.reserve(self.bytes + acquired.records.bytes()).await;
         let encoded = encode(acquired.records, group.call.answer_bytes() - self.bytes).await?;
         queues.give_back(worker, group.target(), encoded.rest).await;
-        reserve(group.call, self.permit, self.bytes + encoded.bytes).await;
+        group.call.reserve(self.bytes + encoded.bytes).await;
         if self.requested.is_noack {
             let ids: Vec<_> = encoded.entries.iter().map(|(id, _)| *id).collect();
             if let Err(error) = group.accept(&ids).await {
@@ -151,7 +147,7 @@ impl<'r> GroupRead<'r> {
         };
         let spans = group.inspect(own).await?.spans;
         let ids: Vec<_> = spans.iter().flat_map(|span| span.ids()).collect();
-        let loaded = group.load(&ids, self.bytes, self.permit).await?;
+        let loaded = group.load(&ids, self.bytes).await?;
         let present = loaded.iter().filter(|(_, entry)| entry.is_some());
         let claim = Claim {
             ids: present.map(|(id, _)| *id).collect(),

@@ -8,7 +8,7 @@ use super::super::xread::xread;
 use super::super::{RespConfig, RespServer};
 use super::{Client, SpreadCluster, TIME, entry, open, until};
 use bytes::BytesMut;
-use connections::{MemoryBudget, PortLimits, ResponsePermit};
+use connections::{MemoryBudget, PortLimits};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::TcpSocket;
@@ -61,7 +61,7 @@ async fn slow_readers_do_not_block_others() {
         client.send(&format!("XRANGE {key} - +")).await;
         greedy.push(client);
     }
-    until("memory is used up", || server.shared.budget.answers.is_contended()).await;
+    until("memory is used up", || server.shared.budget.responses.is_contended()).await;
     let value = "x".repeat(900_000);
     let mut all = "*8".to_owned();
     for n in 1..=8 {
@@ -94,7 +94,7 @@ async fn reads_that_wait_hold_no_memory() {
     until("all wait", || broker.local.waiting() == 40).await;
     let mut one = Client::new(&server).await;
     one.ask(&format!("XREAD STREAMS {key} $"), "*-1").await;
-    assert!(!server.shared.budget.answers.is_contended());
+    assert!(!server.shared.budget.responses.is_contended());
     server.port.stop().await;
 }
 
@@ -113,13 +113,7 @@ async fn xread_of(server: &RespServer, ended: bool, line: &str) -> String {
     peer.has_ended.store(ended, Relaxed);
     let request = Request::new(command(line));
     let call = request.admit(&peer).unwrap();
-    let reply = xread(
-        &call,
-        &request.command,
-        RespVersion::Two,
-        &mut ResponsePermit::default(),
-    )
-    .await;
+    let reply = xread(&call, &request.command, RespVersion::Two).await;
     let mut out = Vec::new();
     reply.unwrap_or_else(Reply::Refused).write(RespVersion::Two, &mut out);
     String::from_utf8(out).unwrap()

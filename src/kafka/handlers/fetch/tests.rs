@@ -321,7 +321,7 @@ async fn a_fetch_without_response_memory_wakes_for_remote_records() {
     let port = TestPort::open_as(&trio, config).await;
     let mut client = port.client().await;
     // A sixteenth is reserved for small responses on other ports.
-    let used = budget.answers.try_take(15 << 20).expect("free");
+    let used = budget.responses.try_take(15 << 20).expect("free");
     let one = batch_at(&[1]).len();
     let request = fetch(&topic, &BTreeMap::new())
         .with_max_wait_ms(600_000)
@@ -372,7 +372,10 @@ async fn slow_readers_are_closed_under_memory_pressure() {
     let all = bytes(&client.call(VERSION, &request).await);
     assert!(all[&index] > 5 << 20, "{all:?}");
     slow.send(VERSION, &request).await;
-    until("its answer holds memory", || budget.answers.try_take(4 << 20).is_none()).await;
+    until("its answer holds memory", || {
+        budget.responses.try_take(4 << 20).is_none()
+    })
+    .await;
     let mut less = false;
     let closed = async {
         while test_port.server.port.connections() == 2 {

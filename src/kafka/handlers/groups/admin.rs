@@ -151,7 +151,7 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
                 .names
                 .group_name(&state, access.scope(), group.home, &group.group);
             let bytes = size_of::<ListedGroup>() + name.len() + group.protocol_type.len();
-            call.answer.try_reserve(2 * bytes).map_err(errors::no_memory)?;
+            call.reservation.try_reserve(2 * bytes).map_err(errors::no_memory)?;
             groups.push(
                 ListedGroup::default()
                     .with_group_id(GroupId(string(&name)))

@@ -203,7 +203,7 @@ async fn read(
             .map(move |index| PartitionId::new(topic.0, *index as u32))
     });
     let metadata: usize = ids.filter_map(|id| Some(positions.get(&id)?.metadata.len())).sum();
-    call.answer.try_reserve(2 * metadata).map_err(errors::no_memory)?;
+    call.reservation.try_reserve(2 * metadata).map_err(errors::no_memory)?;
     let topics = requested.into_iter().map(|(name, indexes)| {
         let partitions = indexes.into_iter().map(|index| {
             let position = match partition(&access, Action::Describe, &name, index) {

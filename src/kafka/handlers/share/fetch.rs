@@ -115,13 +115,13 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
     limits.completes_batch = request.share_acquire_mode != RECORD_LIMIT_MODE;
     let mut turn = Turn::default();
     while !call.peer.disconnected.is_cancelled() && !call.shared.stopping.is_cancelled() {
-        if call.answer.reserve(2 * max_bytes).await.is_err() {
+        if call.reservation.reserve(2 * max_bytes).await.is_err() {
             break;
         }
         let (acquired, empty) = acquire_once(call, session, limits).await;
         drop(turn);
         // The encoding reserves the real size. It can wait for that only if it holds nothing.
-        call.answer.shrink_to(0);
+        call.reservation.shrink_to(0);
         if acquired.values().any(Result::is_ok) || Instant::now() >= deadline {
             return acquired;
         }

@@ -11,7 +11,7 @@ use auth::Action;
 use broker::Broker;
 use broker::queues::{AcquireLimits, QueuePartition, Records, Turn, Worker};
 use cluster::catalog::{CatalogState, Topic};
-use connections::{AnswerMemory, NoMemory};
+use connections::{NoMemory, ResponseReservation};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,15 +30,15 @@ pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogSt
 /// The memory that a READ has reserved before it acquires. Messages use it first: while other READs wait for memory, no
 /// more is free.
 #[derive(Clone, Copy)]
-struct Reservation {
+struct Headroom {
     /// The bytes that neither batches nor messages use.
     spare: usize,
     /// Whether a message has found no memory.
     is_too_small: bool,
 }
 
-impl Reservation {
-    fn take(&mut self, memory: &AnswerMemory, bytes: usize) -> Result<(), NoMemory> {
+impl Headroom {
+    fn take(&mut self, memory: &ResponseReservation, bytes: usize) -> Result<(), NoMemory> {
         if bytes > self.spare {
             let reserved = memory.try_reserve(bytes - self.spare);
             self.is_too_small |= reserved == Err(NoMemory::Busy);
@@ -54,7 +54,7 @@ pub(in crate::exec) struct QueueRead<'r> {
     broker: &'r Broker,
     read: &'r Read,
     topic: &'r Arc<Topic>,
-    memory: &'r Arc<AnswerMemory>,
+    memory: &'r Arc<ResponseReservation>,
     targets: Vec<QueuePartition>,
 }
 
@@ -135,22 +135,22 @@ impl<'r> QueueRead<'r> {
                 .acquire(&Worker::unnamed(), &self.targets, AcquireLimits::new(limit, max_bytes))
                 .await;
             let batch_bytes: usize = results.iter().flatten().map(|acquired| acquired.records.bytes()).sum();
-            let mut reservation = Reservation {
+            let mut headroom = Headroom {
                 spare: reserved.saturating_sub(batch_bytes),
                 is_too_small: false,
             };
             let mut failure = None;
             for (target, result) in self.targets.iter().zip(results) {
-                match async { self.decode(*target, result?.records, budget, &mut reservation).await }.await {
+                match async { self.decode(*target, result?.records, budget, &mut headroom).await }.await {
                     Ok(more) => records.extend(more),
                     Err(error) => failure = Some(error),
                 }
             }
-            self.memory.release(batch_bytes.min(reserved) + reservation.spare);
+            self.memory.release(batch_bytes.min(reserved) + headroom.spare);
             match failure {
                 Some(_) if !records.is_empty() => return Ok(records),
                 // The messages were given back. The limit on one answer ends the doubling.
-                Some(_) if reservation.is_too_small => reserved *= 2,
+                Some(_) if headroom.is_too_small => reserved *= 2,
                 Some(error) if retry.wait_for_retry(&error).await => {}
                 Some(error) => return Err(error),
                 None => return Ok(records),
@@ -164,7 +164,7 @@ impl<'r> QueueRead<'r> {
         target: QueuePartition,
         acquired: Records,
         budget: &mut ResultBudget,
-        reservation: &mut Reservation,
+        headroom: &mut Headroom,
     ) -> Result<Vec<ResultRecord>, ErrorKind> {
         if acquired.is_empty() {
             return Ok(Vec::new());
@@ -174,7 +174,7 @@ impl<'r> QueueRead<'r> {
         let memory = self.memory.clone();
         let is_first = budget.left == budget.size;
         let mut left = *budget;
-        let mut unused = *reservation;
+        let mut unused = *headroom;
         let decoded = storage::threads::blocking(move || {
             let mut records = Vec::new();
             let mut fits = Ok(());
@@ -203,7 +203,7 @@ impl<'r> QueueRead<'r> {
         });
         let (records, rest, left, unused) = decoded.await.map_err(|error| ErrorKind::Internal(error.to_string()))?;
         *budget = left;
-        *reservation = unused;
+        *headroom = unused;
         let mut rest = rest?;
         // A message that fits into no answer uses up its deliveries. Otherwise it would stop the group.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {

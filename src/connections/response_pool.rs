@@ -30,34 +30,34 @@ pub enum QuotaHolder {
     Database(u64, u32),
 }
 
-struct Pools {
+struct SizeClasses {
     small: BytePool,
     large: BytePool,
 }
 
-/// The response memory of all ports.
-pub struct ResponseMemory {
-    all: Arc<Pools>,
+/// The response memory of all ports. A response takes its part through a [`crate::ResponseReservation`].
+pub struct ResponsePool {
+    all: Arc<SizeClasses>,
     /// An entry lives as long as its quota is in use.
-    quotas: Mutex<HashMap<QuotaHolder, Weak<Pools>>>,
+    quotas: Mutex<HashMap<QuotaHolder, Weak<SizeClasses>>>,
 }
 
 /// Where the responses of one connection take their memory from: its quotas, the narrowest first, and then all memory.
 #[derive(Clone)]
-pub struct ResponseQuota(Vec<Arc<Pools>>);
+pub(super) struct ResponseQuota(Vec<Arc<SizeClasses>>);
 
 /// Memory of one response. Dropping it returns the memory.
 #[derive(Default)]
-pub struct ResponsePermit(Vec<Taken>);
+pub(super) struct ResponsePermit(Vec<Taken>);
 
 /// What a response holds of one quota. It stays with that one, even if its connection gets another user.
 struct Taken {
-    from: Arc<Pools>,
+    from: Arc<SizeClasses>,
     small: BytePermit,
     large: BytePermit,
 }
 
-impl Pools {
+impl SizeClasses {
     fn new(small: usize, large: usize) -> Arc<Self> {
         Arc::new(Self {
             small: BytePool::new(small),
@@ -70,19 +70,19 @@ impl Pools {
     }
 }
 
-impl ResponseMemory {
+impl ResponsePool {
     /// Memory of `budget` bytes in all.
     pub fn new(budget: usize) -> Self {
         let small = budget / 16;
         Self {
-            all: Pools::new(small, budget - small),
+            all: SizeClasses::new(small, budget - small),
             quotas: Mutex::default(),
         }
     }
 
     /// Bytes in use, and their limit.
     pub(super) fn usage(&self) -> (usize, usize) {
-        let Pools { small, large } = &*self.all;
+        let SizeClasses { small, large } = &*self.all;
         (small.used() + large.used(), small.budget() + large.budget())
     }
 
@@ -91,7 +91,7 @@ impl ResponseMemory {
         self.all.large.try_take(bytes)
     }
 
-    /// The memory for records that Kafka clients of `holder` fetch. They count against the quota of its other answers.
+    /// The memory for records that Kafka clients of `holder` fetch. They count against the quota of its other responses.
     pub fn for_fetches(&self, holder: QuotaHolder) -> BytePool {
         self.all.large.for_holder(holder)
     }
@@ -108,7 +108,7 @@ impl ResponseMemory {
     }
 
     /// The response memory for a client.
-    pub fn quota(&self, holder: QuotaHolder) -> ResponseQuota {
+    pub(super) fn quota(&self, holder: QuotaHolder) -> ResponseQuota {
         let mut chain = match holder {
             QuotaHolder::Database(tenant, _) => self.quota(QuotaHolder::Tenant(tenant)).0,
             QuotaHolder::Tenant(_) | QuotaHolder::Address(_) => vec![self.all.clone()],
@@ -116,7 +116,7 @@ impl ResponseMemory {
         let mut quotas = self.quotas.lock();
         let own = quotas.get(&holder).and_then(Weak::upgrade).unwrap_or_else(|| {
             quotas.retain(|_, quota| quota.strong_count() > 0);
-            let own = Arc::new(Pools {
+            let own = Arc::new(SizeClasses {
                 small: self.all.small.share_as_pool(holder),
                 large: self.all.large.share_as_pool(holder),
             });
@@ -176,13 +176,10 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn purses() -> (Arc<ResponseMemory>, ResponseQuota, ResponseQuota) {
-        let answers = Arc::new(ResponseMemory::new(16 * MIB));
-        let (greedy, other) = (
-            answers.quota(QuotaHolder::Tenant(1)),
-            answers.quota(QuotaHolder::Tenant(2)),
-        );
-        (answers, greedy, other)
+    fn pool_and_quotas() -> (Arc<ResponsePool>, ResponseQuota, ResponseQuota) {
+        let pool = Arc::new(ResponsePool::new(16 * MIB));
+        let (greedy, other) = (pool.quota(QuotaHolder::Tenant(1)), pool.quota(QuotaHolder::Tenant(2)));
+        (pool, greedy, other)
     }
 
     async fn large(client_quota: &ResponseQuota) -> ResponsePermit {
@@ -193,28 +190,28 @@ mod tests {
 
     #[test]
     fn one_address_leaves_memory_to_the_others() {
-        let (answers, greedy, other) = purses();
+        let (pool, greedy, other) = pool_and_quotas();
         // Two responses fit the quota, and one more is let through.
         let permits: Vec<ResponsePermit> = (0..3).map(|_| large(&greedy).now_or_never().expect("free")).collect();
         let waiting = large(&greedy);
         let mut waiting = Box::pin(waiting);
         assert!((&mut waiting).now_or_never().is_none());
-        assert!(answers.is_contended());
+        assert!(pool.is_contended());
         let its = large(&other).now_or_never().expect("not the greedy one's");
         assert_eq!(its.bytes(), 4 * MIB);
         drop(permits);
         assert!((&mut waiting).now_or_never().is_some());
-        assert!(!answers.is_contended());
+        assert!(!pool.is_contended());
     }
 
     #[test]
     fn a_database_leaves_memory_for_answers_of_each_size_to_its_neighbours() {
         for bytes in [SMALL_RESPONSE_BYTES / 2, MIB] {
-            let answers = ResponseMemory::new(16 * MIB);
+            let pool = ResponsePool::new(16 * MIB);
             let take_all = |holder| -> Vec<ResponsePermit> {
                 let take = || {
                     let mut permit = ResponsePermit::default();
-                    answers.quota(holder).grow(&mut permit, bytes, bytes).now_or_never()?;
+                    pool.quota(holder).grow(&mut permit, bytes, bytes).now_or_never()?;
                     Some(permit)
                 };
                 std::iter::from_fn(take).collect()
@@ -231,7 +228,7 @@ mod tests {
 
     #[test]
     fn small_answers_do_not_wait_for_large_ones() {
-        let (_answers, greedy, _) = purses();
+        let (_pool, greedy, _) = pool_and_quotas();
         let _permits: Vec<ResponsePermit> = (0..3).map(|_| large(&greedy).now_or_never().expect("free")).collect();
         assert!(large(&greedy).now_or_never().is_none());
         let mut small = ResponsePermit::default();
@@ -244,14 +241,8 @@ mod tests {
 
     #[test]
     fn what_an_answer_did_not_need_is_given_back() {
-        let (answers, greedy, _) = purses();
-        let free = || {
-            (
-                answers.all.small.free(),
-                answers.all.large.free(),
-                greedy.0[0].large.free(),
-            )
-        };
+        let (pool, greedy, _) = pool_and_quotas();
+        let free = || (pool.all.small.free(), pool.all.large.free(), greedy.0[0].large.free());
         let before = free();
         let mut permit = ResponsePermit::default();
         greedy.grow(&mut permit, 10, 4 * MIB).now_or_never().expect("free");
@@ -268,10 +259,10 @@ mod tests {
 
     #[test]
     fn quotas_of_disconnected_addresses_are_removed() {
-        let (answers, greedy, other) = purses();
-        assert!(Arc::ptr_eq(&greedy.0[0], &answers.quota(QuotaHolder::Tenant(1)).0[0]));
+        let (pool, greedy, other) = pool_and_quotas();
+        assert!(Arc::ptr_eq(&greedy.0[0], &pool.quota(QuotaHolder::Tenant(1)).0[0]));
         drop((greedy, other));
-        let _third = answers.quota(QuotaHolder::Tenant(3));
-        assert_eq!(answers.quotas.lock().len(), 1);
+        let _third = pool.quota(QuotaHolder::Tenant(3));
+        assert_eq!(pool.quotas.lock().len(), 1);
     }
 }

@@ -1,35 +1,37 @@
-//! The memory of one answer. A handler reserves it before it builds a part whose size depends on stored state.
+//! The memory of one response. A handler reserves it before it builds a part whose size depends on stored state.
 //!
-//! Only the first reservation waits: until other answers are sent, or their slow readers are closed. Answers that
+//! Only the first reservation waits: until other responses are sent, or their slow readers are closed. Responses that
 //! waited while they held memory could block each other. So later reservations fail if the memory is not free.
+//! A response with a known size limit can avoid that failure: see [`ResponseReservation::grow_to`].
 
-use super::response_memory::{QuotaHolder, ResponseMemory, ResponsePermit, ResponseQuota};
+use super::response_pool::{QuotaHolder, ResponsePermit, ResponsePool, ResponseQuota};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 
-/// The most memory that one answer may take while it is built, in bytes.
-pub const MAX_ANSWER_MEMORY: usize = 256 << 20;
-/// Up to this size, an answer takes no shared memory. A connection builds one at a time.
+/// The most memory that one response may take while it is built, in bytes.
+pub const MAX_RESPONSE_MEMORY: usize = 256 << 20;
+/// Up to this size, a response takes no shared memory. A connection builds one at a time.
 const FREE_BYTES: usize = 64 << 10;
 
-/// Rejected: an answer was not built.
+/// Rejected: a response was not built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoMemory {
-    /// It exceeds [`MAX_ANSWER_MEMORY`].
-    #[error("the answer would take more than {MAX_ANSWER_MEMORY} bytes of memory; ask for less at a time")]
+    /// It exceeds [`MAX_RESPONSE_MEMORY`].
+    #[error("the answer would take more than {MAX_RESPONSE_MEMORY} bytes of memory; ask for less at a time")]
     TooLarge,
-    /// Other answers hold the memory.
+    /// Other responses hold the memory.
     #[error("other answers hold too much memory; try again")]
     Busy,
 }
 
-/// The reservations for one answer. Dropping it returns the memory. The default only enforces [`MAX_ANSWER_MEMORY`].
+/// The part of a [`ResponsePool`] that one response holds. Dropping it returns the memory.
+/// The default only enforces [`MAX_RESPONSE_MEMORY`].
 #[derive(Default, derive_more::Debug)]
-#[debug("AnswerMemory")]
-pub struct AnswerMemory {
-    source: Option<(Arc<ResponseMemory>, QuotaHolder)>,
-    /// Most answers never need it.
+#[debug("ResponseReservation")]
+pub struct ResponseReservation {
+    source: Option<(Arc<ResponsePool>, QuotaHolder)>,
+    /// Most responses never need it.
     quota: OnceLock<ResponseQuota>,
     reserved: Mutex<Reserved>,
 }
@@ -40,18 +42,18 @@ struct Reserved {
     permit: ResponsePermit,
 }
 
-impl AnswerMemory {
-    /// An answer that takes its memory from the quota of `holder`.
-    pub fn new(memory: &Arc<ResponseMemory>, holder: QuotaHolder) -> Self {
+impl ResponseReservation {
+    /// A response that takes its memory from the quota of `holder`.
+    pub fn new(pool: &Arc<ResponsePool>, holder: QuotaHolder) -> Self {
         Self {
-            source: Some((memory.clone(), holder)),
+            source: Some((pool.clone(), holder)),
             ..Self::default()
         }
     }
 
     fn quota(&self) -> Option<&ResponseQuota> {
-        let (memory, holder) = self.source.as_ref()?;
-        Some(self.quota.get_or_init(|| memory.quota(*holder)))
+        let (pool, holder) = self.source.as_ref()?;
+        Some(self.quota.get_or_init(|| pool.quota(*holder)))
     }
 
     /// The bytes reserved so far.
@@ -64,7 +66,7 @@ impl AnswerMemory {
         self.reserved.lock().permit.bytes()
     }
 
-    /// Reserves `more` bytes. Waits for them, unless the answer holds shared memory already.
+    /// Reserves `more` bytes. Waits for them, unless the response holds shared memory already.
     pub async fn reserve(&self, more: usize) -> Result<(), NoMemory> {
         match (self.try_reserve(more), self.quota.get()) {
             (Err(NoMemory::Busy), Some(quota)) if self.shared_bytes() == 0 => {
@@ -81,7 +83,7 @@ impl AnswerMemory {
     pub fn try_reserve(&self, more: usize) -> Result<(), NoMemory> {
         let mut reserved = self.reserved.lock();
         let (bytes, held) = (reserved.bytes.saturating_add(more), reserved.permit.bytes());
-        if bytes > MAX_ANSWER_MEMORY {
+        if bytes > MAX_RESPONSE_MEMORY {
             return Err(NoMemory::TooLarge);
         }
         if bytes > FREE_BYTES
@@ -96,6 +98,19 @@ impl AnswerMemory {
         }
         reserved.bytes = bytes;
         Ok(())
+    }
+
+    /// Waits until at least `bytes` are reserved in all, for a response that its caller limits to about `limit` bytes.
+    ///
+    /// Beyond [`crate::SMALL_RESPONSE_BYTES`], this takes all of `limit` in one step, so that growing responses do not
+    /// block each other. Return the surplus with [`Self::shrink_to`]. A cancelled wait returns the whole reservation.
+    pub async fn grow_to(&self, bytes: usize, limit: usize) {
+        let mut reserved = std::mem::take(&mut *self.reserved.lock());
+        if let Some(quota) = self.quota() {
+            quota.grow(&mut reserved.permit, bytes, limit).await;
+        }
+        reserved.bytes = reserved.bytes.max(bytes);
+        *self.reserved.lock() = reserved;
     }
 
     /// Makes the reservation `bytes` in all. Does not wait.
@@ -125,10 +140,25 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
+    #[test]
+    fn a_response_with_a_limit_takes_its_memory_in_one_step() {
+        let pool = Arc::new(ResponsePool::new(16 * MIB));
+        let [first, second, beyond, late] = [(); 4].map(|()| ResponseReservation::new(&pool, QuotaHolder::Tenant(1)));
+        for reservation in [&first, &second, &beyond] {
+            assert_eq!(reservation.grow_to(MIB, 5 * MIB).now_or_never(), Some(()));
+        }
+        let mut waiting = pin!(late.grow_to(MIB, 5 * MIB));
+        assert_eq!(waiting.as_mut().now_or_never(), None);
+        assert_eq!(first.grow_to(5 * MIB, 5 * MIB).now_or_never(), Some(()));
+        first.shrink_to(0);
+        assert_eq!(waiting.now_or_never(), Some(()));
+        assert_eq!((first.shared_bytes(), late.shared_bytes()), (0, 5 * MIB));
+    }
+
     #[tokio::test]
     async fn a_tenant_waits_for_its_own_answers_and_others_go_on() {
-        let memory = Arc::new(ResponseMemory::new(16 * MIB));
-        let answer = |tenant| AnswerMemory::new(&memory, QuotaHolder::Tenant(tenant));
+        let memory = Arc::new(ResponsePool::new(16 * MIB));
+        let answer = |tenant| ResponseReservation::new(&memory, QuotaHolder::Tenant(tenant));
         let [within, beyond, late] = [1, 1, 1].map(answer);
         assert_eq!(within.try_reserve(11 * MIB), Ok(()));
         assert_eq!(beyond.try_reserve(100 * MIB), Ok(()));
@@ -142,6 +172,6 @@ mod tests {
         assert_eq!(answer(2).try_reserve(2 * MIB), Ok(()));
         within.shrink_to(MIB);
         assert_eq!(waiting.await, Ok(()));
-        assert_eq!(beyond.try_reserve(MAX_ANSWER_MEMORY), Err(NoMemory::TooLarge));
+        assert_eq!(beyond.try_reserve(MAX_RESPONSE_MEMORY), Err(NoMemory::TooLarge));
     }
 }
