@@ -2,47 +2,47 @@
 //!
 //! | rule | applies | gains |
 //! |---|---|---|
-//! | [`window`]: large commands take turns | while small records arrive | small ones find short queues, on all members |
+//! | [`in_flight`]: large commands take turns | while small records arrive | small ones find short queues, on all members |
 //! | [`priority`]: small appends get a write of their own | if that saves time | they wait for no other range |
 //! | [`gather`]: writes keep a least interval | while many small appends arrive independently | fewer writes |
 //!
 //! docs/internals/storage.md has the measurements.
 
 mod gather;
+mod in_flight;
 mod priority;
-mod window;
 
-pub use window::Turn;
+pub use in_flight::Turn;
 
 use super::Body;
 use super::queue::{Job, LogOperation};
 use crate::machine::Payload;
 use crate::threads;
 use gather::Gather;
+use in_flight::InFlightLimit;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use window::Window;
 
-/// Records below this size switch the window on. The last batches of a bulk producer are rarely that small.
+/// Records below this size switch the in-flight limit on. The last batches of a bulk producer are rarely that small.
 const SMALL_BYTES: usize = 12 << 10;
-/// The window applies for this long after such records.
+/// The in-flight limit applies for this long after such records.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
-/// The least size of the window. It holds one request of 1 MiB.
-const MIN_WINDOW_BYTES: usize = 1_100_000;
+/// The lowest in-flight limit. It admits one request of 1 MiB.
+const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
 /// A write is worth a sync of its own if it takes this many times as long as the smallest one.
 const SYNC_RATIO: f64 = 8.0;
 /// A period of a [`RecentMinimum`] has at least this length, and this many durations.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 const MIN_SAMPLES: u32 = 16;
-/// A turn lasts at most as long as this many large writes. So slow or stalled followers can't stop the window.
+/// A turn lasts at most as long as this many large writes. So slow or stalled followers can't keep turns for ever.
 const TURN_WRITES: u32 = 8;
 
 /// The policy of one node's log.
 pub struct WriteScheduler {
     /// See [`WalConfig::large_bytes`](super::WalConfig::large_bytes).
     large_bytes: usize,
-    window: Arc<Window>,
+    in_flight: Arc<InFlightLimit>,
     measured: Mutex<Measured>,
     gather: Mutex<Gather>,
 }
@@ -66,7 +66,7 @@ impl WriteScheduler {
         };
         Self {
             large_bytes,
-            window: Arc::default(),
+            in_flight: Arc::default(),
             measured: Mutex::new(measured),
             gather: Mutex::default(),
         }
@@ -79,8 +79,8 @@ impl WriteScheduler {
         if bytes < self.large_bytes {
             return None;
         }
-        let (limit, lasts) = self.measured.lock().window()?;
-        self.window.enter(bytes, limit, lasts).await
+        let (limit, lasts) = self.measured.lock().in_flight_limit()?;
+        self.in_flight.enter(bytes, limit, lasts).await
     }
 
     /// Puts queued jobs into the order of their writes. Returns how many of the first get a write of their own.
@@ -135,11 +135,11 @@ impl Measured {
         (SYNC_RATIO * least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
     }
 
-    /// The size of the window and the longest turn, if the window applies.
-    fn window(&self) -> Option<(usize, Duration)> {
+    /// The in-flight limit in bytes and the longest turn, if the limit applies.
+    fn in_flight_limit(&self) -> Option<(usize, Duration)> {
         self.last_small.filter(|at| at.elapsed() < APPLIES_FOR)?;
         Some((
-            MIN_WINDOW_BYTES.max(self.bytes_worth_a_sync()),
+            MIN_IN_FLIGHT_BYTES.max(self.bytes_worth_a_sync()),
             TURN_WRITES * self.large_write,
         ))
     }
@@ -201,35 +201,35 @@ mod tests {
 
     fn beside_small_records() -> Measured {
         let mut measured = WriteScheduler::new(64 << 10).measured.into_inner();
-        assert_eq!(measured.window(), None);
+        assert_eq!(measured.in_flight_limit(), None);
         measured.last_small = Some(Instant::now() + 3_600_000 * MS);
         measured
     }
 
     #[test]
-    fn the_last_batch_of_a_bulk_producer_does_not_switch_the_window_on() {
+    fn the_last_batch_of_a_bulk_producer_does_not_switch_the_limit_on() {
         let records = |size| Payload::new("", [vec![0; size].into()]);
         assert!(is_small(&records(300)));
         assert!(!is_small(&records(29_000)) && !is_small(&Payload::head("a commit")));
     }
 
     #[test]
-    fn the_window_widens_when_the_disk_becomes_slow_and_narrows_again() {
+    fn the_limit_widens_when_the_disk_becomes_slow_and_narrows_again() {
         let mut measured = beside_small_records();
         let mut now = Instant::now();
         let sizes = [MS / 10, 5 * MS, MS / 10].map(|write| {
             now += 1000 * MS;
             (0..MIN_SAMPLES).for_each(|_| measured.least_write.note(write, now));
-            measured.window().unwrap().0
+            measured.in_flight_limit().unwrap().0
         });
-        assert_eq!(sizes, [MIN_WINDOW_BYTES, 20_000_000, MIN_WINDOW_BYTES]);
+        assert_eq!(sizes, [MIN_IN_FLIGHT_BYTES, 20_000_000, MIN_IN_FLIGHT_BYTES]);
     }
 
     #[test]
-    fn the_window_stays_narrow_on_a_disk_that_others_keep_busy() {
+    fn the_limit_stays_narrow_on_a_disk_that_others_keep_busy() {
         let mut measured = beside_small_records();
         measured.least_write.lower(2 * MS);
         measured.large_write = 20 * MS;
-        assert_eq!(measured.window().unwrap().0, MIN_WINDOW_BYTES);
+        assert_eq!(measured.in_flight_limit().unwrap().0, MIN_IN_FLIGHT_BYTES);
     }
 }

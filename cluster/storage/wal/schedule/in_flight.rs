@@ -17,7 +17,7 @@ const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The latest end of a turn, and its number.
 type TurnKey = (Instant, u64);
 
-pub(super) struct Window {
+pub(super) struct InFlightLimit {
     /// Commands enter in the order of their arrival.
     first_in_line: Semaphore,
     /// The bytes of each turn.
@@ -26,20 +26,20 @@ pub(super) struct Window {
     ended: Notify,
 }
 
-/// A large command's place in the window. It ends when this is dropped, or when its time is over.
+/// A large command's share of the limit. It ends when this is dropped, or when its time is over.
 pub struct Turn {
-    window: Arc<Window>,
+    in_flight: Arc<InFlightLimit>,
     key: TurnKey,
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.window.turns.lock().remove(&self.key);
-        self.window.ended.notify_one();
+        self.in_flight.turns.lock().remove(&self.key);
+        self.in_flight.ended.notify_one();
     }
 }
 
-impl Default for Window {
+impl Default for InFlightLimit {
     fn default() -> Self {
         Self {
             first_in_line: Semaphore::new(1),
@@ -50,8 +50,8 @@ impl Default for Window {
     }
 }
 
-impl Window {
-    /// Waits until the window is empty, or has at most `limit` bytes with these. Cancel-safe.
+impl InFlightLimit {
+    /// Waits until nothing is in flight, or at most `limit` bytes with these. Cancel-safe.
     pub async fn enter(self: &Arc<Self>, bytes: usize, limit: usize, lasts: Duration) -> Option<Turn> {
         let entered = async {
             let _first = self.first_in_line.acquire().await;
@@ -62,7 +62,7 @@ impl Window {
             let key = (Instant::now() + lasts, self.next_number.fetch_add(1, Relaxed));
             self.turns.lock().insert(key, bytes);
             Turn {
-                window: self.clone(),
+                in_flight: self.clone(),
                 key,
             }
         };
@@ -85,26 +85,26 @@ mod tests {
 
     const LASTS: Duration = Duration::from_millis(10);
 
-    /// The commands that enter a window of 100 bytes without a wait.
-    fn fill(window: &Arc<Window>, bytes: usize, lasts: Duration) -> Vec<Turn> {
-        std::iter::from_fn(|| window.enter(bytes, 100, lasts).now_or_never()?).collect()
+    /// The commands that pass a limit of 100 bytes without a wait.
+    fn fill(in_flight: &Arc<InFlightLimit>, bytes: usize, lasts: Duration) -> Vec<Turn> {
+        std::iter::from_fn(|| in_flight.enter(bytes, 100, lasts).now_or_never()?).collect()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_turn_ends_with_its_command_or_with_its_time() {
-        let window = Arc::default();
-        assert_eq!(fill(&window, 900, LASTS).len(), 1);
-        let mut turns = fill(&window, 40, LASTS);
+        let in_flight = Arc::default();
+        assert_eq!(fill(&in_flight, 900, LASTS).len(), 1);
+        let mut turns = fill(&in_flight, 40, LASTS);
         assert_eq!(turns.len(), 2);
         turns.pop();
-        assert_eq!(fill(&window, 40, LASTS).len(), 1);
-        assert!(window.enter(100, 100, LASTS).await.is_some());
+        assert_eq!(fill(&in_flight, 40, LASTS).len(), 1);
+        assert!(in_flight.enter(100, 100, LASTS).await.is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_hung_disk_holds_no_command_for_ever() {
-        let window = Arc::default();
-        let _turns = fill(&window, 40, 100 * MAX_WAIT);
-        assert!(window.enter(40, 100, LASTS).await.is_none());
+        let in_flight = Arc::default();
+        let _turns = fill(&in_flight, 40, 100 * MAX_WAIT);
+        assert!(in_flight.enter(40, 100, LASTS).await.is_none());
     }
 }
