@@ -73,7 +73,7 @@ pub enum Bug {
     IgnoresTickets,
     /// An expired lease starts no election, and ends no wait for the silent member.
     WaitsForSilentLeader,
-    /// The archiver confirms a manifest without checking that its predecessor is still in the bucket.
+    /// The backup leader confirms a manifest without checking that its predecessor is still in the bucket.
     SkipsFence,
     /// A round of the backup reads the positions after the records.
     ReadsPositionsLast,

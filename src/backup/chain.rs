@@ -1,7 +1,7 @@
-//! Writes manifests, one after another. Of two archivers, at most one continues the chain.
+//! Writes manifests, one after another. Of two backup leaders, at most one continues the chain.
 //!
 //! The fence: manifest n+1 is created only if it does not exist, and counts only if n is still there afterwards.
-//! Manifests are deleted oldest first, so an archiver that was frozen can't take the place of a deleted one.
+//! Manifests are deleted oldest first, so a backup leader that was frozen can't take the place of a deleted one.
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result, separate_damage};
@@ -42,7 +42,7 @@ impl Chain {
         let history = loop {
             let history = History::read(bucket).await?;
             check_owner(&history.last_header, catalog)?;
-            // The last archiver may have ended between the two copies. A repair that was delayed may bring back a
+            // The last backup leader may have ended between the two copies. A repair that was delayed may bring back a
             // deleted manifest, so the list is read again after it.
             if separate_damage(mirror::repair(bucket, history.last_number).await)? != Ok(true) {
                 break history;
@@ -78,7 +78,7 @@ impl Chain {
         })
     }
 
-    /// The milliseconds for which archivers have run. The time between two of them does not count.
+    /// The milliseconds for which backup leaders have run. The time between two of them does not count.
     pub fn elapsed_ms(&self) -> i64 {
         let (at, elapsed_ms) = self.opened;
         elapsed_ms + at.elapsed().as_millis() as i64

@@ -84,7 +84,7 @@ impl Backup {
             let outcome = if objects.is_empty() && !lacks_manifest {
                 "all of this is repaired now, so check once more"
             } else {
-                self.ask_archiver(RepairRequest { objects }).await?;
+                self.ask_backup_leader(RepairRequest { objects }).await?;
                 "not all of this could be repaired. The members upload what new points need. \
                  The points with the damage need SKIP DAMAGED, and fail this check until they expire"
             };
@@ -99,7 +99,7 @@ async fn find_damage(bucket: &Bucket, history: &History) -> Result<Damage> {
     if let Some(error) = &history.newest.damage {
         damage.manifests.insert(history.newest.id.number + 1, error.clone());
     }
-    // The archiver may be about to write this one.
+    // The backup leader may be about to write this one.
     let unwritten = BackupError::damaged(&mirror_name(history.last_number), "is missing");
     let mut sizes = BTreeMap::new();
     let reads = stream::iter(history.kept()).map(|number| async move { (number, Copies::read(bucket, number).await) });

@@ -1,7 +1,7 @@
 //! Saves dropped topics up to their last records.
 //!
 //! The catalog keeps such a topic. A round closes it in its ranges, and then uploads it like any other. Once a confirmed
-//! point has all of it, the archiver releases it, and its logs are deleted.
+//! point has all of it, the backup leader releases it, and its logs are deleted.
 
 mod closed;
 mod lookup;
@@ -150,7 +150,7 @@ impl Drops {
         within(
             SILENCE_TIMEOUT,
             "the deletion of a dropped topic",
-            backup.broker.archive.release(saved),
+            backup.broker.backup.release(saved),
         )
         .await
     }

@@ -1,14 +1,13 @@
 //! Continuous backup to a bucket, and restores from it. docs/internals/backup.md has the design and its reasons.
 //!
 //! ```text
-//!   catalog's leader    archiver --round--> members: upload what is new --> data/<n>-<random>
+//!   catalog's leader    ----------round---> members: upload what is new --> data/<n>-<random>
 //!                          |
 //!                          +--chain--> manifest/<n> --history--> point --restore--> ranges
 //! ```
 //!
 //! The bucket is one more copy of every partition. It knows nothing of ranges or members.
 
-mod archiver;
 mod bucket;
 mod chain;
 mod check;
@@ -20,6 +19,7 @@ mod expiry;
 mod history;
 mod inspect;
 mod lags;
+mod leader;
 mod manifest;
 mod messages;
 mod mirror;
@@ -45,10 +45,10 @@ pub use provider::open_bucket;
 pub use restore::{RestorePlan, RestoreRequest, TopicRestore};
 pub use status::{Contents, RestoreProgress, Status};
 
-use archiver::Inbox;
 use broker::Broker;
 use bucket::Bucket;
 use futures::FutureExt;
+use leader::Inbox;
 use messages::SaveRequest;
 use metrics::BackupMetrics;
 use parking_lot::Mutex;
@@ -79,7 +79,7 @@ pub struct Backup {
     inbox: Inbox,
     holds: upload::Holds,
     pack_size: Arc<pack::PackSize>,
-    /// Of the archiver and the restores on this member.
+    /// Of the backup leader and the restores on this member.
     status: Mutex<Status>,
 }
 
@@ -103,7 +103,7 @@ impl Backup {
     /// Makes rounds and carries out restores while this member leads the catalog. Runs until it is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
-            archiver::run(self.clone()).boxed(),
+            leader::run(self.clone()).boxed(),
             restore::run(self.clone()).boxed(),
             self.holds.expire()
         );
@@ -132,7 +132,7 @@ impl Backup {
         let mut why = "the round is still running".to_owned();
         let attempts = async {
             loop {
-                match self.ask_archiver(request).await {
+                match self.ask_backup_leader(request).await {
                     Err(BackupError::Unavailable(now)) => why = now,
                     result => return result,
                 }

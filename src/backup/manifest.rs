@@ -62,7 +62,8 @@ impl Manifest {
         Ok(object.into())
     }
 
-    /// Reads either copy. The mirror comes first: a stale archiver can take the place of a lost manifest, but not of both.
+    /// Reads either copy. The mirror comes first: a stale backup leader can take the place of a lost manifest, but not
+    /// of both.
     pub async fn read(bucket: &Bucket, number: u64) -> Result<(ManifestId, Self)> {
         let (object, manifest) = match separate_damage(Self::read_copy(bucket, mirror_name(number), number).await)? {
             Ok(read) if !planted::has(Bug::TrustsManifests) => read,

@@ -85,7 +85,7 @@ pub(crate) struct Packer<'c> {
 }
 
 impl<'c> Packer<'c> {
-    /// Fails unless this member sees the bucket of the archiver.
+    /// Fails unless this member sees the bucket of the backup leader.
     pub async fn open(backup: &Backup, context: &'c UploadContext, limits: WriteLimits) -> Result<Self> {
         let bucket = backup.bucket()?.clone();
         let member = backup.name_of(backup.broker.node());

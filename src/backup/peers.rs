@@ -55,12 +55,12 @@ impl Backup {
         within(
             SILENCE_TIMEOUT,
             &format!("range {range}"),
-            self.broker.archive.lead(range),
+            self.broker.backup.lead(range),
         )
         .await
     }
 
-    pub(crate) async fn ask_archiver<C: Call>(&self, request: C) -> Result<C::Response> {
+    pub(crate) async fn ask_backup_leader<C: Call>(&self, request: C) -> Result<C::Response> {
         self.ask(self.leader_of(SYSTEM_RANGE).await?, request).await
     }
 

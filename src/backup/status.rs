@@ -12,22 +12,23 @@ use std::time::Duration;
 /// The backup is late after this many rounds without a complete point.
 const LATE_ROUNDS: u64 = 12;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// A new archiver is not late for this many milliseconds, unless a round has failed. An idle store's last manifest is old.
+/// A new backup leader is not late for this many milliseconds, unless a round has failed. An idle store's last manifest
+/// is old.
 const FIRST_ROUND_MS: u64 = 2_000;
 /// The catalog's note of the last point is renewed if it is off by this many milliseconds: while rounds succeed, and else.
 const NOTE_AFTER_MS: u64 = 600_000;
 const NOTE_AFTER_FAILURE_MS: u64 = 2_000;
 
-/// How the archiver and the running restore are doing.
+/// How the backup leader and the running restore are doing.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Status {
-    /// Of the last manifest that the archiver has confirmed or read.
+    /// Of the last manifest that the backup leader has confirmed or read.
     #[prost(message, required, tag = "1")]
     pub contents: Contents,
     /// Why the last round was not complete.
     #[prost(string, optional, tag = "2")]
     pub why: Option<String>,
-    /// When this archiver began. Unset if none runs.
+    /// When this backup leader began. Unset if none runs.
     #[prost(sint64, optional, tag = "3")]
     pub since_ms: Option<i64>,
     /// The age of the newest complete point, or else of the backup.
@@ -42,7 +43,7 @@ pub struct Status {
     /// Of the oldest restore that runs.
     #[prost(message, required, tag = "7")]
     pub restore: RestoreProgress,
-    /// What the clock showed at the last complete round that this archiver knows of.
+    /// What the clock showed at the last complete round that this backup leader knows of.
     #[prost(sint64, optional, tag = "8")]
     pub saved_ms: Option<i64>,
 }
@@ -99,7 +100,7 @@ impl Backup {
     }
 
     async fn query_status(&self, query: StatusQuery) -> Result<Status> {
-        within(STATUS_TIMEOUT, "the catalog's leader", self.ask_archiver(query)).await
+        within(STATUS_TIMEOUT, "the catalog's leader", self.ask_backup_leader(query)).await
     }
 
     /// The status on this member. It is empty unless the member leads the catalog, or has just lost that lead.
@@ -117,7 +118,7 @@ impl Backup {
         status
     }
 
-    /// Notes the time of the last point in the catalog, for a later archiver that can't read the bucket.
+    /// Notes the time of the last point in the catalog, for a later backup leader that can't read the bucket.
     pub(crate) async fn note_point(&self) {
         let (saved_ms, limit_ms) = match &*self.status.lock() {
             Status {

@@ -9,7 +9,7 @@
 
 use crate::command::RangeCommand;
 use crate::queues::QueuePartition;
-use crate::{ArchiveAccess, LedRange, StoredReader};
+use crate::{BackupAccess, LedRange, StoredReader};
 use cluster::catalog::{BackupCommand, CatalogFailure};
 use cluster::raft::ProposeError;
 use futures::future::{join_all, try_join_all};
@@ -79,7 +79,7 @@ impl StoredReader {
     }
 }
 
-impl ArchiveAccess {
+impl BackupAccess {
     /// Deletes kept topics for good. If a range can't be reached, its leader deletes them later.
     ///
     /// # Errors

@@ -21,7 +21,7 @@
 //! Stop order: protocol servers, [`Broker::stop`], ranges, logs.
 
 mod append;
-mod archive;
+mod backup_access;
 mod checkpoint;
 mod command;
 mod copies;
@@ -77,7 +77,7 @@ use upkeep::space::SpaceWatch;
 use upkeep::storage_quotas::StorageMeter;
 
 pub use append::{AppendTotals, Appender};
-pub use archive::{ArchiveAccess, ChangedReaders, LedRange};
+pub use backup_access::{BackupAccess, ChangedReaders, LedRange};
 pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_checkpoints, range_marker, replay_trims};
 pub use cluster::peer::proto::{AppendClockRow, GroupMetadata, Position, StoredBatch};
 pub use copies::{Copies, CopyWatch};
@@ -346,7 +346,7 @@ pub struct Broker {
     pub queues: Arc<Queues>,
     pub declarations: Arc<Declarations>,
     pub deleter: Deleter,
-    pub archive: ArchiveAccess,
+    pub backup: BackupAccess,
     pub ranges: Arc<Ranges>,
     pub hosting: Hosting,
     parts: BrokerParts,
@@ -407,7 +407,7 @@ impl Broker {
                 queries: queries.clone(),
                 declarations: declarations.clone(),
             },
-            archive: ArchiveAccess { ranges: ranges.clone() },
+            backup: BackupAccess { ranges: ranges.clone() },
             queues: Queues::open(&parts, &machines, local.clone(), copies.clone()),
             hosting: Hosting::new(ranges.clone(), catalog.clone(), machines),
             scrub_progress: Arc::default(),

@@ -19,7 +19,7 @@ mod space_use;
 mod split;
 mod windows;
 
-use super::archive::ReaderJournal;
+use super::backup_access::ReaderJournal;
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
 use super::positions::Positions;

@@ -30,7 +30,7 @@ impl MoveService {
         while readers.len() > 0 {
             let mut steps = Vec::new();
             for (reader, changes) in readers.by_ref().take(PARALLEL_STEPS) {
-                steps.push(self.broker.archive.change_positions(home, reader, account, changes));
+                steps.push(self.broker.backup.change_positions(home, reader, account, changes));
             }
             try_join_all(steps).await.map_err(|error| match error {
                 PositionError::Propose(error) => not_stored(error),

@@ -47,7 +47,7 @@ impl MoveService {
             })?;
         let mut pending = Vec::new();
         for part in parts {
-            let submitted = self.broker.archive.move_batches(&part.topic, part.index, part.batches);
+            let submitted = self.broker.backup.move_batches(&part.topic, part.index, part.batches);
             pending.push(submitted.await.map_err(not_stored)?);
         }
         let ends = try_join_all(pending).await.map_err(not_stored)?;
@@ -79,7 +79,7 @@ impl MoveService {
         // The fillers are skipped if another mover has raised the end.
         while end < start {
             let fillers = StampedBatch::fillers(end..start, EARLIEST_MS).collect();
-            let submitted = self.broker.archive.move_batches(topic, index, fillers).await;
+            let submitted = self.broker.backup.move_batches(topic, index, fillers).await;
             end = submitted.map_err(not_stored)?.await.map_err(not_stored)?;
         }
         let trimmed = self.broker.deleter.delete_records(topic, index, Some(start)).await;

@@ -42,7 +42,7 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -
         let account = mapping.account(reader.account);
         let stored = backup
             .broker
-            .archive
+            .backup
             .restore_positions(database, name.clone(), account, positions);
         running.push(within(COMMAND_TIMEOUT, name, stored));
     }

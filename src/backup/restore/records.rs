@@ -238,8 +238,8 @@ impl Copier<'_> {
         };
         let clock = decode_clock(&saved.clock).truncated(Offset(saved.end()));
         let name = target.name();
-        let archive = &self.backup.broker.archive;
-        let submitted = archive.restore_batches(target.id, Offset(start), self.spec.min_term, &clock, batches);
+        let access = &self.backup.broker.backup;
+        let submitted = access.restore_batches(target.id, Offset(start), self.spec.min_term, &clock, batches);
         // A command that fails here may still be applied.
         target.end = None;
         let response = within(COMMAND_TIMEOUT, &name, submitted).await?;

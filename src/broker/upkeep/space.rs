@@ -5,7 +5,7 @@
 //! deleted for good: the topics that its catalog lists as dropped, and the records below its leaders' log starts.
 //! It also gives up the deleted records and dropped topics that wait for the backup.
 
-use crate::{ArchiveAccess, OffsetQuery, PartitionQuery, Queries, Ranges};
+use crate::{BackupAccess, OffsetQuery, PartitionQuery, Queries, Ranges};
 use cluster::catalog::Catalog;
 use partition_log::{Logs, Offset};
 use std::collections::BTreeSet;
@@ -67,10 +67,10 @@ impl SpaceWatch {
             }
         }
         if !topics.is_empty() {
-            let archive = ArchiveAccess {
+            let backup = BackupAccess {
                 ranges: self.ranges.clone(),
             };
-            let _ = timeout(INTERVAL, archive.release(topics)).await;
+            let _ = timeout(INTERVAL, backup.release(topics)).await;
         }
     }
 

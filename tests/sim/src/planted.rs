@@ -78,7 +78,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         Bug::PartialSavesNoPositions | Bug::PartialNeverExpires => plan.backup.lasting == Some(LastingFault::NoLeader),
         Bug::DropsUnsaved | Bug::SkipsAdoption => plan.backup.deletion == Some(Deletion::Drop),
         Bug::DiscardsProgress => plan.backup.lasting == Some(LastingFault::UnreadableBatch),
-        Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenArchiver),
+        Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenBackupLeader),
         // While the original process answers, the members refuse its copy anyway.
         Bug::KeepsIncarnation => plan.episodes.iter().any(|drill| match drill.fault {
             Fault::Slip {

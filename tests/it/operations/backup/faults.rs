@@ -1,5 +1,5 @@
-//! Damaged, absent and foreign buckets, and an operator's slips. The simulation has frozen archivers (SlateDB 352) and
-//! lost answers (SlateDB 1164).
+//! Damaged, absent and foreign buckets, and an operator's slips. The simulation has frozen backup leaders (SlateDB 352)
+//! and lost answers (SlateDB 1164).
 
 use super::{Folder, assert_fails, assert_says, offsets, save, until_says};
 use harness::cluster::Cluster;

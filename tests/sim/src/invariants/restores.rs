@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 pub const NAME: &str = "restores";
-/// Name of the invariant that no archiver confirms a manifest beside the chain.
+/// Name of the invariant that no backup leader confirms a manifest beside the chain.
 pub const FENCE: &str = "fence";
 /// Name of the invariant that a dropped topic returns with all that was acknowledged.
 pub const DROPS: &str = "drops";

@@ -23,8 +23,8 @@ pub enum BucketFault {
     Differs,
     /// An object is lost, cut or flipped.
     Damage,
-    /// The write of a manifest hangs for twice `KEEP`, and another member becomes the archiver meanwhile.
-    FrozenArchiver,
+    /// The write of a manifest hangs for twice `KEEP`, and another member becomes the backup leader meanwhile.
+    FrozenBackupLeader,
 }
 
 /// A client that deletes records while they are being saved.
@@ -68,7 +68,7 @@ pub struct BackupPlan {
 
 impl BackupPlan {
     pub(super) fn of(seed: u64) -> Self {
-        use BucketFault::{Damage, Differs, FrozenArchiver, Outage};
+        use BucketFault::{Damage, Differs, FrozenBackupLeader, Outage};
         let random = &mut StdRng::seed_from_u64(seed);
         Self {
             link: BucketLink {
@@ -76,7 +76,7 @@ impl BackupPlan {
                 // The slowest link has 5 Mbit/s.
                 rate: Some(*pick(random, &[625, 2_500, 100_000])),
             },
-            fault: [Outage, Damage, Differs, Damage, FrozenArchiver]
+            fault: [Outage, Damage, Differs, Damage, FrozenBackupLeader]
                 .get(seed as usize % 11)
                 .copied(),
             deletion: Some(if random.random() {

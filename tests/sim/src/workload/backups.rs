@@ -111,7 +111,7 @@ impl Operator {
             Some(BucketFault::Damage) => endpoints
                 .history
                 .note(format_args!("bucket: {:?}", self.bucket.damage_any())),
-            Some(BucketFault::FrozenArchiver) if plan.links.is_none() => return self.freeze_archiver().await,
+            Some(BucketFault::FrozenBackupLeader) if plan.links.is_none() => return self.freeze_backup_leader().await,
             _ => return,
         }
         endpoints.pause(plan.length / 2).await;
@@ -119,7 +119,7 @@ impl Operator {
         self.bucket.state().differs_for = None;
     }
 
-    async fn freeze_archiver(&self) {
+    async fn freeze_backup_leader(&self) {
         let endpoints = &self.clients.endpoints;
         let time = Duration::from_millis(2 * SCHEDULE.keep_ms);
         self.bucket.state().freeze = Some(time);

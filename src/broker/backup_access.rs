@@ -46,7 +46,7 @@ pub struct ChangedReaders {
     pub readers: Vec<(DatabaseId, String, StoredReader)>,
 }
 
-/// A range that this node leads. It has all that was acknowledged before [`ArchiveAccess::lead`] was called.
+/// A range that this node leads. It has all that was acknowledged before [`BackupAccess::lead`] was called.
 pub struct LedRange {
     pub(super) held: Arc<LocalRange>,
     /// The term of the lead.
@@ -98,11 +98,11 @@ impl LedRange {
 }
 
 /// Reads and writes ranges for the backup. The caller must limit the time of each call.
-pub struct ArchiveAccess {
+pub struct BackupAccess {
     pub(super) ranges: Arc<Ranges>,
 }
 
-impl ArchiveAccess {
+impl BackupAccess {
     /// Confirms that this node leads a range.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! The archiver: the task on the catalog's leader that makes the rounds.
+//! The backup leader: the task on the catalog's leader that makes the rounds.
 
 mod upkeep;
 
@@ -27,7 +27,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const FULL_AFTER_MS: u64 = 20 * 60 * 1000;
 const FULL_AFTER_MANIFESTS: u64 = 1000;
 
-/// What statements ask of the archiver.
+/// What statements ask of the backup leader.
 #[derive(Default)]
 pub(crate) struct Inbox {
     saves: Mutex<Vec<(SaveRequest, oneshot::Sender<Result<i64>>)>>,
@@ -62,7 +62,7 @@ impl Backup {
         }
     }
 
-    /// The schedule, if this member is the archiver.
+    /// The schedule, if this member is the backup leader.
     fn own_schedule(&self) -> Option<BackupSchedule> {
         if self.leads_catalog() {
             self.broker.catalog().view().backup_schedule()
@@ -87,7 +87,7 @@ pub(crate) async fn run(backup: Arc<Backup>) {
 }
 
 async fn make_rounds(backup: &Arc<Backup>) {
-    let mut archiver = None;
+    let mut leader = None;
     let mut retry_delay = RETRY_DELAY;
     while let Some(schedule) = backup.own_schedule() {
         let begun = Instant::now();
@@ -99,7 +99,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
             .drain(..)
             .filter(|(_, sender)| !sender.is_closed())
             .unzip();
-        let result = make_round(backup, &mut archiver, schedule, &requests).boxed().await;
+        let result = make_round(backup, &mut leader, schedule, &requests).boxed().await;
         report(backup, &result);
         for sender in senders {
             // The statement may have ended.
@@ -126,16 +126,16 @@ async fn make_rounds(backup: &Arc<Backup>) {
 /// Returns the time of the new point, if that is complete.
 async fn make_round(
     backup: &Arc<Backup>,
-    slot: &mut Option<Archiver>,
+    slot: &mut Option<BackupLeader>,
     schedule: BackupSchedule,
     requests: &[SaveRequest],
 ) -> Result<i64> {
-    let archiver = match slot {
-        Some(archiver) => archiver,
-        None => slot.insert(Archiver::open(backup).boxed().await?),
+    let leader = match slot {
+        Some(leader) => leader,
+        None => slot.insert(BackupLeader::open(backup).boxed().await?),
     };
-    let result = archiver.round(schedule, requests).await;
-    slot.take_if(|archiver| archiver.chain.is_broken);
+    let result = leader.round(schedule, requests).await;
+    slot.take_if(|leader| leader.chain.is_broken);
     result
 }
 
@@ -156,15 +156,15 @@ fn report(backup: &Backup, result: &Result<i64>) {
     }
 }
 
-/// The state between rounds. It is discarded if another archiver has written, or the last manifest is damaged.
-struct Archiver {
+/// The state between rounds. It is discarded if another backup leader has written, or the last manifest is damaged.
+struct BackupLeader {
     backup: Arc<Backup>,
     chain: Chain,
     baseline: Baseline,
     upkeep: Upkeep,
 }
 
-impl Archiver {
+impl BackupLeader {
     async fn open(backup: &Arc<Backup>) -> Result<Self> {
         let chain = Chain::open(backup.bucket()?, &backup.broker.catalog().view()).await?;
         let mut status = backup.status.lock();

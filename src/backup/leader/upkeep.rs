@@ -1,4 +1,5 @@
-//! The archiver's work beside the rounds: one set of rewrites and one clean-up at a time. Both end with the archiver.
+//! The backup leader's work beside the rounds: one set of rewrites and one clean-up at a time. Both end with the backup
+//! leader.
 
 use crate::chain::Chain;
 use crate::cleanup::{CleanUp, Losses};
