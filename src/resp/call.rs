@@ -190,6 +190,13 @@ impl RespCall<'_> {
         self.peer.reservation().grow_to(total, limit).await;
     }
 
+    /// Returns the reserved memory before a command blocks. Within EXEC, nothing blocks, and earlier replies need it.
+    pub fn release_memory(&self) {
+        if self.exec_bytes.is_none() {
+            self.peer.reservation().shrink_to(0);
+        }
+    }
+
     /// Maximum size of this command's reply.
     pub fn answer_bytes(&self) -> usize {
         self.shared.config.answer_bytes.saturating_sub(self.bytes_before())

@@ -158,8 +158,7 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
         if !found.is_empty() {
             return Ok(written(&found, protocol));
         }
-        // Release the memory budget while blocked.
-        call.peer.reservation().shrink_to(0);
+        call.release_memory();
         if std::mem::take(&mut must_confirm) && has_more(call, &cursors).await? {
             continue;
         }

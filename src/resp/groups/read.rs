@@ -60,7 +60,7 @@ pub(crate) async fn xreadgroup(
         if Instant::now() >= deadline {
             return Ok(Reply::NullArray);
         }
-        call.peer.reservation().shrink_to(0);
+        call.release_memory();
         let targets: Vec<_> = groups.iter().map(StreamGroup::target).collect();
         turn = tokio::select! {
             turn = shared.broker.queues.wait(worker, &targets, requested.count, deadline - Instant::now()) => turn,

@@ -98,6 +98,22 @@ async fn reads_that_wait_hold_no_memory() {
     server.port.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_read_in_a_transaction_keeps_the_memory_of_earlier_replies() {
+    const EARLIER_BYTES: usize = 200_000;
+    let trio = SpreadCluster::new().await;
+    let (server, key) = with_large_entries(&trio).await;
+    let peer = RespPeer::new(server.shared.clone(), ([127, 0, 0, 1], 1).into());
+    let request = Request::new(command(&format!("XREAD STREAMS {key} $")));
+    let mut call = request.admit(&peer).unwrap();
+    call.reserve(EARLIER_BYTES).await;
+    call.exec_bytes = Some(EARLIER_BYTES);
+    let reply = xread(&call, &request.command, RespVersion::Two).await;
+    assert!(matches!(reply, Ok(Reply::NullArray)));
+    assert!(peer.reservation().shared_bytes() >= EARLIER_BYTES);
+    server.port.stop().await;
+}
+
 fn command(line: &str) -> Command {
     let limits = CommandLimits {
         bytes: 1 << 20,
