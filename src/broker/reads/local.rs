@@ -98,23 +98,6 @@ impl LocalReader {
         ))
     }
 
-    /// Stored bytes from `from` up to the high watermark: whole batches, beginning with the one that contains `from`,
-    /// at most `max_bytes`, but at least one batch. May block on the disk.
-    pub fn read(
-        &self,
-        topic: &Topic,
-        index: u32,
-        from: Offset,
-        max_bytes: usize,
-    ) -> Result<(PartitionOffsets, Slice), AccessError> {
-        let led = self.led_partition(topic, index)?;
-        let read = self.read_within(&led, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
-        // `DiskAccess::Wait` always gives a result.
-        let (offsets, slice) = read.ok_or(AccessError::NotLeader)?;
-        self.count_sent(PartitionId { topic: topic.id, index }, slice.bytes);
-        Ok((offsets, slice))
-    }
-
     /// Adds bytes of a fetch to the metrics and to the range's load. Call it when they are sent: a fetch that waits reads
     /// the same batches several times.
     pub fn count_sent(&self, id: PartitionId, bytes: usize) {
@@ -126,7 +109,8 @@ impl LocalReader {
         }
     }
 
-    /// Like [`Self::read`], but counts nothing. `None`: with [`DiskAccess::Avoid`], the read would block on the disk.
+    /// Reads whole batches within `limit`, from the one that contains `from` up to the high watermark.
+    /// `None`: with [`DiskAccess::Avoid`], the read would block on the disk.
     pub(crate) fn read_within(
         &self,
         led: &ServedPartition,

@@ -45,7 +45,7 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
     let answers = store.broker.appender.append(batches).await.await;
     let offsets: Vec<_> = answers.into_iter().map(|a| a.unwrap().base_offset).collect();
     assert_eq!(offsets, [0, 0, 0, 2, 0, 2, 4].map(Offset));
-    let (offsets, slice) = store.broker.local.read(&topic, 3, Offset(0), 1 << 20).unwrap();
+    let (offsets, slice) = store.broker.local.read_for_test(&topic, 3, Offset(0), 1 << 20).unwrap();
     assert_eq!(
         (offsets.log_start, offsets.high_watermark, offsets.log_end),
         (Offset(0), Offset(6), Offset(6))
@@ -54,7 +54,7 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
     let header = BatchHeader::parse(&content(&slice)).unwrap();
     assert_eq!(header.leader_epoch, offsets.leader_epoch);
     assert!(matches!(
-        store.broker.local.read(&topic, 3, Offset(7), 1),
+        store.broker.local.read_for_test(&topic, 3, Offset(7), 1),
         Err(AccessError::Read(ReadError::OutOfRange {
             requested: Offset(7),
             ..
@@ -67,9 +67,9 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
 async fn an_untouched_partition_reads_as_empty() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    let (offsets, slice) = store.broker.local.read(&topic, 0, Offset(0), 1 << 20).unwrap();
+    let (offsets, slice) = store.broker.local.read_for_test(&topic, 0, Offset(0), 1 << 20).unwrap();
     assert_eq!((offsets.log_end, slice.bytes), (Offset(0), 0));
-    assert!(store.broker.local.read(&topic, 0, Offset(1), 1).is_err());
+    assert!(store.broker.local.read_for_test(&topic, 0, Offset(1), 1).is_err());
     assert!(matches!(
         store.broker.local.offsets(&topic, 1),
         Err(AccessError::NotLeader)
@@ -156,7 +156,7 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
         .await;
     let appended = answer[0].clone().unwrap();
     assert!((before..=own_ms()).contains(&appended.log_append_time));
-    let (_, slice) = store.broker.local.read(&topic, 0, Offset(0), 1).unwrap();
+    let (_, slice) = store.broker.local.read_for_test(&topic, 0, Offset(0), 1).unwrap();
     let stored = content(&slice);
     let header = BatchHeader::parse(&stored).unwrap();
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);

@@ -60,7 +60,7 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
 fn stored(broker: &Broker, topic: &Topic) -> Vec<(i64, i32)> {
     let (mut all, mut at) = (Vec::new(), 0);
     loop {
-        let (_, slice) = broker.local.read(topic, 0, Offset(at), 1 << 20).unwrap();
+        let (_, slice) = broker.local.read_for_test(topic, 0, Offset(at), 1 << 20).unwrap();
         let bytes = content(&slice);
         if bytes.is_empty() {
             return all;

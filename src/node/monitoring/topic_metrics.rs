@@ -87,7 +87,12 @@ mod tests {
                 .iter()
                 .all(Result::is_ok)
         );
-        let (_, slice) = store.broker.local.read(&topic, 1, Offset(0), 1 << 20).unwrap();
+        let (_, slice) = store.broker.local.read_for_test(&topic, 1, Offset(0), 1 << 20).unwrap();
+        let partition = PartitionId {
+            topic: topic.id,
+            index: 1,
+        };
+        store.broker.local.count_sent(partition, slice.bytes);
         let size = |index| store.broker.local.offsets(&topic, index).unwrap().size;
         let (sent, read) = (batch.len(), slice.bytes);
         assert_eq!(

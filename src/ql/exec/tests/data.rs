@@ -99,7 +99,7 @@ async fn a_kafka_consumer_gets_plain_json_without_a_key() {
     let store = Store::with_topic().await;
     store.text("CREATE orders = { customer: 'c-42', total: 19.99 };").await;
     let topic = store.topic("orders");
-    let (_, slice) = store.broker.local.read(&topic, 0, Offset(0), 1 << 20).unwrap();
+    let (_, slice) = store.broker.local.read_for_test(&topic, 0, Offset(0), 1 << 20).unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut reader = record::RecordReader::new(&stored, 1 << 20).unwrap();
     assert_eq!(reader.header().timestamp_type(), record::TimestampType::LogAppendTime);
@@ -310,7 +310,7 @@ async fn an_insert_is_split_into_batches_within_the_limit() {
     let (_, slice) = store
         .broker
         .local
-        .read(&store.topic("plain"), 0, Offset(0), 1 << 20)
+        .read_for_test(&store.topic("plain"), 0, Offset(0), 1 << 20)
         .unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut counts = Vec::new();
