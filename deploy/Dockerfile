@@ -9,6 +9,9 @@ ARG DEBIAN=debian:12.11-slim
 FROM ${RUST} AS build
 WORKDIR /src
 COPY . .
+# The build does not see .git. For the commit in --version, add:
+#   --build-arg TESSARIDB_COMMIT="$(git describe --always --abbrev=12 --exclude='*' --dirty=-modified)"
+ARG TESSARIDB_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     cargo build --release --locked && \

@@ -16,6 +16,8 @@ use tracing_subscriber::EnvFilter;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+const VERSION: &str = build_version::version!();
+
 /// Exit status if the configuration is invalid or the process can't start.
 const REFUSED: u8 = 2;
 /// Exit status of a member that was dropped from its store. A service manager should not restart it.
@@ -32,7 +34,11 @@ fn main() -> ExitCode {
     use_small_pages();
     let config = match Config::read() {
         Ok(config) => config,
-        Err(e) if matches!(e.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
+        Err(e) if e.kind() == ErrorKind::DisplayVersion => {
+            let _ = writeln!(std::io::stdout(), "tessaridb {VERSION}");
+            return ExitCode::SUCCESS;
+        }
+        Err(e) if e.kind() == ErrorKind::DisplayHelp => {
             let _ = e.print();
             return ExitCode::SUCCESS;
         }

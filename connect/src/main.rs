@@ -10,9 +10,11 @@ use tessaridb_connect::observe::Terminal;
 use tessaridb_connect::{check, connector, mover, produce, redrive};
 use tracing_subscriber::EnvFilter;
 
+const VERSION: &str = build_version::version!();
+
 /// Hand each record of Kafka topics to a run, and commit only what was accepted.
 #[derive(Debug, Parser)]
-#[command(name = "tessaridb connect", version, max_term_width = 100)]
+#[command(name = "tessaridb connect", version = VERSION, max_term_width = 100)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -11,3 +11,4 @@ mod node;
 mod panics;
 mod shell;
 mod store_settings;
+mod version;

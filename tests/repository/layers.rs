@@ -59,6 +59,7 @@ const FILES: &[(&str, &str)] = &[
     ("node", "the peers' certificates, and the process's memory"),
     ("shell", "scripts, and what was typed"),
     ("tls", "certificates"),
+    ("version", "the commit of the sources, during the build"),
 ];
 
 /// The files that start tasks or threads without `storage::tasks`: how many, and who notices a panic.

@@ -65,7 +65,7 @@ fn images_run_without_root_and_pin_their_base() {
     assert!(uid.parse::<u32>().is_ok_and(|id| id > 0) && gid.parse::<u32>().is_ok_and(|id| id > 0));
     let bases: Vec<String> = instructions()
         .into_iter()
-        .filter(|(n, _)| n == "ARG")
+        .take_while(|(n, _)| n == "ARG")
         .map(|(_, a)| a)
         .collect();
     assert_eq!(bases.len(), 2);

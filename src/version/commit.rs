@@ -1,0 +1,94 @@
+//! Finds the commit of a source tree. In doubt, the commit is unknown. Its tests are in `tests/it`, as they need git.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// `git archive` writes the commit into this file.
+const EXPORTED: &str = "src/version/exported-commit";
+/// The programs are built from these paths. Changes elsewhere do not make a build "modified".
+const SOURCES: [&str; 7] = [
+    ".cargo",
+    "Cargo.lock",
+    "Cargo.toml",
+    "cluster",
+    "connect",
+    "proto",
+    "src",
+];
+const DIGITS: usize = 12;
+
+pub(crate) struct Commit {
+    /// `0123456789ab`, `0123456789ab-modified` or `unknown commit`.
+    pub name: String,
+    /// At least one of these files changes or disappears when the tree moves to another commit.
+    pub inputs: Vec<PathBuf>,
+}
+
+impl Commit {
+    /// The commit of the tree at `root`. A `given` name counts only if the tree itself does not tell, as it may be old.
+    pub fn of(root: &Path, given: &str) -> Self {
+        // Without this check, git would find the repository of another project around the sources.
+        let found = if root.join(".git").exists() {
+            Self::checked_out(root)
+        } else {
+            Self::exported(root)
+        };
+        found.unwrap_or_else(|| Self {
+            name: if given.is_empty() { "unknown commit" } else { given }.to_owned(),
+            inputs: Vec::new(),
+        })
+    }
+
+    fn checked_out(root: &Path) -> Option<Self> {
+        let file = |name: &str| {
+            let path = root.join(git(root, &["rev-parse", "--git-path", name])?);
+            path.is_file().then_some(path)
+        };
+        let branch = git(root, &["rev-parse", "--symbolic-full-name", "HEAD"])?;
+        let inputs = match file("reftable/tables.list") {
+            Some(tables) => vec![tables],
+            // A packed branch has no file of its own, but its next commit extends the reflog.
+            None => vec![file("HEAD")?, file(&branch).or_else(|| file("logs/HEAD"))?],
+        };
+        let mut name = abbreviate(&git(root, &["rev-parse", "HEAD"])?)?;
+        let status = [
+            &["status", "--porcelain", "--untracked-files=no", "--"][..],
+            &SOURCES[..],
+        ]
+        .concat();
+        if !git(root, &status)?.is_empty() {
+            name += "-modified";
+        }
+        Some(Self { name, inputs })
+    }
+
+    fn exported(root: &Path) -> Option<Self> {
+        let file = root.join(EXPORTED);
+        let name = abbreviate(&std::fs::read_to_string(&file).ok()?)?;
+        Some(Self {
+            name,
+            inputs: vec![file],
+        })
+    }
+}
+
+fn abbreviate(hash: &str) -> Option<String> {
+    let digits = hash.get(..DIGITS)?;
+    digits
+        .bytes()
+        .all(|byte| byte.is_ascii_hexdigit())
+        .then(|| digits.to_owned())
+}
+
+/// The output of git, or `None` if git is missing or fails.
+pub(crate) fn git(root: &Path, arguments: &[&str]) -> Option<String> {
+    let mut command = Command::new("git");
+    // A git hook sets these for its own repository.
+    for variable in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
+        command.env_remove(variable);
+    }
+    command.current_dir(root).arg("--no-optional-locks").args(arguments);
+    let output = command.output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().to_owned())
+}

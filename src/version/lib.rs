@@ -1,0 +1,29 @@
+//! The version and the commit that `--version` prints.
+//!
+//! With a build script or a constant in a library, each commit would rebuild all crates above it. A macro runs when its
+//! caller is compiled. Only the two `main.rs` call this one, so a commit rebuilds nothing else.
+
+mod commit;
+
+use commit::Commit;
+use proc_macro::TokenStream;
+use std::path::PathBuf;
+
+/// Names the commit of sources that have no repository, as in `docker build`.
+const VARIABLE: &str = "TESSARIDB_COMMIT";
+
+/// Expands to a `&'static str` such as `0.1.0 (0123456789ab)`.
+#[proc_macro]
+pub fn version(_: TokenStream) -> TokenStream {
+    let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs the compiler"));
+    let root = package.ancestors().find(|path| path.join("Cargo.lock").exists());
+    let given = std::env::var(VARIABLE).unwrap_or_default();
+    let Commit { name, inputs } = Commit::of(root.unwrap_or(&package), &given);
+    // Cargo compiles a crate again if a variable or file that it includes has changed. Unused constants take no space.
+    let mut watched = format!("const _: Option<&str> = option_env!({VARIABLE:?});");
+    for input in inputs {
+        watched += &format!("const _: &[u8] = include_bytes!({input:?});");
+    }
+    let code = format!(r#"{{ {watched} concat!(env!("CARGO_PKG_VERSION"), " (", {name:?}, ")") }}"#);
+    code.parse().expect("an expression")
+}
