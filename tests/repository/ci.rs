@@ -158,3 +158,12 @@ fn the_short_run_names_only_tests_that_it_can_run() {
         );
     }
 }
+
+#[test]
+fn the_promised_rust_version_is_the_one_that_ci_uses() {
+    let pin = concat!("RUSTUP_TOOLCHAIN=", env!("CARGO_PKG_RUST_VERSION"), ".");
+    assert!(
+        read(".ci/common").contains(pin),
+        "change rust-version in Cargo.toml together with .ci/common"
+    );
+}
