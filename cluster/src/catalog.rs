@@ -52,7 +52,7 @@ pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, RestoreSource, Role, Scope, Split, Topic,
     User,
 };
-pub use move_in::{KafkaSource, MOVE_IN_VERSION, MoveInCommand, MovingTopic};
+pub use move_in::{KafkaSource, MoveInCommand, MovingTopic};
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};

@@ -21,7 +21,7 @@ use auth::{Auth, Caller};
 use backup::Backup;
 use broker::Broker;
 use bytes::Bytes;
-use cluster::catalog::{CatalogState, MOVE_IN_VERSION};
+use cluster::catalog::CatalogState;
 use cluster::raft::ProposeError;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -67,7 +67,6 @@ impl MoveService {
             |error| MoveError::Invalid(format!("malformed request: {error}; use the store's own connector"));
         let (request, batches) = blocking(move || decode::<MoveRequest>(body).map_err(malformed)).await?;
         let state = self.current_catalog().await?;
-        check_version(&state)?;
         match request {
             MoveRequest::Status(scope) => return Ok(encode(&self.status(&state, &scope).boxed().await?)),
             MoveRequest::Plan(source) => return Ok(encode(&self.plan(state, source).boxed().await?)),
@@ -92,17 +91,6 @@ impl MoveService {
         catalog.read_barrier().boxed().await.map_err(unavailable)?;
         Ok(catalog.view())
     }
-}
-
-fn check_version(state: &CatalogState) -> Result<()> {
-    let version = state.store_version();
-    if version < MOVE_IN_VERSION {
-        return Err(unavailable(format!(
-            "a move needs store version {MOVE_IN_VERSION}, and the store has {version}; upgrade and start all members, \
-             and release the version if it is held"
-        )));
-    }
-    Ok(())
 }
 
 fn unavailable(why: impl Display) -> MoveError {

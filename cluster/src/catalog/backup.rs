@@ -40,7 +40,6 @@ pub struct RestoreSpec {
     /// Chosen by the proposer. A repeated command does nothing.
     pub id: Uuid,
     /// Kafka's cluster id, if a mover feeds the restore. Then `point_ms` is its start, and no other field is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
     pub topic: Option<String>,
@@ -132,7 +131,6 @@ pub(super) struct BackupState {
     pub(super) noted_point_ms: Option<i64>,
     pub(super) schedule: BackupSchedule,
     pub(super) restores: Vec<Arc<Restore>>,
-    #[serde(default)]
     pub(super) kept: OrdMap<TopicId, Arc<KeptTopic>>,
 }
 

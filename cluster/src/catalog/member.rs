@@ -88,12 +88,10 @@ pub struct ReportedAddresses {
     /// Host and port for Kafka clients: `--kafka-advertise`, else the listening address unless that is a wildcard.
     pub kafka: Option<(String, u16)>,
     /// The same for its named listeners.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, (String, u16)>,
     /// The address where it serves TessariQL.
     pub serve: Option<String>,
     /// `--rack`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
 }
 
@@ -107,11 +105,9 @@ pub struct Member {
     /// Whether that node was found at the row's address, rather than named by a statement.
     pub was_found: bool,
     /// Whether a forced recovery has declared its node lost. The row waits for a new node, or to be dropped.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_lost: bool,
     /// The peer address that it had in the store's previous incarnation, which may still run there. Removed when the
     /// operator declares that address again, or when the row gets another node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_at: Option<String>,
     /// The row's name; `None` for the first node of a store before a row names it.
     pub name: Option<String>,
@@ -124,10 +120,8 @@ pub struct Member {
     /// Its address for Kafka clients.
     pub kafka: KafkaAddress,
     /// The same for named listeners, as far as it is declared. At most [`MAX_LISTENERS`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, KafkaAddress>,
     /// `RACK`. See [`Member::rack`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared_rack: Option<String>,
     /// Its roles.
     pub roles: Roles,
@@ -205,14 +199,12 @@ pub struct MemberSpec {
     /// Whether the member is hidden from Kafka clients.
     pub hidden: bool,
     /// The addresses of named listeners. `None` hides the member from that listener's clients.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, Option<String>>,
     /// The node id. Without it, the node found at `at`.
     pub node: Option<NodeId>,
     /// Its roles. Without them, all.
     pub roles: Option<Roles>,
     /// Its rack. Without it, the rack that the node reports.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
 }
 
@@ -280,8 +272,7 @@ pub enum MemberCommand {
     MarkLost { range: RangeId },
     /// Removes a range that holds nothing, and that has lost its majority for good.
     RemoveRange { range: RangeId },
-    /// Removes a range that holds nothing, and that the pool does not need. `term`: its last one. Needs store version
-    /// 3, like the next three.
+    /// Removes a range that holds nothing, and that the pool does not need. `term`: its last one.
     RetireRange { range: RangeId, term: u64 },
     /// Creates a child of a range, and chooses so many partitions for it. Until the split is complete, both keep these
     /// voters, which must be those of the range.

@@ -156,19 +156,14 @@ pub struct RangeRow {
     /// Number of namespaces whose coordinator range it is.
     pub coordinated_namespaces: u32,
     /// Whether it is the coordinator range of the groups whose home is the store.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub coordinates_store: bool,
     /// The ranges that its first partitions came through by splits, the oldest first.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ancestors: Vec<RangeId>,
     /// Its split, while that is in progress.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub split: Option<Split>,
     /// The index in its log at which its last split was complete; 0 if it never split.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub split_index: LogIndex,
     /// Its term must be above this one, because clients have seen such a leader epoch for one of its partitions.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub min_term: u64,
 }
 
@@ -181,7 +176,7 @@ pub struct Split {
     pub partitions: Vec<PartitionId>,
 }
 
-/// Fields of later store versions are left out of the encoding while they have their defaults.
+/// Leaves a field out of the encoding: one that few rows need, or one that a later store version has added.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

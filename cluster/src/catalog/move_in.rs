@@ -7,9 +7,6 @@ use std::ops::Range;
 use storage::ids::TopicId;
 use uuid::Uuid;
 
-/// The store version from which all members can apply a [`MoveInCommand`].
-pub const MOVE_IN_VERSION: u32 = 2;
-
 /// Where a topic comes from. It is part of the topic's row, so it is charged with the topic and ends with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -41,7 +41,6 @@ pub enum QuotaName {
 pub struct QuotaEntity {
     /// Their database or namespace, without another part. It is a name, so a drop and a new declaration keep the quota.
     /// As the first field, it sorts these entities behind all others.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<ScopeName>,
     /// Their user.
     pub user: Option<QuotaName>,

@@ -41,7 +41,6 @@ pub(super) struct DeclaredQueues {
 #[derive(Serialize, Deserialize)]
 struct QueueRows {
     queues: Vec<Arc<Queue>>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     dropped: Vec<(TopicId, Vec<u64>)>,
     last_id: QueueId,
 }

@@ -7,7 +7,7 @@ use crate::catalog::accounts::Charges;
 use crate::catalog::backup::BackupState;
 use crate::catalog::group_settings::GroupSettings;
 use crate::catalog::member::Member;
-use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User, is_default};
+use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User};
 use crate::catalog::moves::MoveSettings;
 use crate::catalog::quotas::{QuotaEntity, QuotaRates};
 use crate::catalog::sign_ins::SignIns;
@@ -20,7 +20,6 @@ use uuid::Uuid;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Rows {
     store: Option<Uuid>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     incarnation: Option<Uuid>,
     store_version: u32,
     is_version_held: bool,
@@ -31,20 +30,14 @@ pub(crate) struct Rows {
     databases: Vec<Arc<Database>>,
     topics: Vec<Arc<Topic>>,
     ranges: Vec<Arc<RangeRow>>,
-    #[serde(default, skip_serializing_if = "is_default")]
     retired_term: u64,
-    #[serde(default, skip_serializing_if = "is_default")]
     moves: MoveSettings,
-    #[serde(default, skip_serializing_if = "is_default")]
     backup: BackupState,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     group_settings: Vec<((Scope, String), GroupSettings)>,
-    #[serde(default, skip_serializing_if = "is_default")]
     queues: DeclaredQueues,
     dropped: Dropped,
     users: Vec<Arc<User>>,
     has_changed_users: bool,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     quotas: Vec<(QuotaEntity, QuotaRates)>,
     sign_ins: SignIns,
     next: NextIds,
