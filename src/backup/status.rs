@@ -3,8 +3,8 @@
 use crate::Backup;
 use crate::error::{Result, within};
 use crate::history::History;
-use crate::manifest::DroppedTopic;
 use crate::proto::StatusQuery;
+pub use crate::proto::{Contents, RestoreProgress, Status};
 use cluster::catalog::BackupCommand;
 use metrics::BackupMetrics;
 use std::time::Duration;
@@ -18,72 +18,6 @@ const FIRST_ROUND_MS: u64 = 2_000;
 /// The catalog's note of the last point is renewed if it is off by this many milliseconds: while rounds succeed, and else.
 const NOTE_AFTER_MS: u64 = 600_000;
 const NOTE_AFTER_FAILURE_MS: u64 = 2_000;
-
-/// How the backup leader and the running restore are doing.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Status {
-    /// Of the last manifest that the backup leader has confirmed or read.
-    #[prost(message, required, tag = "1")]
-    pub contents: Contents,
-    /// Why the last round was not complete.
-    #[prost(string, optional, tag = "2")]
-    pub why: Option<String>,
-    /// When this backup leader began. Unset if none runs.
-    #[prost(sint64, optional, tag = "3")]
-    pub since_ms: Option<i64>,
-    /// The age of the newest complete point, or else of the backup.
-    #[prost(uint64, tag = "4")]
-    pub lag_ms: u64,
-    /// Whether the lag is above 12 rounds.
-    #[prost(bool, tag = "5")]
-    pub is_late: bool,
-    /// A lost or damaged object whose records are not uploaded again yet.
-    #[prost(string, optional, tag = "6")]
-    pub damaged: Option<String>,
-    /// Of the oldest restore that runs.
-    #[prost(message, required, tag = "7")]
-    pub restore: RestoreProgress,
-    /// What the clock showed at the last complete round that this backup leader knows of.
-    #[prost(sint64, optional, tag = "8")]
-    pub saved_ms: Option<i64>,
-}
-
-/// A summary of a point.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Contents {
-    /// The number of its manifest; 0 if there is no point.
-    #[prost(uint64, tag = "1")]
-    pub manifest: u64,
-    /// How far back a restore reaches.
-    #[prost(sint64, optional, tag = "2")]
-    pub oldest_ms: Option<i64>,
-    /// The point has all that was acknowledged before this time.
-    #[prost(sint64, optional, tag = "3")]
-    pub newest_ms: Option<i64>,
-    /// The size of its records.
-    #[prost(uint64, tag = "4")]
-    pub bytes: u64,
-    /// The full names of its topics.
-    #[prost(string, repeated, tag = "5")]
-    pub topics: Vec<String>,
-    /// The topics that only earlier points have.
-    #[prost(message, repeated, tag = "6")]
-    pub dropped: Vec<DroppedTopic>,
-}
-
-/// How far a restore is.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct RestoreProgress {
-    /// The size of its records.
-    #[prost(uint64, tag = "1")]
-    pub bytes: u64,
-    /// The size of those that are stored.
-    #[prost(uint64, tag = "2")]
-    pub done_bytes: u64,
-    /// Why it is repeating a step.
-    #[prost(string, optional, tag = "3")]
-    pub why: Option<String>,
-}
 
 impl Backup {
     /// The status on the catalog's leader, without the names of topics.

@@ -1,6 +1,6 @@
 //! Transfer of batches to another member of the range, whose log is the same up to some offset.
 //!
-//! The format is [`Chunk`], in Protobuf. The receiver verifies the checksum of each batch.
+//! The format is in `proto/tessaridb/log/v1/transfer.proto`. The receiver verifies the checksum of each batch.
 
 use super::epochs::Epochs;
 use super::partition::PartitionLog;
@@ -9,28 +9,14 @@ use super::times::AppendTimes;
 use super::{DiskAccess, Offset, ReadError, ReadLimit, Slice, StampedBatch};
 use bytes::Bytes;
 use prost::Message;
+use proto::{Chunk, ChunkBatch};
 use record::{BatchHeader, split_batches};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Batches as readers get them, with fillers for the offsets that compaction has removed.
-#[derive(prost::Message)]
-struct Chunk {
-    /// The sender's.
-    #[prost(int64, tag = "1")]
-    log_start: i64,
-    #[prost(message, repeated, tag = "2")]
-    batches: Vec<ChunkBatch>,
-}
-
-#[derive(prost::Message)]
-struct ChunkBatch {
-    /// Milliseconds since the epoch.
-    #[prost(int64, tag = "1")]
-    append_ms: i64,
-    #[prost(bytes = "bytes", tag = "2")]
-    batch: Bytes,
+mod proto {
+    include!(concat!(env!("OUT_DIR"), "/tessaridb.log.v1.rs"));
 }
 
 /// How far a log was compacted when a copy of it began.
