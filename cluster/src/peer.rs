@@ -46,7 +46,3 @@ pub use simulated_network::{SimulatedNetwork, SimulatedServer};
 
 pub(crate) use caller_check::CallingNode;
 pub(crate) use dial::PeerChannel;
-
-/// The newest store version that this build supports. It supports all lower ones, too. The catalog has the
-/// version of the store.
-pub const SUPPORTED_STORE_VERSION: u32 = 2;

@@ -16,6 +16,7 @@ pub mod meta;
 pub mod planted;
 pub mod tasks;
 pub mod threads;
+pub mod version;
 pub mod wal;
 
 /// Whether state machines assert their invariants: in all tests, the simulation included, but not in a release. There,

@@ -125,7 +125,8 @@ pub struct EntryPosition {
     pub quorum: u32,
 }
 
-/// A committed command that this version can't read. No entry behind it may be applied, or the replica would diverge.
+/// Data that this build is too old to read. It is not damage. If it is a committed command, no later entry may be
+/// applied, or the replica would diverge.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("written by a newer version of tessaridb: upgrade this node ({0})")]
 pub struct NewerVersion(pub String);

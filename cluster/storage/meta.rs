@@ -19,6 +19,7 @@ pub use file::reset_anchor;
 use crate::anchor::Anchor;
 use crate::fs::{self, FileSystem};
 use crate::threads;
+use crate::version::DirectoryVersion;
 use parking_lot::{Mutex, MutexGuard};
 use redb::{Database, ReadableDatabase, TableError};
 use rows::definition;
@@ -136,6 +137,7 @@ pub struct MetaStore {
     anchor: Mutex<Anchor>,
     /// Used only under the lock of `db`.
     closed: AtomicBool,
+    version: DirectoryVersion,
 }
 
 impl MetaStore {
@@ -151,7 +153,13 @@ impl MetaStore {
             db: Mutex::new(Some(db)),
             anchor: Mutex::new(anchor),
             closed: AtomicBool::default(),
+            version: DirectoryVersion::default(),
         })
+    }
+
+    /// The store version of the data directory. Each write makes it durable first.
+    pub fn version(&self) -> &DirectoryVersion {
+        &self.version
     }
 
     /// Closes the file now, although references may live on. redb writes when it is closed, so that must not happen after
@@ -300,6 +308,7 @@ impl MetaStore {
             return Ok(());
         }
         self.with(|db| {
+            self.version.persist()?;
             let mut anchor = self.anchor.lock();
             let writes = rows::apply(db, changes, anchor.point())?;
             // The changes are applied, so this must not look like a full disk.

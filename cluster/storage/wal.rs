@@ -410,14 +410,6 @@ pub enum OpenError {
     /// Data that was once durable is damaged.
     #[error("the write-ahead log is damaged: {0}")]
     Corrupt(String),
-    /// The files have another format version.
-    #[error("{file} is of format version {version}, this program reads version {supported}", supported = format::VERSION)]
-    Version {
-        /// The file.
-        file: String,
-        /// Its version.
-        version: u32,
-    },
     /// A setting is out of bounds.
     #[error("{0}")]
     Config(&'static str),

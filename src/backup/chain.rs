@@ -15,6 +15,7 @@ use cluster::catalog::{CatalogState, Topic};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::planted::{self, Bug};
+use storage::version::FIRST_STORE_VERSION;
 use tokio::time::Instant;
 
 /// The end of a store's manifests.
@@ -64,6 +65,7 @@ impl Chain {
             read.point.header.incarnation = last.incarnation;
             read.point.header.term = last.term;
             read.point.header.keep = last.keep;
+            read.point.header.store_version = last.store_version;
         }
         Ok(Self {
             is_broken: false,
@@ -266,6 +268,7 @@ fn first_header(catalog: &CatalogState, time_ms: i64) -> Header {
     Header {
         store: catalog.store().unwrap_or_default().to_string(),
         incarnation: catalog.incarnation().unwrap_or_default().to_string(),
+        store_version: catalog.store_version().max(FIRST_STORE_VERSION),
         number: 1,
         time_ms,
         clock_ms: time_ms,

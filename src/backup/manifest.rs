@@ -11,11 +11,14 @@ use crc_fast::crc32_iscsi;
 use prost::Message;
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
+use storage::version::{FIRST_STORE_VERSION, check_supported};
 
 pub(crate) const MANIFESTS: &str = "manifest";
 pub(crate) const MIRRORS: &str = "mirror";
 pub(crate) const DATA: &str = "data";
-const FORMAT: u8 = 2;
+/// Every release must keep the checksum, the magic and the store version in their places, so that older builds can tell
+/// a newer manifest from a damaged one.
+const MAGIC: &[u8] = b"TSDB-MAN";
 
 pub(crate) fn mirror_name(number: u64) -> String {
     format!("{MIRRORS}/{number:012}")
@@ -55,7 +58,7 @@ impl ManifestId {
 
 impl Manifest {
     pub fn to_object(&self) -> Result<Bytes> {
-        let mut object = vec![0, 0, 0, 0, FORMAT];
+        let mut object = [&[0; 4][..], MAGIC, &self.header.store_version.to_be_bytes()].concat();
         object.extend(zstd::bulk::compress(&self.encode_to_vec(), 1).map_err(BackupError::unavailable)?);
         let checksum = crc32_iscsi(&object[4..]);
         object[..4].copy_from_slice(&checksum.to_be_bytes());
@@ -87,20 +90,37 @@ impl Manifest {
         let checked = object
             .split_first_chunk()
             .filter(|(checksum, rest)| crc32_iscsi(rest).to_be_bytes() == **checksum);
-        let Some((_, [format, compressed @ ..])) = checked else {
+        let Some((_, content @ [_, ..])) = checked else {
             return Err(BackupError::damaged(&name, "has a wrong checksum"));
         };
-        if *format != FORMAT {
+        let Some((version, compressed)) = content.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk) else {
             return Err(BackupError::Invalid(format!(
-                "{name} has the format {format}, and this build reads {FORMAT}: use the build that wrote it"
+                "{name} was written by a development build from before tessaridb 0.1.0. Restore it with that build, \
+                 or give --bucket an unused prefix"
             )));
-        }
+        };
+        check_supported(&name, u32::from_be_bytes(*version))
+            .map_err(|newer| BackupError::Invalid(format!("the backup was {newer}")))?;
         let decoded = zstd::decode_all(compressed)
             .ok()
             .and_then(|bytes| Self::decode(Bytes::from(bytes)).ok());
         decoded
             .filter(|manifest| manifest.header.number == number)
             .ok_or_else(|| BackupError::damaged(&name, "is not that manifest"))
+    }
+}
+
+impl Header {
+    /// Refuses a point whose declarations or positions may have forms that a store of this version must not hold yet.
+    pub(crate) fn check_restorable(&self, store_version: u32) -> Result<()> {
+        if self.store_version > store_version.max(FIRST_STORE_VERSION) {
+            return Err(BackupError::Invalid(format!(
+                "the restore point has store version {}, but this store has version {store_version}; upgrade and start \
+                 all members, and run ALTER STORE RELEASE VERSION if the version is held",
+                self.store_version
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -145,5 +165,34 @@ mod tests {
         let own = ObjectId { number: 7, random: 1 }.name();
         assert_eq!([&own, "manifest/000000000007#1"].map(number_in), [Some(7); 2]);
         assert_eq!(["data/2026-report", "data/x/000000000007"].map(number_in), [None; 2]);
+    }
+
+    #[test]
+    fn a_newer_or_unreleased_manifest_is_not_damaged() {
+        let mut newer = Manifest::default();
+        newer.header.store_version = storage::version::SUPPORTED_STORE_VERSION + 1;
+        let unreleased = [&crc32_iscsi(b"\x02zstd").to_be_bytes()[..], b"\x02zstd"].concat();
+        for (object, why) in [
+            (newer.to_object().unwrap(), "upgrade this node"),
+            (unreleased.into(), "a development build"),
+        ] {
+            let read = Manifest::from_object(manifest_name(0), 0, &object);
+            assert!(
+                matches!(&read, Err(BackupError::Invalid(text)) if text.contains(why)),
+                "{read:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_point_is_restored_only_into_a_store_of_at_least_its_version() {
+        let header = Header {
+            store_version: 2,
+            ..Header::default()
+        };
+        assert_eq!(
+            [1, 2, 3].map(|store| header.check_restorable(store).is_ok()),
+            [false, true, true]
+        );
     }
 }

@@ -94,6 +94,8 @@ impl Backup {
         if !request.skips_damaged {
             read.check()?;
         }
+        let store_version = self.broker.catalog().view().store_version();
+        read.point.header.check_restorable(store_version)?;
         let time_ms = read.point.header.time_ms;
         let topic = request.topic.as_ref().and_then(|names| names.find(&read.point));
         // The restore of one topic does not depend on others that lag.

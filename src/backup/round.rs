@@ -116,6 +116,9 @@ impl Round {
                 .await;
         }
 
+        // The version may have risen during the round, and a forced recovery may have set the catalog back.
+        let store_version = backup.broker.catalog().view().store_version();
+        changes.header.store_version = store_version.max(point.header.store_version);
         changes.header.term = changes.header.term.max(uploaded.term);
         uploaded.lags.extend(positions.failed_queues());
         drops.note_lags(&mut uploaded, &mut positions.failed_homes);

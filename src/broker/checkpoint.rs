@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use storage::ids::{DatabaseId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use storage::meta::{Change, MetaError, MetaStore};
+use storage::version::{DirectoryVersion, check_supported};
 use tokio_util::sync::CancellationToken;
 
 const MARKERS: &str = "range_markers";
@@ -42,7 +43,6 @@ const SPLITS: &str = "splits";
 const GIVEN_UP: &str = "given_up";
 /// The value in [`DROPPED`] of a topic that is kept for the backup.
 const CLOSED: [u8; 1] = [1];
-const SNAPSHOT_VERSION: u32 = 1;
 
 /// The tables with a range's state, without its marker.
 const STATE: [&str; 7] = [LOGS, PRODUCERS, POSITIONS, WINDOWS, DROPPED, APPLIED_ENDS, SPLITS];
@@ -327,25 +327,28 @@ impl CheckpointRows {
     }
 
     /// Encodes the rows for another member.
-    pub(super) fn into_snapshot(self) -> Bytes {
+    pub(super) fn into_snapshot(self, version: &DirectoryVersion) -> Bytes {
         let state = self.changes.into_iter().filter(|row| STATE.contains(&row.table));
         let rows = state.filter_map(|row| {
             let (table, key, value) = (row.table.into(), row.key.into(), row.value?.into());
             Some(range_snapshot::Row { table, key, value })
         });
-        let (rows, version) = (rows.collect(), SNAPSHOT_VERSION);
-        RangeSnapshot { rows, version }.encode_to_vec().into()
+        let snapshot = RangeSnapshot {
+            rows: rows.collect(),
+            store_version: version.get(),
+        };
+        snapshot.encode_to_vec().into()
     }
 
     /// Adds the rows of a snapshot, without the logs: these still have to be fetched. Returns the state.
-    pub(super) fn add_snapshot(&mut self, snapshot: &[u8]) -> io::Result<RangeState> {
+    pub(super) fn add_snapshot(&mut self, snapshot: &[u8], version: &DirectoryVersion) -> io::Result<RangeState> {
         let mut state = RangeState::default();
-        let RangeSnapshot { rows, version } = RangeSnapshot::decode(snapshot)?;
-        if version != SNAPSHOT_VERSION {
-            return Err(io::Error::other(format!(
-                "a snapshot has the unknown version {version}"
-            )));
+        let RangeSnapshot { rows, store_version } = RangeSnapshot::decode(snapshot)?;
+        if store_version == 0 {
+            return Err(io::Error::other("a snapshot has no store version"));
         }
+        check_supported("a snapshot", store_version).map_err(io::Error::other)?;
+        version.require(store_version);
         for row in rows {
             let table = STATE.into_iter().find(|table| *table == row.table);
             let table =

@@ -13,11 +13,9 @@ use prost::Message;
 use std::collections::BTreeSet;
 use storage::ids::{DatabaseId, NodeId, PartitionId, RangeId, TopicId};
 use storage::ids::{NamespaceId, UserId};
+use storage::version::{FIRST_STORE_VERSION, SUPPORTED_STORE_VERSION};
 
 pub(super) use proto::{Append, AppendItem, PositionVerdict, RestoreBatches};
-
-/// The newest version of commands. A command has the oldest version that can express it.
-const VERSION: u32 = 6;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,20 +64,29 @@ pub(super) fn from_columns(topics: Vec<u64>, indexes: Vec<u32>) -> impl Iterator
 }
 
 impl RangeCommand {
+    /// The lowest store version that can express the command. A new kind needs a new version, and so does a command in
+    /// which a new field is set. The proposer must have seen that version in the catalog.
+    pub(super) fn store_version(&self) -> u32 {
+        match self {
+            Self::Append(_)
+            | Self::TrimLogStart(_)
+            | Self::ChangePositions { .. }
+            | Self::DropTopic(_)
+            | Self::CloseTopic(_)
+            | Self::SplitOff { .. }
+            | Self::ReleaseChild(_)
+            | Self::Restore(_)
+            | Self::Window(_) => FIRST_STORE_VERSION,
+        }
+    }
+
     pub(super) fn encode(self) -> Vec<u8> {
         let trim = |(id, offset): (PartitionId, Offset)| PartitionOffset {
             topic: id.topic.0,
             index: id.index,
             offset: offset.0,
         };
-        let version = match self {
-            Self::ChangePositions { term: Some(_), .. } => 2,
-            Self::SplitOff { .. } | Self::ReleaseChild(_) => 3,
-            Self::Restore(_) => 4,
-            Self::Window(_) => 5,
-            Self::CloseTopic(_) => 6,
-            _ => 1,
-        };
+        let store_version = self.store_version();
         let kind = Some(match self {
             Self::Append(append) => Kind::Append(append),
             Self::TrimLogStart(trims) => Kind::Trims(Trims {
@@ -118,7 +125,7 @@ impl RangeCommand {
             Self::Restore(restore) => Kind::Restore(restore),
             Self::Window(command) => Kind::Window(command.encode_to_vec().into()),
         });
-        proto::RangeCommand { version, kind }.encode_to_vec()
+        proto::RangeCommand { store_version, kind }.encode_to_vec()
     }
 
     /// `None` if the command is malformed, or of a newer version.
@@ -127,7 +134,7 @@ impl RangeCommand {
         let trim = |trim: PartitionOffset| (PartitionId::new(trim.topic, trim.index), Offset(trim.offset));
         Some(
             match command
-                .filter(|command| (1..=VERSION).contains(&command.version))?
+                .filter(|command| (FIRST_STORE_VERSION..=SUPPORTED_STORE_VERSION).contains(&command.store_version))?
                 .kind?
             {
                 Kind::Append(append) => Self::Append(append),
@@ -160,7 +167,7 @@ impl RangeCommand {
     /// Whether a newer version wrote the command. Otherwise, a command that can't be decoded is malformed for all
     /// versions.
     pub(super) fn is_newer(head: &[u8]) -> bool {
-        RangeCommandHead::decode(head).is_ok_and(|head| head.version > VERSION)
+        RangeCommandHead::decode(head).is_ok_and(|head| head.store_version > SUPPORTED_STORE_VERSION)
     }
 
     pub(super) fn is_trim(head: &[u8]) -> bool {

@@ -283,7 +283,11 @@ impl PartitionMachine {
 impl Machine for PartitionMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let mut answer = RangeAnswer::default();
-        match RangeCommand::decode(&command.head) {
+        let decoded = RangeCommand::decode(&command.head);
+        if let Some(decoded) = &decoded {
+            self.parts.meta.version().require(decoded.store_version());
+        }
+        match decoded {
             Some(RangeCommand::Append(append)) => answer.verdicts = self.append(at, &append, &command),
             Some(RangeCommand::TrimLogStart(trims)) => answer.log_starts = self.trim(&trims),
             Some(RangeCommand::ChangePositions { term: Some(term), .. }) if term != at.term => {
@@ -398,7 +402,7 @@ impl Machine for PartitionMachine {
         for (database, reader) in positions.all() {
             rows.reader(database, &reader, positions.reader(database, &reader));
         }
-        Ok(rows.into_snapshot())
+        Ok(rows.into_snapshot(self.parts.meta.version()))
     }
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {

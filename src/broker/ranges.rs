@@ -344,7 +344,7 @@ pub fn command_check(logs: &Logs) -> CommandCheck {
     let health = logs.health();
     Arc::new(move |range, command| {
         let newer = match range {
-            SYSTEM_RANGE => CatalogCommand::decode(&command.head).is_err(),
+            SYSTEM_RANGE => CatalogCommand::is_newer(&command.head),
             _ => RangeCommand::is_newer(&command.head),
         };
         if newer {

@@ -10,9 +10,6 @@ pub(super) const FILE_HEADER: u64 = 64;
 
 pub(super) const ENTRY_LEN: usize = 40;
 
-/// The format version. No other version can be read.
-const VERSION: u32 = 1;
-
 /// The type of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum FileKind {
@@ -135,7 +132,6 @@ impl FileId {
     pub fn header(&self, marks: CompactionMarks) -> [u8; FILE_HEADER as usize] {
         let mut head = [0; FILE_HEADER as usize];
         head[..8].copy_from_slice(self.kind.magic());
-        head[8..12].copy_from_slice(&VERSION.to_be_bytes());
         head[12..16].copy_from_slice(&self.partition.index.to_be_bytes());
         head[16..24].copy_from_slice(&self.partition.topic.0.to_be_bytes());
         head[24..32].copy_from_slice(&self.segment.base.0.to_be_bytes());
@@ -154,11 +150,10 @@ impl FileId {
 
     /// Checks that `head` is this file's header. The error says what is wrong.
     pub fn check_header(&self, head: &[u8; FILE_HEADER as usize]) -> Result<(), String> {
-        match (&head[8..]).get_u32() {
-            _ if head == &self.header(CompactionMarks::decode(head)) => Ok(()),
-            VERSION => Err("the file header is damaged, or belongs to another segment".to_owned()),
-            version => Err(format!("unsupported format version {version}, expected {VERSION}")),
+        if head != &self.header(CompactionMarks::decode(head)) {
+            return Err("the file header is damaged, or belongs to another segment".to_owned());
         }
+        Ok(())
     }
 }
 

@@ -1,8 +1,9 @@
-//! The folder of a store: its format number, its lock, and the node's id.
+//! The folder of a store: its lock, and the node's id.
 
 pub(super) mod adoption;
 pub(super) mod ballast;
 pub(super) mod bootstrap;
+pub(super) mod node_file;
 pub(super) mod open;
 pub(super) mod rejoin;
 pub(super) mod scrub;
@@ -12,17 +13,14 @@ use crate::config::Config;
 use crate::node::folder::open::damage;
 use anyhow::Context;
 use cluster::raft::RangeHost;
-use std::cmp::Ordering;
-use std::io::{self, Read};
+use node_file::NodeFile;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::fs::{self, Disk, FileSystem};
 use storage::ids::NodeId;
 use storage::meta::{Change, MetaStore};
 use storage::wal::Wal;
-
-/// The format of all files in a folder. Raise it with any change to them: folders of other formats are refused.
-const FORMAT: u32 = 8;
 
 /// The folder of a store, locked by this process.
 pub struct Folder {
@@ -39,8 +37,8 @@ impl Folder {
     /// empty store.
     ///
     /// # Errors
-    /// Another process uses the folder; it has no store and none may be created; it contains other files; or it has
-    /// another format. A folder of another format is left untouched.
+    /// Another process uses the folder; it has no store and none may be created; it contains other files; or this
+    /// build can't read its store version. Such a folder is left untouched.
     pub fn claim(config: &Config) -> anyhow::Result<Self> {
         let dir = config.path.as_deref().context("a store needs a folder")?;
         if !is_store(&Disk, dir)? && !config.is_node() && !config.script.create {
@@ -59,7 +57,7 @@ impl Folder {
     }
 
     fn claim_at(dir: &Path) -> anyhow::Result<Self> {
-        check_format(dir)?;
+        node_file::check_version(dir)?;
         let dir = dir.to_path_buf();
         let files: Arc<dyn FileSystem> = Arc::new(Disk);
         files
@@ -141,7 +139,7 @@ pub fn existing_node_id(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<No
 
 /// The node's id, and the one that `--node-id` may name in its place.
 fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
-    let ids = read_node_file(files, dir)?;
+    let ids = NodeFile::read(files, dir)?.ids;
     Wal::check_exists(files, &dir.join("wal"))?;
     Ok(ids)
 }
@@ -150,24 +148,12 @@ fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> 
 pub fn former_node_id(files: &dyn FileSystem, dir: &Path, meta: Option<&MetaStore>) -> Option<NodeId> {
     let stored = meta.and_then(|meta| meta.get(NODE, b"id").ok()??.try_into().ok());
     let stored = stored.map(|bytes| NodeId(u128::from_be_bytes(bytes)));
-    stored.or_else(|| Some(read_node_file(files, dir).ok()?[0]))
+    stored.or_else(|| Some(NodeFile::read(files, dir).ok()?.ids[0]))
 }
 
-fn read_node_file(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
-    let path = dir.join(NODE);
-    let content = match fs::read(files, &path, MAX_NODE_BYTES) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            return Err(damage(format!("{} is missing", path.display())).into());
-        }
-        content => content.with_context(|| path.display().to_string())?,
-    };
-    parse_node(dir, &content)?.ok_or_else(|| damage(format!("{} is damaged", path.display())).into())
-}
-
-/// Gives the folder another id. `configured`: the value of `--node-id`, which stays valid for this folder.
+/// Gives an empty folder its id. `configured`: the value of `--node-id`, which stays valid for this folder.
 pub fn replace_node_id(files: &dyn FileSystem, dir: &Path, id: NodeId, configured: Option<NodeId>) -> io::Result<()> {
-    let line = node_line(FORMAT, [id, configured.unwrap_or(id)]);
-    fs::replace(files, &dir.join(NODE), line.as_bytes())
+    NodeFile::new([id, configured.unwrap_or(id)]).write(files, dir)
 }
 
 /// The file with the metadata store.
@@ -205,58 +191,6 @@ pub fn metadata_store(
         }
     }
     Ok(Arc::new(meta))
-}
-
-/// The file has one line of text: magic, [`FORMAT`], two ids, and the CRC-32C of the text before it. Every format must keep
-/// the magic, the number and the checksum in their places, so that other builds can tell it from damage.
-const NODE_MAGIC: &str = "tessaridb-node";
-/// Most bytes that are read of the file.
-const MAX_NODE_BYTES: u64 = 4096;
-
-fn node_line(format: u32, [id, configured]: [NodeId; 2]) -> String {
-    with_checksum(format!("{NODE_MAGIC} {format} {id} {configured}"))
-}
-
-/// The ids in the content of the `node` file. `None` if it is damaged.
-///
-/// # Errors
-/// The folder has another format.
-fn parse_node(dir: &Path, content: &[u8]) -> anyhow::Result<Option<[NodeId; 2]>> {
-    let line = String::from_utf8_lossy(content);
-    let fields = line
-        .rsplit_once(' ')
-        .filter(|_| has_checksum(content))
-        .and_then(|(text, _)| text.strip_prefix(NODE_MAGIC)?.trim_start().split_once(' '))
-        .and_then(|(format, ids)| Some((format.parse::<u32>().ok()?, ids)));
-    let Some((format, ids)) = fields else { return Ok(None) };
-    let parse = |(id, configured): (&str, &str)| Some([id.parse().ok()?, configured.parse().ok()?]);
-    let (age, advice) = match format.cmp(&FORMAT) {
-        Ordering::Equal => return Ok(ids.split_once(' ').and_then(parse)),
-        Ordering::Less => (
-            "an older",
-            "Start this build on an empty folder. To keep the data, serve the old folder with the build that wrote it, \
-             and copy its topics with a Kafka client",
-        ),
-        Ordering::Greater => (
-            "a newer",
-            "Upgrade tessaridb to the build that wrote it, or to a later one",
-        ),
-    };
-    anyhow::bail!(
-        "{} was written by {age} build of tessaridb: it has format {format}, and this build reads only format {FORMAT}. \
-         Nothing in it was changed. {advice}",
-        dir.display()
-    )
-}
-
-/// Refuses a folder of another format. Opens nothing for writing, which [`FileSystem::open`] would do.
-fn check_format(dir: &Path) -> anyhow::Result<()> {
-    let (path, mut content) = (dir.join(NODE), Vec::new());
-    match std::fs::File::open(&path).and_then(|file| file.take(MAX_NODE_BYTES).read_to_end(&mut content)) {
-        Ok(_) => parse_node(dir, &content).map(drop),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(e) => Err(e).with_context(|| format!("can't read {}", path.display())),
-    }
 }
 
 /// Whether this is a line of [`with_checksum`].
@@ -366,20 +300,6 @@ mod tests {
         std::fs::write(dir.path().join("thesis.tex"), "..").unwrap();
         let refused = Folder::claim(&config).map(drop).unwrap_err().to_string();
         assert!(refused.contains("thesis.tex"), "{refused}");
-    }
-
-    #[test]
-    fn a_folder_of_another_format_is_refused_before_it_is_locked() {
-        for (format, advice) in [(FORMAT - 1, "on an empty folder"), (FORMAT + 1, "Upgrade")] {
-            let dir = tempfile::tempdir().unwrap();
-            std::fs::write(dir.path().join(NODE), node_line(format, [NodeId(7); 2])).unwrap();
-            let refused = Folder::claim_at(dir.path()).map(drop).unwrap_err().to_string();
-            assert!(
-                refused.contains(&format!("it has format {format}")) && refused.contains(advice),
-                "{refused}"
-            );
-            assert_eq!(Disk.list(dir.path()).unwrap().len(), 1, "no lock file");
-        }
     }
 
     #[test]

@@ -2,11 +2,11 @@
 
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
-use cluster::peer::SUPPORTED_STORE_VERSION;
 use cluster::raft::{ProposeError, Range};
 use http_api::NotReadyReason;
 use std::time::{Duration, SystemTime};
 use storage::ids::{BrokerId, NodeId};
+use storage::version::SUPPORTED_STORE_VERSION;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 

@@ -9,6 +9,7 @@ use crate::node::commands::check;
 use crate::node::commands::recover;
 use crate::node::folder::adoption;
 use crate::node::folder::bootstrap;
+use crate::node::folder::node_file::NodeFile;
 use crate::node::folder::open::{Damaged, Storage, mark_damage, may_hide_damage, while_writing};
 use crate::node::folder::rejoin::rejoin;
 use crate::node::folder::scrub::{FolderDamage, FolderScrubber};
@@ -110,6 +111,7 @@ impl LocalStore {
         // First finish an interrupted adoption.
         let adopted = adoption::adopted(&**files, dir)?;
         let id = identify(&**files, dir, settings.node_id).map_err(mark_damage)?;
+        let node_file = NodeFile::read(&**files, dir).map_err(mark_damage)?;
         let peering = port.map(|port| Peering::new(port, id, adopted));
         let peers = peering.as_ref().map(|peering| peering.peers.clone());
         let storage = Storage::open(files.clone(), dir, id, settings, peers.clone()).await?;
@@ -118,6 +120,7 @@ impl LocalStore {
             return Err(error);
         }
         let Storage { host, meta, logs } = storage;
+        node_file.attach_to(&meta, files.clone(), dir.clone());
 
         let machine = CatalogMachine::open(meta.clone())?;
         let source = machine.source();
@@ -183,6 +186,7 @@ impl LocalStore {
         let scrubber = FolderScrubber {
             files: files.clone(),
             dir: dir.clone(),
+            node_file,
             wal: host.wal(),
             meta: meta.clone(),
             logs: logs.clone(),

@@ -7,5 +7,6 @@ mod files;
 pub(crate) mod full_disk;
 mod headroom;
 mod kill;
+mod newer_versions;
 #[cfg(target_os = "linux")]
 mod slow_disk;

@@ -14,7 +14,7 @@ type Table = &'static [(&'static str, &'static str)];
 const CLUSTER: Table = &[
     ("membership", "catalog lease peer raft routes"),
     // Any member can propose declarations: they are forwarded.
-    ("catalog", "forward peer raft"),
+    ("catalog", "forward raft"),
     ("forward", "lease peer raft routes"),
     ("routes", "raft"),
     ("raft", "lease peer"),
@@ -26,8 +26,9 @@ const CLUSTER: Table = &[
 const STORAGE: Table = &[
     ("wal", "anchor fs histogram ids machine planted threads"),
     ("planted", "ids machine"),
+    ("meta", "anchor fs threads version"),
+    ("version", "machine"),
     ("machine", ""),
-    ("meta", "anchor fs threads"),
     ("anchor", "fs"),
     ("fs", "threads"),
     ("clock", ""),

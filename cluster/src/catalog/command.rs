@@ -14,13 +14,13 @@ use super::model::{Acknowledge, PasswordHash, Role, Topic, User};
 use super::queues::{Queue, QueueRules};
 use super::quotas::{QuotaEntity, QuotaKind};
 use super::sign_ins::Guess;
-use super::version::check_supported;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use storage::ids::{BrokerId, NodeId, QueueId, RangeId, TopicId, UserId};
 use storage::machine::{NewerVersion, Payload};
+use storage::version::SUPPORTED_STORE_VERSION;
 use uuid::Uuid;
 
 /// The settings of a new topic.
@@ -311,13 +311,17 @@ impl CatalogCommand {
     /// Decodes a command from the log.
     ///
     /// # Errors
-    /// The command is of a newer version, or raises the store version above what this build supports.
+    /// The command is of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, NewerVersion> {
-        let command = serde_json::from_slice(bytes).map_err(|error| NewerVersion(error.to_string()))?;
-        if let Self::Member(MemberCommand::RaiseVersion { to, .. }) = &command {
-            check_supported(*to)?;
+        serde_json::from_slice(bytes).map_err(|error| NewerVersion(error.to_string()))
+    }
+
+    /// Whether an encoded command is of a newer version, or would raise the store version beyond this build.
+    pub fn is_newer(bytes: &[u8]) -> bool {
+        match Self::decode(bytes) {
+            Ok(Self::Member(MemberCommand::RaiseVersion { to, .. })) => to > SUPPORTED_STORE_VERSION,
+            decoded => decoded.is_err(),
         }
-        Ok(command)
     }
 
     /// The command as an entry of the catalog's log.

@@ -3,7 +3,6 @@
 use super::command::{CatalogCommand, CatalogResult};
 use super::lag::CatalogLag;
 use super::state::{CatalogState, Rows};
-use super::version::check_supported;
 use crate::raft::marker_index;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use storage::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload, SpaceEstimator};
 use storage::meta::{Change, MetaError, MetaStore};
+use storage::version::check_supported;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -54,7 +54,7 @@ fn decode_state(json: &[u8]) -> serde_json::Result<Result<CatalogState, NewerVer
         store_version: u32,
     }
     let Versioned { store_version } = serde_json::from_slice(json)?;
-    if let Err(newer) = check_supported(store_version) {
+    if let Err(newer) = check_supported("the catalog", store_version) {
         return Ok(Err(newer));
     }
     Ok(Ok(serde_json::from_slice::<Rows>(json)?.into()))
@@ -96,8 +96,13 @@ impl CatalogMachine {
 impl Machine for CatalogMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let command = CatalogCommand::decode(&command.head)?;
-        self.last = at.index.0;
         let outcome: CatalogResult = self.state.apply(command);
+        // Only a raise that takes effect stops this build. The log of a held store may have a refused one.
+        if let Err(newer) = check_supported("the catalog", self.state.store_version()) {
+            self.state = CatalogState::clone(&self.shared.view.load());
+            return Err(newer);
+        }
+        self.last = at.index.0;
         if outcome.is_ok() {
             self.shared.view.store(Arc::new(self.state.clone()));
         }
@@ -140,6 +145,8 @@ impl Machine for CatalogMachine {
     }
 
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
+        // `apply` must not do this: the checks of a start also apply entries that are not committed.
+        self.meta.version().require(self.state.store_version());
         let (meta, stop) = (self.meta.clone(), self.shared.stop.clone());
         let state = (self.stored != Some(self.state.version())).then(|| self.state.clone());
         self.stored = Some(self.state.version());
@@ -157,11 +164,11 @@ impl Machine for CatalogMachine {
 mod tests {
     use super::*;
     use crate::catalog::MemberCommand;
-    use crate::peer::SUPPORTED_STORE_VERSION;
     use std::path::Path;
     use storage::fs::MemoryFs;
     use storage::ids::NodeId;
     use storage::machine::LogIndex;
+    use storage::version::SUPPORTED_STORE_VERSION;
 
     #[test]
     fn a_newer_store_version_is_refused_in_the_log_a_snapshot_and_a_checkpoint() {
@@ -194,9 +201,39 @@ mod tests {
         meta.write(vec![Change::put(TABLE, STATE, rows.into_bytes())]).unwrap();
         let in_checkpoint = CatalogMachine::open(meta).map(drop).unwrap_err().to_string();
         for refused in [in_log, in_snapshot, in_checkpoint] {
-            let advice = format!("upgrade this node (the store has version {newer},");
+            let advice = format!("upgrade this node (the catalog has store version {newer},");
             assert!(refused.contains(&advice) && !refused.contains("damaged"), "{refused}");
         }
+    }
+
+    #[test]
+    fn a_raise_that_a_hold_has_overtaken_does_not_stop_the_older_build() {
+        let meta = MetaStore::open(Arc::new(MemoryFs::new(5)), Path::new("/meta")).unwrap();
+        let mut machine = CatalogMachine::open(Arc::new(meta)).unwrap();
+        let raise = MemberCommand::RaiseVersion {
+            to: SUPPORTED_STORE_VERSION + 1,
+            members: Vec::new(),
+        };
+        for (index, command) in [(1, MemberCommand::HoldVersion { is_held: true }), (2, raise)] {
+            let at = EntryPosition {
+                index: LogIndex(index),
+                term: 1,
+                quorum: 1,
+            };
+            machine
+                .apply(at, CatalogCommand::Member(command).encode().unwrap())
+                .unwrap();
+        }
+        assert_eq!(machine.state().store_version(), 0);
+    }
+
+    #[test]
+    fn a_checkpoint_raises_the_version_of_the_directory() {
+        let meta = Arc::new(MetaStore::open(Arc::new(MemoryFs::new(6)), Path::new("/meta")).unwrap());
+        let mut machine = CatalogMachine::open(meta.clone()).unwrap();
+        machine.state.raise_version(7, &[]).unwrap();
+        machine.checkpoint(Vec::new())().unwrap();
+        assert_eq!(meta.version().get(), 7);
     }
 
     #[test]
@@ -212,7 +249,7 @@ mod tests {
         }
         let meta = MetaStore::open(Arc::new(MemoryFs::new(4)), Path::new("/meta")).unwrap();
         let mut machine = CatalogMachine::open(Arc::new(meta)).unwrap();
-        let marker = br#"{"version":1,"applied":{"leader_id":2,"index":9},
+        let marker = br#"{"applied":{"leader_id":2,"index":9},
             "membership":{"log_id":null,"membership":{"configs":[],"nodes":{}}}}"#;
         let snapshot = machine.snapshot().unwrap();
         machine.install(snapshot, marker.to_vec(), Box::new(NoRecords)).unwrap()().unwrap();

@@ -5,30 +5,18 @@
 //!       --> MemberCommand::RaiseVersion --> CatalogState::store_version, on every member
 //! ```
 //!
-//! To add a command, a field or a message that older members can't read: raise [`SUPPORTED_STORE_VERSION`], and use the
-//! addition only once [`CatalogState::store_version`] has reached the new number.
+//! To add a command, a field or a message that older members can't read: raise the constant in [`storage::version`],
+//! and use the addition only once [`CatalogState::store_version`] has reached the new number.
 //!
 //! An operator can hold the version, so that members can return to the previous build.
 //!
 //! The version is never lowered. A build that is too old is not adopted into the store. If it is a member already, it
-//! stops when it reads the version in the log, in a snapshot or in its checkpoint.
+//! stops when it reads the version in its data directory, in the log, in a snapshot or in the response to Hello.
 
 use super::error::CatalogError;
 use super::member::{MemberCommand, MemberPhase};
 use super::state::CatalogState;
-use crate::peer::SUPPORTED_STORE_VERSION;
 use storage::ids::NodeId;
-use storage::machine::NewerVersion;
-
-/// Refuses a store version that this build does not support.
-pub(super) fn check_supported(version: u32) -> Result<(), NewerVersion> {
-    if version > SUPPORTED_STORE_VERSION {
-        return Err(NewerVersion(format!(
-            "the store has version {version}, but this build supports only up to {SUPPORTED_STORE_VERSION}"
-        )));
-    }
-    Ok(())
-}
 
 impl CatalogState {
     /// The store version. It is 0 until the first member of a new store has raised it.

@@ -1,6 +1,5 @@
 //! Hello: how nodes introduce themselves.
 
-use super::SUPPORTED_STORE_VERSION;
 use super::caller_check::{CallerCheck, CallingNode, PROTOCOL_NEWEST, PROTOCOL_OLDEST, common_version};
 use super::dial::{PeerError, Peers};
 use super::leadership::LeadershipFeed;
@@ -11,6 +10,7 @@ use super::proto::{HelloReply, HelloRequest, LeadershipNews, WatchLeadershipRequ
 use futures::stream::BoxStream;
 use std::time::Duration;
 use storage::ids::NodeId;
+use storage::version::SUPPORTED_STORE_VERSION;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 

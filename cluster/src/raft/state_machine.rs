@@ -32,8 +32,6 @@ const DISK_WAIT: Duration = Duration::from_secs(1);
 /// Busy copies take their checkpoints at different indexes. So all take a digest at the multiples of this one, too.
 const DIGEST_INTERVAL: u64 = 1 << 16;
 
-const MARKER_VERSION: u32 = 1;
-
 /// A hash of a copy's state. All copies of a range have the same at the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateDigest {
@@ -46,14 +44,12 @@ pub struct StateDigest {
 /// What a checkpoint covers. The machine stores it, as JSON.
 #[derive(Serialize, Deserialize)]
 struct Marker {
-    version: u32,
     applied: Option<LogId>,
     membership: StoredMembership,
 }
 
 pub(super) fn encode_marker(meta: &SnapshotMeta) -> Vec<u8> {
     let marker = Marker {
-        version: MARKER_VERSION,
         applied: meta.last_log_id,
         membership: meta.last_membership.clone(),
     };
@@ -68,10 +64,6 @@ pub(crate) fn marker_index(marker: &[u8]) -> io::Result<LogIndex> {
 
 pub(super) fn decode_marker(bytes: &[u8]) -> io::Result<SnapshotMeta> {
     let marker: Marker = serde_json::from_slice(bytes)?;
-    if marker.version != MARKER_VERSION {
-        let what = format!("checkpoint marker has unsupported version {}", marker.version);
-        return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-    }
     Ok(SnapshotMeta {
         last_log_id: marker.applied,
         last_membership: marker.membership,

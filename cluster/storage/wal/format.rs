@@ -14,7 +14,6 @@ use std::sync::Arc;
 /// Alignment of batches. No two share a disk block, so a torn write can't damage durable data, and writes need no
 /// reads.
 pub(super) const PAGE: u64 = fs::PAGE as u64;
-pub(super) const VERSION: u32 = 2;
 const SEGMENT_MAGIC: &[u8; 8] = b"TSDB-WAL";
 pub(super) const RECORD_HEADER_LEN: usize = 40;
 /// Length of an entry's body before the lengths of its parts.
@@ -102,7 +101,6 @@ impl SegmentHeader {
     pub fn encode(&self) -> [u8; PAGE as usize] {
         let mut page = [0; PAGE as usize];
         page[..8].copy_from_slice(SEGMENT_MAGIC);
-        page[8..12].copy_from_slice(&VERSION.to_le_bytes());
         page[16..24].copy_from_slice(&self.seq.to_le_bytes());
         page[24..28].copy_from_slice(&self.chain.to_le_bytes());
         page[32..36].copy_from_slice(&self.salt.mark.to_le_bytes());
@@ -112,28 +110,20 @@ impl SegmentHeader {
         page
     }
 
-    /// `Ok(None)`: the segment is unused, or the power failed during its first write. `Err`: the version of an unknown
-    /// format.
-    pub fn decode(page: &[u8]) -> Result<Option<Self>, u32> {
-        if page.len() < 40 || &page[..8] != SEGMENT_MAGIC {
-            return Ok(None);
-        }
-        if u32_at(page, 12) != crc([&page[..12], &page[16..40]]) {
-            return Ok(None);
-        }
-        let version = u32_at(page, 8);
-        if version != VERSION {
-            return Err(version);
+    /// `None`: the segment is unused, or the power failed during its first write.
+    pub fn decode(page: &[u8]) -> Option<Self> {
+        if page.len() < 40 || &page[..8] != SEGMENT_MAGIC || u32_at(page, 12) != crc([&page[..12], &page[16..40]]) {
+            return None;
         }
         let salt = Salt {
             mark: u32_at(page, 32),
             mask: u32_at(page, 36),
         };
-        Ok(Some(Self {
+        Some(Self {
             seq: u64_at(page, 16),
             chain: u32_at(page, 24),
             salt,
-        }))
+        })
     }
 }
 

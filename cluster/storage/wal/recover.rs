@@ -158,7 +158,7 @@ pub fn salvage_extents(files: Arc<dyn FileSystem>, dir: &Path) -> io::Result<Ext
     let open = |name: String| {
         let (file, mut page) = (files.open(&dir.join(&name)).ok()?, [0; PAGE as usize]);
         file.read_exact_at(&mut page, 0).ok()?;
-        Some((SegmentHeader::decode(&page).ok()??.seq, WalSegment::new(file, name)))
+        Some((SegmentHeader::decode(&page)?.seq, WalSegment::new(file, name)))
     };
     let names = files.list(dir)?.into_iter().map(|entry| entry.name);
     let segments: Vec<_> = names.filter_map(open).collect();
@@ -176,10 +176,7 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
         let (file, name) = (files.open(&dir.join(&entry.name))?, entry.name);
         let mut page = [0; PAGE as usize];
         let header = match file.read_exact_at(&mut page, 0) {
-            Ok(()) => SegmentHeader::decode(&page).map_err(|version| OpenError::Version {
-                file: name.clone(),
-                version,
-            })?,
+            Ok(()) => SegmentHeader::decode(&page),
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => None,
             Err(e) => return Err(e.into()),
         };

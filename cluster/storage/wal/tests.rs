@@ -7,7 +7,6 @@ mod failures;
 mod full_disk;
 mod idle_groups;
 mod priority;
-mod versions;
 
 use super::*;
 use std::sync::mpsc;

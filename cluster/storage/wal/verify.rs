@@ -80,7 +80,7 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
     let damaged = |at: usize| io::Error::new(io::ErrorKind::InvalidData, format!("a bad record at {at}"));
     let header = bytes
         .first_chunk::<{ PAGE as usize }>()
-        .and_then(|page| SegmentHeader::decode(page).ok()?);
+        .and_then(|page| SegmentHeader::decode(page));
     let mut header = header.filter(|header| header.seq == seq).ok_or_else(|| damaged(0))?;
     // `bytes` begin at `start` in the file, always at a page boundary. The verified records end at `end` in `bytes`.
     let (mut start, mut end) = (0, PAGE as usize);

@@ -23,7 +23,7 @@ impl PartitionMachine {
         fetch: Box<dyn BulkFetcher>,
     ) -> io::Result<CheckpointJob> {
         let mut rows = CheckpointRows::new(self.range, marker);
-        let state = rows.add_snapshot(snapshot)?;
+        let state = rows.add_snapshot(snapshot, self.parts.meta.version())?;
         self.view.is_installing.store(true, Release);
         // Partitions that were dropped since the last checkpoint still have files to delete.
         let mut gone = BTreeSet::from_iter(std::mem::take(&mut self.unsaved).dropped_partitions);

@@ -123,7 +123,7 @@ impl PartitionMachine {
             last_child: child.0,
             index: at.index.0,
             child_marker: marker.clone().into(),
-            child_snapshot: snapshot.into_snapshot(),
+            child_snapshot: snapshot.into_snapshot(self.parts.meta.version()),
             ..SplitRow::default()
         };
         self.splits.is_changed = true;
@@ -220,7 +220,8 @@ impl PartitionMachine {
             return Ok(None);
         }
         let mut rows = CheckpointRows::new(child, row.child_marker.to_vec());
-        let partitions = rows.add_snapshot(&row.child_snapshot)?.partitions.into_iter();
+        let state = rows.add_snapshot(&row.child_snapshot, self.parts.meta.version())?;
+        let partitions = state.partitions.into_iter();
         let wanted = partitions.map(|(id, (checkpoint, _))| (id, self.parts.logs.partition(id), checkpoint));
         children.ids.push(child);
         Ok(Some((rows, wanted.collect())))

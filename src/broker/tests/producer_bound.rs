@@ -15,7 +15,9 @@ const MAX_PRODUCERS: u32 = 2000;
 /// Number of producers in each partition's table.
 fn remembered(node: &mut Node) -> BTreeMap<PartitionId, usize> {
     let mut rows = CheckpointRows::new(RangeId(3), Vec::new());
-    let state = rows.add_snapshot(&node.machine.snapshot().unwrap()).unwrap();
+    let state = rows
+        .add_snapshot(&node.machine.snapshot().unwrap(), &Default::default())
+        .unwrap();
     let count = |(id, (_, producers)): (PartitionId, (_, ProducerTable))| (id, producers.len());
     state.partitions.into_iter().map(count).collect()
 }

@@ -17,7 +17,7 @@ use storage::ids::SYSTEM_RANGE;
 /// Verifies every file of a folder. Returns one line for each fault.
 ///
 /// # Errors
-/// The folder is in use, has no store or another format, or can't be read.
+/// The folder is in use, has no store or a newer store version, or can't be read.
 pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
     let folder = Folder::claim_existing(dir)?;
     runtime()?.block_on(async {

@@ -4,11 +4,11 @@
 //! A member must know its store before it has the catalog: peers answer only members of their store, and after a crash
 //! the catalog comes from them.
 //!
-//! The file is one line of text: magic, version, state (`joining` until the folder is empty, then `joined`), the
+//! The file is one line of text: magic, state (`joining` until the folder is empty, then `joined`), the
 //! store's id, and the CRC-32C of the text before it.
 
 use crate::node::folder::open::damage;
-use crate::node::folder::{META, META_ANCHOR, with_checksum};
+use crate::node::folder::{META, META_ANCHOR, node_file, with_checksum};
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogState};
 use std::io;
@@ -19,7 +19,7 @@ use storage::ids::NodeId;
 use storage::wal::Wal;
 use uuid::Uuid;
 
-const MAGIC: &str = "tessaridb-cluster 1";
+const MAGIC: &str = "tessaridb-cluster";
 pub(in crate::node) const CLUSTER: &str = "cluster";
 const JOINING: &str = "joining";
 const JOINED: &str = "joined";
@@ -87,6 +87,7 @@ pub(in crate::node) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) ->
         fs::remove_if_exists(files, &dir.join(name))?;
     }
     files.sync_dir(dir)?;
+    node_file::reset_version(files, dir)?;
     Ok(record(files, dir, store)?)
 }
 

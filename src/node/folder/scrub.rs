@@ -5,13 +5,13 @@
 //! that fails, a member restarts, and `rejoin` does the rest.
 
 use crate::node::folder::adoption::CLUSTER;
+use crate::node::folder::node_file::NodeFile;
 use crate::node::folder::open::{Damaged, is_disk_error, mark_damage};
 use crate::node::folder::{META, NODE, has_checksum};
 use anyhow::Context;
 use broker::ScrubConfig;
 use partition_log::Logs;
 use prometheus_client::metrics::counter::Counter;
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,12 +31,10 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Why the node could not start from its files as they are now, if anything is known.
 pub type FolderDamage = watch::Receiver<Option<String>>;
 
-/// The contents of small files, by name.
-type SmallFiles = BTreeMap<&'static str, Vec<u8>>;
-
 pub(in crate::node) struct FolderScrubber {
     pub files: Arc<dyn FileSystem>,
     pub dir: PathBuf,
+    pub node_file: NodeFile,
     pub wal: Arc<Wal>,
     pub meta: Arc<MetaStore>,
     pub logs: Arc<Logs>,
@@ -47,12 +45,12 @@ pub(in crate::node) struct FolderScrubber {
 impl FolderScrubber {
     /// Scrubs until it is dropped, and reports to `damage`.
     pub async fn run(self, damage: watch::Sender<Option<String>>) {
-        let (scrubber, mut small) = (Arc::new(self), BTreeMap::new());
-        small = scrubber.restore_small_files(small).await;
+        let scrubber = Arc::new(self);
+        let mut cluster_file = scrubber.restore_small_files(None).await;
         sleep(scrubber.config.pause / 2).await;
         loop {
             let begun = Instant::now();
-            small = scrubber.restore_small_files(small).await;
+            cluster_file = scrubber.restore_small_files(cluster_file).await;
             let found = match scrubber.verify().await.map_err(mark_damage) {
                 Ok(()) => None,
                 Err(error) if is_damage(&error) => Some(format!("{error:#}")),
@@ -115,27 +113,44 @@ impl FolderScrubber {
         Ok(small_files.await??)
     }
 
-    /// Neither file changes while the node runs, but `cluster` may appear. `known`: their contents so far.
-    async fn restore_small_files(self: &Arc<Self>, known: SmallFiles) -> SmallFiles {
+    /// Takes and returns the known content of `cluster`. That file may appear while the node runs, but never changes.
+    async fn restore_small_files(self: &Arc<Self>, known: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let scrubber = self.clone();
-        blocking(move || scrubber.restore(known)).await.unwrap_or_default()
+        let restored = blocking(move || {
+            scrubber.restore_node_file();
+            scrubber.restore_cluster_file(known)
+        });
+        restored.await.unwrap_or_default()
     }
 
-    fn restore(&self, mut known: SmallFiles) -> SmallFiles {
-        for name in [NODE, CLUSTER] {
-            let path = self.dir.join(name);
-            match (fs::read(&*self.files, &path, SMALL_FILE_BYTES).ok(), known.get(name)) {
-                (found, None) => known.extend(found.filter(|found| has_checksum(found)).map(|found| (name, found))),
-                (found, Some(content)) if found.as_ref() == Some(content) => {}
-                (_, Some(content)) => {
-                    let error = fs::replace(&*self.files, &path, content)
-                        .err()
-                        .map(tracing::field::display);
-                    tracing::warn!(file = %path.display(), error, "the file is damaged: writing it again");
-                }
-            }
+    fn restore_node_file(&self) {
+        let version = self.meta.version();
+        // A version that has risen since the last checkpoint is not damage.
+        let is_intact = version.persist().is_ok()
+            && self
+                .node_file
+                .with_version(version.get())
+                .is_stored(&*self.files, &self.dir);
+        if !is_intact {
+            self.log_rewrite(NODE, version.rewrite());
+        }
+    }
+
+    fn restore_cluster_file(&self, known: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        let path = self.dir.join(CLUSTER);
+        let found = fs::read(&*self.files, &path, SMALL_FILE_BYTES).ok();
+        let Some(content) = &known else {
+            return found.filter(|found| has_checksum(found));
+        };
+        if found != known {
+            self.log_rewrite(CLUSTER, fs::replace(&*self.files, &path, content));
         }
         known
+    }
+
+    fn log_rewrite(&self, name: &str, written: io::Result<()>) {
+        let error = written.err().map(tracing::field::display);
+        tracing::warn!(file = %self.dir.join(name).display(), error, "the file is damaged: writing it again");
     }
 }
 

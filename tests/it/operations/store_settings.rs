@@ -67,7 +67,8 @@ fn the_status_shows_a_held_version_after_a_restart() {
     node.terminate();
     node.restart();
     let status = || run(&["status", "--at", &format!("127.0.0.1:{}", node.http)], &node.data()).1;
-    assert!(status().contains("store version 2, held\n"), "{}", status());
+    let version = format!("store version {}", storage::version::SUPPORTED_STORE_VERSION);
+    assert!(status().contains(&format!("{version}, held\n")), "{}", status());
     node.script("ALTER STORE RELEASE VERSION");
-    assert!(status().contains("store version 2\n"), "{}", status());
+    assert!(status().contains(&format!("{version}\n")), "{}", status());
 }

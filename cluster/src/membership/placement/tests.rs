@@ -3,11 +3,11 @@ mod balance;
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, MemberChange, MemberSpec, Roles};
-use crate::peer::SUPPORTED_STORE_VERSION;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::NodeId;
+use storage::version::SUPPORTED_STORE_VERSION;
 
 fn name(node: u128) -> String {
     format!("m{node}")

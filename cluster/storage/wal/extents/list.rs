@@ -14,8 +14,8 @@ use std::sync::Arc;
 /// Divides a disk sector, so an interrupted write leaves each row old or new.
 const ROW_LEN: usize = 32;
 
-/// The first row: magic and version.
-const HEADER: &[u8; ROW_LEN] = b"TSDB-EXT\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+/// The first row: the magic, and zeros.
+const HEADER: &[u8; ROW_LEN] = b"TSDB-EXT\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
 /// A longer file is damaged.
 const MAX_LEN: u64 = 64 << 20;

@@ -1,0 +1,95 @@
+//! The store version: the one number for all that members store and send each other.
+//!
+//! A build reads all that the last release wrote, and writes a new form only once the store version allows it. The
+//! catalog decides when the version rises. docs/internals/formats.md explains the rule.
+
+use crate::machine::NewerVersion;
+use parking_lot::Mutex;
+use std::fmt::Display;
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+
+/// The store version of the first release.
+pub const FIRST_STORE_VERSION: u32 = 1;
+
+/// The newest store version that this build supports. It supports all lower ones, too.
+pub const SUPPORTED_STORE_VERSION: u32 = 1;
+
+/// Checks the store version of `what`, such as a file or a snapshot.
+///
+/// # Errors
+/// This build is too old for it.
+pub fn check_supported(what: impl Display, version: u32) -> Result<(), NewerVersion> {
+    if version > SUPPORTED_STORE_VERSION {
+        return Err(NewerVersion(format!(
+            "{what} has store version {version}, but this build supports only up to {SUPPORTED_STORE_VERSION}"
+        )));
+    }
+    Ok(())
+}
+
+/// Writes a version durably to the file that each build reads first.
+type VersionWriter = Box<dyn Fn(u32) -> io::Result<()> + Send>;
+
+/// The store version that a build must support to open this node's data directory.
+///
+/// It can be ahead of the node's catalog, because a data range may get a command of the new version first. An older
+/// build would silently drop the new fields of that range's rows. So the version is on disk before each checkpoint.
+pub struct DirectoryVersion {
+    required: AtomicU32,
+    /// It changes only under the lock of `writer`.
+    written: AtomicU32,
+    writer: Mutex<VersionWriter>,
+}
+
+impl Default for DirectoryVersion {
+    fn default() -> Self {
+        Self {
+            required: FIRST_STORE_VERSION.into(),
+            written: FIRST_STORE_VERSION.into(),
+            writer: Mutex::new(Box::new(|_| Ok(()))),
+        }
+    }
+}
+
+impl DirectoryVersion {
+    /// Sets the version that the directory has on disk, and how to write another. Call it before any range starts.
+    pub fn attach(&self, written: u32, write: impl Fn(u32) -> io::Result<()> + Send + 'static) {
+        let mut writer = self.writer.lock();
+        *writer = Box::new(write);
+        self.written.store(written, SeqCst);
+        self.require(written);
+    }
+
+    /// The highest version of any state that this node holds.
+    pub fn get(&self) -> u32 {
+        self.required.load(SeqCst)
+    }
+
+    /// Notes that this node holds state of this version from now on. It neither blocks nor writes.
+    pub fn require(&self, version: u32) {
+        if version > self.get() {
+            self.required.fetch_max(version, SeqCst);
+        }
+    }
+
+    /// Makes the version durable if it has risen. Blocks on files.
+    ///
+    /// # Errors
+    /// Those of the disk. The call may be repeated.
+    pub fn persist(&self) -> io::Result<()> {
+        if self.get() > self.written.load(SeqCst) {
+            self.rewrite()?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::persist`], but also if the version has not risen. This repairs a damaged file.
+    pub fn rewrite(&self) -> io::Result<()> {
+        let write = self.writer.lock();
+        let version = self.get();
+        write(version)?;
+        self.written.store(version, SeqCst);
+        Ok(())
+    }
+}
