@@ -33,7 +33,6 @@ mod simulated_network;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use caller_check::{PROTOCOL_NEWEST, PROTOCOL_OLDEST};
 pub use credentials::{CredentialsError, PeerCredentials};
 pub use dial::{Class, PeerError, Peers, Transport};
 pub use leadership::{LeaderReport, LeadershipFeed};

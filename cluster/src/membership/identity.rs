@@ -181,6 +181,7 @@ impl Identity {
         });
         self.node_status.send_modify(|status| {
             status.store = now.store;
+            status.store_version = state.store_version();
             status.banned = now.banned;
             status.folder = now.folder;
             status.observed.retain(|node, _| addresses.contains_key(node));

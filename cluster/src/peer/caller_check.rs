@@ -8,13 +8,6 @@ use tonic::service::Interceptor;
 use tonic::{Request, Status};
 use uuid::Uuid;
 
-/// Oldest version of the peer protocol that this program supports.
-pub const PROTOCOL_OLDEST: u32 = 5;
-/// Newest version of the peer protocol that this program supports.
-pub const PROTOCOL_NEWEST: u32 = 5;
-
-const NEWEST_KEY: &str = "tessaridb-protocol";
-const OLDEST_KEY: &str = "tessaridb-protocol-oldest";
 const NODE_KEY: &str = "tessaridb-node";
 pub(super) const TO_KEY: &str = "tessaridb-to";
 const STORE_KEY: &str = "tessaridb-store";
@@ -49,12 +42,6 @@ impl CallerCheck {
     }
 
     pub(super) fn check(&self, metadata: &MetadataMap) -> Result<CallingNode, Status> {
-        let newest: u32 = field(metadata, NEWEST_KEY)?
-            .ok_or_else(|| Status::failed_precondition("the call states no protocol version"))?;
-        let oldest = field(metadata, OLDEST_KEY)?.unwrap_or(newest);
-        if !self.allow_other_stores {
-            common_version(oldest, newest)?;
-        }
         let caller: NodeId =
             field(metadata, NODE_KEY)?.ok_or_else(|| Status::failed_precondition("the call states no node id"))?;
         let to: Option<NodeId> = field(metadata, TO_KEY)?;
@@ -97,17 +84,6 @@ impl Interceptor for CallerCheck {
     }
 }
 
-/// The newest version of the peer protocol that both sides support. The peer supports `oldest` to `newest`.
-pub(super) fn common_version(oldest: u32, newest: u32) -> Result<u32, Status> {
-    let version = newest.min(PROTOCOL_NEWEST);
-    if version < oldest.max(PROTOCOL_OLDEST) {
-        return Err(Status::failed_precondition(format!(
-            "versions {oldest} to {newest} of the peer protocol are not supported; this node supports {PROTOCOL_OLDEST} to {PROTOCOL_NEWEST}"
-        )));
-    }
-    Ok(version)
-}
-
 fn field<T: std::str::FromStr>(metadata: &MetadataMap, key: &'static str) -> Result<Option<T>, Status> {
     let Some(value) = metadata.get(key) else {
         return Ok(None);
@@ -136,8 +112,6 @@ impl Interceptor for AddIdentity {
             metadata.insert(key, value);
             Ok::<_, Status>(())
         };
-        add(NEWEST_KEY, PROTOCOL_NEWEST.to_string())?;
-        add(OLDEST_KEY, PROTOCOL_OLDEST.to_string())?;
         add(NODE_KEY, self.node.to_string())?;
         add(PROCESS_KEY, self.node_status.borrow().process.to_string())?;
         if let Some(to) = self.to {
@@ -158,7 +132,6 @@ mod tests {
     fn call(store: u128, to: Option<u128>) -> MetadataMap {
         let mut metadata = MetadataMap::new();
         let mut add = |key: &'static str, value: String| drop(metadata.insert(key, value.parse().unwrap()));
-        add(NEWEST_KEY, PROTOCOL_NEWEST.to_string());
         add(NODE_KEY, NodeId(2).to_string());
         add(STORE_KEY, Uuid::from_u128(store).to_string());
         if let Some(to) = to {
@@ -187,39 +160,5 @@ mod tests {
         assert!(!claims(true, 8, Some(1)), "a store that asks for this node");
         assert!(!claims(true, 8, None), "a call that names no node");
         assert!(!claims(false, 7, Some(3)), "its own store");
-    }
-
-    /// Regression test: callers were judged only by their newest version, so no newer release could have joined.
-    #[test]
-    fn a_newer_member_is_let_in_as_long_as_both_speak_one_version() {
-        let (_, node_status) = watch::channel(NodeStatus {
-            store: Some(Uuid::from_u128(7)),
-            ..NodeStatus::default()
-        });
-        let caller_check = CallerCheck::new(NodeId(1), node_status);
-        let call = |versions: &[(&'static str, u32)]| {
-            let mut metadata = MetadataMap::new();
-            let to = [(NODE_KEY, NodeId(2).to_string()), (TO_KEY, NodeId(1).to_string())];
-            let store = (STORE_KEY, Uuid::from_u128(7).to_string());
-            let versions = versions.iter().map(|(key, version)| (*key, version.to_string()));
-            for (key, value) in to.into_iter().chain([store]).chain(versions) {
-                metadata.insert(key, value.parse().unwrap());
-            }
-            caller_check.check(&metadata).map(|CallingNode(node)| node)
-        };
-        let newer = PROTOCOL_NEWEST + 1;
-        assert_eq!(
-            call(&[(NEWEST_KEY, newer), (OLDEST_KEY, PROTOCOL_NEWEST)]).unwrap(),
-            NodeId(2)
-        );
-        assert_eq!(call(&[(NEWEST_KEY, PROTOCOL_NEWEST)]).unwrap(), NodeId(2));
-        for apart in [
-            &[(NEWEST_KEY, newer), (OLDEST_KEY, newer)][..],
-            &[(NEWEST_KEY, newer)],
-            &[(NEWEST_KEY, 0)],
-        ] {
-            let refused = call(apart).unwrap_err();
-            assert!(refused.message().contains("not supported"), "{refused}");
-        }
     }
 }

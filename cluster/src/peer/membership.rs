@@ -1,6 +1,6 @@
 //! Hello: how nodes introduce themselves.
 
-use super::caller_check::{CallerCheck, CallingNode, PROTOCOL_NEWEST, PROTOCOL_OLDEST, common_version};
+use super::caller_check::{CallerCheck, CallingNode};
 use super::dial::{PeerError, Peers};
 use super::leadership::LeadershipFeed;
 use super::node_status::{FolderState, store_bytes, store_id};
@@ -20,8 +20,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 /// The answer to Hello.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
-    /// The version of the peer protocol that both sides support.
-    pub version: u32,
+    /// The store version in the node's catalog; 0 if it has none yet.
+    pub store_version: u32,
     /// The node's id.
     pub node: NodeId,
     /// The incarnation of the store that it belongs to.
@@ -40,17 +40,13 @@ impl Peers {
     /// Asks the node at `address` (`host:port`) for its identity. If `node` is given, any other node refuses.
     pub async fn hello(&self, address: &str, node: Option<NodeId>) -> Result<Greeting, PeerError> {
         let mut client = MembershipClient::new(self.connection(address, node)?);
-        let call = client.hello(HelloRequest {
-            oldest: PROTOCOL_OLDEST,
-            newest: PROTOCOL_NEWEST,
-            build: env!("CARGO_PKG_VERSION").into(),
-        });
+        let call = client.hello(HelloRequest {});
         let reply = tokio::time::timeout(HELLO_TIMEOUT, call)
             .await
             .map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {HELLO_TIMEOUT:?}")))??
             .into_inner();
         Ok(Greeting {
-            version: reply.version,
+            store_version: reply.store_version,
             node: node_id(&reply.node).map_err(|status| PeerError::Answer(status.message().into()))?,
             store: store_id(&reply.store)?,
             build: reply.build,
@@ -73,12 +69,10 @@ impl Membership for Service {
 
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         let caller = request.extensions().get::<CallingNode>().copied();
-        let HelloRequest { oldest, newest, .. } = request.into_inner();
-        let version = common_version(oldest, newest)?;
         let node_status = self.caller_check.node_status.borrow();
         let observed = caller.and_then(|CallingNode(node)| node_status.observed.get(&node));
         Ok(Response::new(HelloReply {
-            version,
+            store_version: node_status.store_version,
             node: node_bytes(self.caller_check.node),
             store: store_bytes(node_status.store),
             build: env!("CARGO_PKG_VERSION").into(),

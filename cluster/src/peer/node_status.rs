@@ -13,6 +13,8 @@ use uuid::Uuid;
 pub struct NodeStatus {
     /// The incarnation of the store that the node belongs to. Without one, it answers no call for members.
     pub store: Option<Uuid>,
+    /// The committed store version in the node's catalog; 0 if it has none yet.
+    pub store_version: u32,
     /// Nodes that were dropped from the store, or declared lost. All their calls are refused.
     pub banned: Arc<BTreeSet<NodeId>>,
     /// What its folder holds.

@@ -57,6 +57,7 @@ async fn node(id: u128, transport: Transport, store: Option<Uuid>) -> Node {
     let address = listener.local_addr().unwrap().to_string();
     let node_status = watch::Sender::new(NodeStatus {
         store,
+        store_version: 7,
         ..NodeStatus::default()
     });
     let addresses = watch::Sender::new(Arc::default());
@@ -81,8 +82,8 @@ async fn nodes_of_one_authority_greet_each_other() {
     let two = node(2, authority.credentials(), None).await;
     let greeting = two.peers.hello(&one.address, Some(one.id)).await.unwrap();
     assert_eq!(
-        (greeting.node, greeting.store, greeting.version),
-        (one.id, Some(store), super::caller_check::PROTOCOL_NEWEST)
+        (greeting.node, greeting.store, greeting.store_version),
+        (one.id, Some(store), 7)
     );
     let damaged = super::FolderState::Damaged(super::FormerIds {
         store: Some(store),

@@ -124,7 +124,7 @@ mod tests {
 
     fn greeting(store: Option<u128>, occupied: bool) -> Result<Greeting, PeerError> {
         Ok(Greeting {
-            version: 1,
+            store_version: 1,
             node: NodeId(1),
             store: store.map(Uuid::from_u128),
             build: "test".into(),

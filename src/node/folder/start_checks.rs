@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | is a member's, and the cluster flags are missing | its catalog | the start fails |
 //! | is that of a dropped or lost node | another member | the start fails |
+//! | has missed a rise of the store version, and this build is too old | another member | the start fails |
 //! | is an old copy | another member has seen a longer write-ahead log | it counts as damaged |
 
 use crate::node::folder::open::{Damaged, Storage};
@@ -18,8 +19,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE};
-use storage::machine::Machine;
+use storage::machine::{Machine, NewerVersion};
 use storage::planted::{self, Bug};
+use storage::version::check_supported;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -111,6 +113,7 @@ fn check_answers(peering: &Peering, answers: Answers, log_end: u64) -> anyhow::R
         return Ok(());
     }
     let store = peering.identity.node_status().borrow().store;
+    check_store_version(store, &answers)?;
     for (at, answer) in answers {
         match answer {
             Err(PeerError::Dropped(_)) => return Err(dropped(peering.peers.node())),
@@ -122,4 +125,36 @@ fn check_answers(peering: &Peering, answers: Answers, log_end: u64) -> anyhow::R
         }
     }
     Ok(())
+}
+
+/// Stops a build that is too old before its ranges run. It would ignore new fields in the requests of other members.
+fn check_store_version(store: Option<Uuid>, answers: &Answers) -> Result<(), NewerVersion> {
+    for (at, answer) in answers {
+        if let Ok(greeting) = answer
+            && greeting.store == store
+        {
+            check_supported(format_args!("the member at {at}"), greeting.store_version)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_newer_version_of_its_own_store_stops_a_node() {
+        let stops = |store, store_version| {
+            let greeting = Greeting {
+                store: Some(Uuid::from_u128(store)),
+                store_version,
+                ..Greeting::default()
+            };
+            check_store_version(Some(Uuid::from_u128(7)), &vec![("a:1".to_owned(), Ok(greeting))]).is_err()
+        };
+        let supported = storage::version::SUPPORTED_STORE_VERSION;
+        assert!(stops(7, supported + 1));
+        assert!(!stops(7, supported) && !stops(8, supported + 1));
+    }
 }

@@ -28,7 +28,7 @@ fn state(node: Option<u128>) -> CatalogState {
 
 fn greeting(node: u128, store: Option<u128>, occupied: bool) -> Greeting {
     Greeting {
-        version: 1,
+        store_version: 1,
         node: NodeId(node),
         store: store.map(Uuid::from_u128),
         build: "test".into(),
