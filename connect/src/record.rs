@@ -97,3 +97,23 @@ pub struct Failures {
     /// One line for people.
     pub reason: String,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Dead letters refer to their originals by the digest.
+    #[test]
+    fn the_digest_has_its_released_form() {
+        let record = Record {
+            topic: "orders".into(),
+            partition: 0,
+            offset: 0,
+            timestamp: Some(5),
+            key: Some("k".into()),
+            value: None,
+            headers: vec![("h".into(), Some("v".into()))],
+        };
+        assert_eq!(record.digest(), "DG5SBuVEJxVNzPWy-cXifKlLIr6jPKSTK1HUYjcF_xM");
+    }
+}

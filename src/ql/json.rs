@@ -285,6 +285,21 @@ mod tests {
     }
 
     #[test]
+    fn the_header_of_types_has_its_released_form() {
+        let source = object(
+            "{ a: dec 1.0, b: 0x00, c: 1h, d: datetime '2026-10-22T11:45:47Z',
+               e: uuid '9f2c4e1a-70bb-43d5-a1c6-e2f480937d55', 'x/y~z': [NONE] }",
+        );
+        let types = Document::encode(&source, &[byte_name(b"\xff")], 1000).unwrap().types;
+        let released = concat!(
+            r#"{"byte_names":["/0xff"],"bytes":["/b"],"datetime":["/d"],"decimal":["/a"],"duration":["/c"],"#,
+            r#""none":["/x~1y~0z/0"],"uuid":["/e"]}"#,
+        );
+        assert_eq!(String::from_utf8(types.unwrap()).unwrap(), released);
+        assert_eq!(TYPES_HEADER, "tessari.types");
+    }
+
+    #[test]
     fn fields_of_bytes_are_found_by_name() {
         let mut source = object("{ 'a/b~': 0x00ff, text: '00ff', deep: { x: 0x01 } }");
         let name = byte_name(b"\xff\x00");

@@ -412,4 +412,17 @@ mod tests {
         assert!(commit_survives("append", true).await);
         assert!(!commit_survives("append", false).await, "appends need no second sync");
     }
+
+    /// The types are openraft's, so its next version may encode them differently. Log entries and snapshots have the
+    /// same membership.
+    #[test]
+    fn a_marker_has_its_released_form() {
+        let released = concat!(
+            r#"{"applied":{"leader_id":2,"index":9},"membership":{"log_id":{"leader_id":1,"index":3},"#,
+            r#""membership":{"configs":[["ID1"],["ID1","ID2"]],"nodes":{"ID1":{},"ID2":{},"ID3":{}}}}}"#,
+        );
+        let released = released.replace("ID", "0123456789abcdef0123456789abcde");
+        let marker = super::decode_marker(released.as_bytes()).unwrap();
+        assert_eq!(String::from_utf8(super::encode_marker(&marker)).unwrap(), released);
+    }
 }

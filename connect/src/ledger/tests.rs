@@ -183,3 +183,14 @@ proptest! {
         }
     }
 }
+
+/// Commits stay in Kafka while the connector is upgraded. Another form needs another prefix.
+#[test]
+fn the_metadata_of_a_commit_has_its_released_form() {
+    let mut ledger = taken([10, 11, 12], 100);
+    ledger.bind(TopicTag::new("cluster", 7));
+    ledger.fail(10);
+    ledger.finish(11);
+    assert_eq!(ledger.metadata(), "t2:Dgm6cAMAA-fKmrICAcFrfVo@14d4bfa896bafe01");
+    assert_eq!(restarted(&ledger).attempts(10), 1);
+}

@@ -92,3 +92,17 @@ impl Acknowledgements {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_key_of_a_worker_has_its_released_form() {
+        let worker = Worker {
+            name: "123456789".into(),
+            ..Worker::default()
+        };
+        assert_eq!(worker.key(), 0xae8b_1486_0a79_9888);
+    }
+}

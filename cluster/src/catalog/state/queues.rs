@@ -311,3 +311,13 @@ impl CatalogState {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_hash_of_a_dropped_group_has_its_released_form() {
+        assert_eq!(name_hash("123456789"), 0xae8b_1486_0a79_9888);
+    }
+}
