@@ -9,6 +9,7 @@ mod metrics;
 mod move_route;
 mod node;
 mod panics;
+mod proto_formats;
 mod shell;
 mod store_settings;
 mod version;

@@ -1,6 +1,7 @@
 //! Rules for the source tree: [`layers`] has the allowed dependencies between modules, [`licenses`] those of all crates.
-//! [`ci`] checks that a script runs each test.
+//! [`ci`] checks that a script runs each test, and [`json_formats`] that stored JSON stays readable.
 
 mod ci;
+mod json_formats;
 mod layers;
 mod licenses;
