@@ -243,6 +243,10 @@ impl LocalStore {
         self.broker.forward().stop();
         self.broker.stop();
         self.broker.catalog().close();
+        // A stop takes no checkpoint, but the previous build should refuse the directory before it opens any file.
+        self.meta
+            .version()
+            .require(self.broker.catalog().view().store_version());
         let Self { host, meta, logs, .. } = self;
         Storage { host, meta, logs }.close().await;
     }

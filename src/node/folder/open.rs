@@ -68,6 +68,9 @@ impl Storage {
         self.host.shutdown().await;
         let closed = storage::threads::blocking(move || {
             self.logs.close();
+            if let Err(error) = self.meta.version().persist() {
+                tracing::warn!(%error, "can't write the store version to the data directory; the log still has it");
+            }
             self.meta.close();
         });
         if closed.await.is_err() {
