@@ -1,6 +1,7 @@
 //! The rows of the catalog.
 
 use super::cleanup::Cleanup;
+use super::command::TopicSpec;
 use super::grants::Grants;
 use super::move_in::KafkaSource;
 use serde::{Deserialize, Serialize};
@@ -50,7 +51,7 @@ pub struct Database {
 }
 
 /// One incarnation of a topic.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Topic {
     /// Identity of this incarnation.
     pub id: TopicId,
@@ -125,6 +126,24 @@ pub struct PreviousTopic {
 }
 
 impl Topic {
+    /// Replaces all settings. The partitions stay, because only the catalog's state can place them.
+    pub(super) fn set_settings(&mut self, spec: TopicSpec) {
+        // The pattern has no `..`, so that a new setting needs a decision here.
+        TopicSpec {
+            partitions: _,
+            by: self.by,
+            retain_ms: self.retain_ms,
+            retain_bytes: self.retain_bytes,
+            max_bytes: self.max_bytes,
+            log_append_time: self.log_append_time,
+            max_ahead_ms: self.max_ahead_ms,
+            max_behind_ms: self.max_behind_ms,
+            min_in_sync: self.min_in_sync,
+            cleanup: self.cleanup,
+            kafka_configs: self.kafka_configs,
+        } = spec;
+    }
+
     /// `<namespace>.<database>.<topic>`. It is unique, because only the last part may contain dots.
     pub fn full_name(&self) -> String {
         format!("{}.{}.{}", self.namespace_name, self.database_name, self.name)

@@ -143,22 +143,13 @@ impl CatalogState {
     }
 
     fn put_moving(&mut self, id: TopicId, moving: MovingTopic) -> Result<(), CatalogError> {
-        let spec = moving.spec;
-        spec.cleanup.check()?;
-        let topic = Topic {
-            retain_ms: spec.retain_ms,
-            retain_bytes: spec.retain_bytes,
-            max_bytes: spec.max_bytes,
-            log_append_time: spec.log_append_time,
-            max_ahead_ms: spec.max_ahead_ms,
-            max_behind_ms: spec.max_behind_ms,
-            min_in_sync: spec.min_in_sync,
-            cleanup: spec.cleanup,
-            kafka_configs: spec.kafka_configs,
+        moving.spec.cleanup.check()?;
+        let mut topic = Topic {
             is_restoring: true,
             moved_from: Some(Arc::new(moving.source)),
             ..Topic::clone(self.find_topic(id)?)
         };
+        topic.set_settings(moving.spec);
         self.check_room_for(&topic)?;
         self.put_topic(topic);
         Ok(())

@@ -66,24 +66,12 @@ impl CatalogState {
             namespace_name: namespace.to_owned(),
             database_name: database.to_owned(),
             name,
-            partitions: Vec::new(),
-            by: spec.by,
-            retain_ms,
-            retain_bytes: spec.retain_bytes,
-            max_bytes: spec.max_bytes,
-            log_append_time: spec.log_append_time,
-            max_ahead_ms: spec.max_ahead_ms,
-            max_behind_ms: spec.max_behind_ms,
-            min_in_sync: spec.min_in_sync,
-            cleanup: spec.cleanup,
-            kafka_configs: spec.kafka_configs,
             created_ms: now_ms,
-            previous: None,
-            is_restoring: false,
-            restored_from: None,
-            moved_from: None,
+            ..Topic::default()
         };
-        self.place_new_topic(&mut topic, spec.partitions);
+        let partitions = spec.partitions;
+        topic.set_settings(TopicSpec { retain_ms, ..spec });
+        self.place_new_topic(&mut topic, partitions);
         self.check_room_for(&topic)?;
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }
