@@ -117,7 +117,14 @@ impl Point {
         lacks
     }
 
-    /// Whether positions in a topic may be older than the point.
+    /// Whether the point has no position in a topic, while a home that could not be read may have some.
+    pub fn may_lack_all_positions(&self, topic: TopicId) -> bool {
+        let ids = || PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
+        let mut positions = self.readers.values().flat_map(|reader| reader.positions.range(ids()));
+        !self.lags.homes.is_empty() && positions.next().is_none()
+    }
+
+    /// Whether positions in a topic may be missing, or older than the point.
     pub fn has_old_positions(&self, topic: &Topic) -> bool {
         let own_homes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::storage_id);
         let mut unread = self
@@ -127,5 +134,6 @@ impl Point {
         self.lags.since_ms(topic.namespace.0).is_some()
             || own_homes.iter().any(|home| self.lags.homes.contains(&home.0))
             || unread.any(|(_, reader)| reader.positions.keys().any(|id| id.topic == topic.id))
+            || self.may_lack_all_positions(topic.id)
     }
 }

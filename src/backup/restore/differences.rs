@@ -21,7 +21,9 @@ pub(super) fn of_point(read: &ReadPoint, topics: &[&Arc<Topic>]) -> RestoreRepor
             why: lack.why.to_string(),
         }));
         if read.point.has_old_positions(topic) {
-            differences.push(format!("the positions in {name} may be older than the restore point"));
+            differences.push(format!(
+                "the positions in {name} may be missing, or older than the restore point"
+            ));
         }
     }
     if topics.is_empty() && !read.point.dropped_topics().is_empty() {

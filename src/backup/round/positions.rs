@@ -8,7 +8,7 @@ use crate::point::Point;
 use crate::proto::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
 use broker::StoredReader;
 use broker::queues::{Inspection, QueueError, QueuePartition};
-use cluster::catalog::{CatalogState, RestoreState};
+use cluster::catalog::{CatalogState, RestoreState, Topic};
 use futures::future::{join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -122,6 +122,12 @@ impl Positions {
 
     /// Adds the positions that differ from those of the point. In the `waiting` topics, they only move back.
     pub fn add_to(self, changes: &mut Manifest, point: &Point, catalog: &CatalogState, waiting: &BTreeSet<TopicId>) {
+        let entering: BTreeSet<TopicId> = waiting
+            .iter()
+            .filter_map(|id| catalog.topic_by_id(*id))
+            .filter(|topic| brings_positions(topic, point))
+            .map(|topic| topic.id)
+            .collect();
         for (key, mut reader) in self.readers {
             let saved = point.readers.get(&key);
             reader.positions.retain(|id, position| {
@@ -129,9 +135,7 @@ impl Positions {
                     return true;
                 }
                 let Some(earlier) = saved.and_then(|saved| saved.positions.get(id)) else {
-                    // A restored topic enters the backup together with its groups.
-                    let topic = catalog.topic_by_id(id.topic);
-                    return topic.is_some_and(|topic| topic.restored_from.is_some() && !point.has_topic(topic));
+                    return entering.contains(&id.topic);
                 };
                 if earlier.offset <= position.offset {
                     position.clone_from(earlier);
@@ -164,6 +168,16 @@ impl Positions {
             }
         }
     }
+}
+
+/// Whether a topic has come with positions that the point has yet to get. They must not wait for its namespace: the
+/// first upload of a moved topic may take hours.
+fn brings_positions(topic: &Topic, point: &Point) -> bool {
+    if !point.has_topic(topic) {
+        return topic.restored_from.is_some() || topic.moved_from.is_some();
+    }
+    // Unlike a restored topic, a moved one has no earlier point that can stand in for a silent coordinator.
+    topic.moved_from.is_some() && point.may_lack_all_positions(topic.id)
 }
 
 fn homes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<DatabaseId>> {
@@ -235,6 +249,7 @@ async fn read_queues(
 mod tests {
     use super::*;
     use broker::Position;
+    use cluster::catalog::{KafkaSource, SavedCatalog};
     use storage::ids::PartitionId;
 
     fn reader(home: u32, topics: &[u64]) -> ((DatabaseId, String), StoredReader) {
@@ -256,5 +271,55 @@ mod tests {
         };
         positions.adopt(&point, vec![reader(1, &[8]), reader(2, &[8]), reader(3, &[8])]);
         assert_eq!(positions.readers, [reader(1, &[7, 8]), reader(2, &[8])].into());
+    }
+
+    /// Topic 7 was declared in the store, and topic 8 has moved in.
+    fn catalog() -> SavedCatalog {
+        let source = KafkaSource {
+            cluster: "old".to_owned(),
+            uuid: Default::default(),
+            round_ms: 0,
+            offsets: Vec::new(),
+        };
+        let topics = [(7, None), (8, Some(Arc::new(source)))].map(|(id, moved_from)| Topic {
+            id: TopicId(id),
+            name: id.to_string(),
+            moved_from,
+            ..Topic::default()
+        });
+        SavedCatalog::default().with_topics(topics.into_iter())
+    }
+
+    /// The topics whose first positions a round saves while both topics wait.
+    fn saved_while_waiting(point: &Point) -> Vec<u64> {
+        let positions = Positions {
+            readers: [reader(1, &[7, 8])].into(),
+            ..Positions::default()
+        };
+        let mut changes = Manifest::default();
+        positions.add_to(&mut changes, point, &catalog(), &[TopicId(7), TopicId(8)].into());
+        let rows = changes.readers.iter();
+        rows.flat_map(|saved| StoredReader::decode(&saved.row).unwrap().positions)
+            .map(|(id, _)| id.topic.0)
+            .collect()
+    }
+
+    #[test]
+    fn a_moved_topic_enters_a_partial_point_with_its_positions() {
+        assert_eq!(saved_while_waiting(&Point::default()), [8]);
+    }
+
+    #[test]
+    fn moved_positions_count_as_missing_until_their_coordinator_responds() {
+        let mut point = Point {
+            declarations: catalog(),
+            ..Point::default()
+        };
+        let moved = point.declarations.topic_by_id(TopicId(8)).unwrap().clone();
+        assert!(!point.has_old_positions(&moved));
+        assert!(saved_while_waiting(&point).is_empty(), "a new group waits");
+        point.lags.homes = vec![1];
+        assert!(point.has_old_positions(&moved));
+        assert_eq!(saved_while_waiting(&point), [8]);
     }
 }
