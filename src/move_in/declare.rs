@@ -9,6 +9,7 @@ use move_api::{Findings, MoveError, Source};
 use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::TopicId;
+use storage::planted::{self, Bug};
 
 /// The offsets that movers have declared for the partitions of a topic.
 pub(crate) fn declared_offsets(topic: &Topic) -> &[Range<i64>] {
@@ -84,7 +85,9 @@ impl MoveService {
         review.hidden_topics(&state)?;
         let topics = self.declare_topics(caller, &review).await?;
         self.check_complete(&review, &topics).await?;
-        self.store_positions(&review, &topics).boxed().await?;
+        if !planted::has(Bug::MovesNoPositions) {
+            self.store_positions(&review, &topics).boxed().await?;
+        }
 
         // A late request of another mover may have brought older settings back.
         let mut commands = review.declarations();

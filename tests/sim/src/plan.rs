@@ -398,6 +398,11 @@ impl Plan {
         self.has(|fault| matches!(fault, Fault::Damage { .. }))
     }
 
+    /// Whether a topic moves in from Kafka. Only some seeds have that, which keeps the others short.
+    pub fn has_movers(&self) -> bool {
+        self.partitions != 4 && self.links.is_none() && self.absent.is_none() && self.backup.lasting.is_none()
+    }
+
     /// Whether a member gives up copies.
     pub fn moves_ranges(&self) -> bool {
         self.grows

@@ -54,6 +54,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::DiscardsProgress | Bug::PartialNeverExpires => "bounded",
         Bug::PartialSavesNoPositions | Bug::TrustsManifests => "restores",
         Bug::SkipsAdoption => "restores:End",
+        Bug::MovesNoPositions => crate::workload::move_in::NAME,
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
         Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
         Bug::WaitsForSilentLeader => "pauses",
@@ -77,6 +78,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         }
         Bug::PartialSavesNoPositions | Bug::PartialNeverExpires => plan.backup.lasting == Some(LastingFault::NoLeader),
         Bug::DropsUnsaved | Bug::SkipsAdoption => plan.backup.deletion == Some(Deletion::Drop),
+        Bug::MovesNoPositions => plan.has_movers(),
         Bug::DiscardsProgress => plan.backup.lasting == Some(LastingFault::UnreadableBatch),
         Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenBackupLeader),
         // While the original process answers, the members refuse its copy anyway.

@@ -8,7 +8,7 @@ mod declare;
 mod fetches;
 mod groups;
 mod members;
-mod move_in;
+pub mod move_in;
 pub mod pipeline;
 mod producer;
 mod queues;
@@ -154,8 +154,7 @@ impl Clients {
         if self.plan.backup.deletion == Some(Deletion::Pipeline) {
             working.producers.push(tokio::spawn(pipeline::run(self.clone())));
         }
-        // Only some seeds have movers, which keeps the others short.
-        if self.plan.partitions != 4 && self.plan.links.is_none() && self.plan.absent.is_none() {
+        if self.plan.has_movers() {
             working.producers.push(tokio::spawn(move_in::run(self.clone())));
         }
         working

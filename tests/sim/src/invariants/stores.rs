@@ -6,8 +6,8 @@ use super::restores::{NAME, NotedPoint, Restored, is_named, sequence};
 use super::{Checked, Invariants, check};
 use crate::bucket::SimulatedBucket;
 use crate::node::Node;
-use crate::workload::DROPPED;
 use crate::workload::pipeline::{INPUT, OUTPUT, PROGRESS};
+use crate::workload::{DROPPED, move_in};
 use broker::Position;
 use cluster::catalog::{Restore, RestoreState, Scope, Topic};
 use partition_log::PartitionLog;
@@ -44,6 +44,7 @@ impl RestoredStore {
     pub fn check(&self, invariants: &mut Invariants, topic: &Topic, table: &Topic) -> Checked {
         self.check_response()?;
         self.check_pipeline()?;
+        self.check_moved_group()?;
         for register in invariants.ledger.registers() {
             // The retention tells whether this topic must exist.
             let is_dropped = register.topic() == Some(DROPPED) && self.topic(DROPPED).is_none();
@@ -77,6 +78,18 @@ impl RestoredStore {
         };
         check(PIPELINE, holds, || {
             format!("the input starts at {start}, its group is at {position}, and the output ends at {end}")
+        })
+    }
+
+    fn check_moved_group(&self) -> Checked {
+        let Some(topic) = self.topic(move_in::TOPIC) else {
+            return Ok(());
+        };
+        let differences = &self.restore.report.differences;
+        let is_named = differences.iter().any(|line| line.contains(&topic.full_name()));
+        let holds = is_named || self.position(move_in::TOPIC, &topic.name, 0).is_some();
+        check(move_in::NAME, holds, || {
+            format!("the moved topic is restored without its group, and the response says {differences:?}")
         })
     }
 

@@ -13,7 +13,10 @@ use move_api::{
 use record::{BatchBuilder, NewRecord, split_batches};
 use std::ops::Range;
 
-const TOPIC: &str = "moved";
+/// Name of the invariant.
+pub const NAME: &str = "move-in";
+/// The name of the topic, and of its group.
+pub const TOPIC: &str = "moved";
 /// Kafka's offsets in each round. Retention overtakes the second one, and the last one ends in a gap.
 const ROUNDS: [Range<i64>; 3] = [2..8, 11..20, LAST];
 const LAST: Range<i64> = 14..28;
@@ -162,7 +165,7 @@ async fn check(clients: &Clients) -> Option<()> {
     let has_position = matches!(&positions[..], [(_, at)] if at.offset >= LAST.end - 1 && at.leader_epoch == -1);
     if !topic.is_finished || (start..end) != LAST || stored != batches(LAST) || !has_position {
         endpoints.history.violate(Violation {
-            invariant: "move-in",
+            invariant: NAME,
             what: format!("{topic:?} has {} bytes and the positions {positions:?}", stored.len()),
         });
     }
