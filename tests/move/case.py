@@ -15,8 +15,8 @@ atexit.register(SHARED.close)
 
 
 @cache
-def shared_kafka():
-    return Kafka(SHARED)
+def shared_kafka(brokers):
+    return Kafka(SHARED, brokers=brokers)
 
 
 @cache
@@ -50,10 +50,11 @@ def move_command(stack, step, source, store, **keys):
 
 
 class MoveCase(unittest.TestCase):
+    brokers = 1
     store_options = {}
 
     def setUp(self):
-        self.kafka = shared_kafka()
+        self.kafka = shared_kafka(self.brokers)
         self.addCleanup(lambda: self.kafka.delete(*self.kafka.topics()))
         self.addCleanup(self.kafka.set_acls, [])
         self.stack = ExitStack()

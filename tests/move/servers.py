@@ -100,9 +100,9 @@ class Process:
 
 
 class Kafka(Endpoint):
-    """One node with ACLs. As an `Endpoint`, it is a super user on a port without authentication."""
+    """A cluster with ACLs. As an `Endpoint`, it is a super user on a port without authentication."""
 
-    def __init__(self, stack, java=QUICK_JAVA):
+    def __init__(self, stack, java=QUICK_JAVA, brokers=1):
         folder = new_folder(stack)
         plain, controller, self.secured = free_address(), free_address(), free_address()
         self.data = folder / "data"
@@ -129,19 +129,29 @@ class Kafka(Endpoint):
             "log.retention.hours": 100,
             "log.cleaner.backoff.ms": 200,
             "log.cleaner.dedupe.buffer.size": 4 << 20,
-            "offsets.topic.replication.factor": 1,
-            "offsets.topic.num.partitions": 1,
+            "default.replication.factor": brokers,
+            "offsets.topic.replication.factor": brokers,
+            "offsets.topic.num.partitions": brokers,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.num.partitions": 1,
             "transaction.state.log.min.isr": 1,
             "group.initial.rebalance.delay.ms": 0,
         }
-        file = properties_file(stack, settings)
         users = [f"--add-scram=SCRAM-SHA-512=[name={user},password={PASSWORD}]" for user in SCRAM_USERS]
         self.id = "MoveTestClusterOfKafkQ"
         tool = [*QUICK_JAVA, "-cp", KAFKA_JARS, "kafka.tools.StorageTool"]
-        Process(stack, [*tool, "format", "-t", self.id, "-c", file, *users]).ended()
-        self.process = Process(stack, [*java, "-cp", KAFKA_JARS, "kafka.Kafka", file])
+
+        def start(own_settings, *format_options):
+            file = properties_file(stack, settings | own_settings)
+            Process(stack, [*tool, "format", "-t", self.id, "-c", file, *format_options]).ended()
+            return Process(stack, [*java, "-cp", KAFKA_JARS, "kafka.Kafka", file])
+
+        # Only the first node is a controller, and has the port for users.
+        self.process = start({}, *users)
+        self.other_brokers = []
+        for number in range(2, brokers + 1):
+            own = {"node.id": number, "listeners": f"PLAINTEXT://{free_address()}", "log.dirs": folder / str(number)}
+            self.other_brokers.append(start(own | {"process.roles": "broker"}))
         super().__init__({"bootstrap.servers": plain})
         self.until_ready()
 

@@ -104,6 +104,12 @@ class Rights(MoveCase):
                 self.kafka.set_acls([right for right in MOVER_ACLS if right != missing])
                 self.refused("plan", "(?i)allow the user", acls=False)
 
+    def test_the_mover_warns_if_it_cannot_see_whether_all_groups_are_online(self):
+        self.source = self.kafka.user("mover")
+        self.fill("named")
+        self.kafka.set_acls([*MOVER_ACLS, acl("mover", "ALL", "TOPIC", "__consumer_offsets", permission="DENY")])
+        self.assert_lines(self.move("plan", topics=["named"], acls=False), "differs .*__consumer_offsets")
+
     def test_the_mover_signs_in_with_a_token(self):
         provider = self.stack.enter_context(HTTPServer(("127.0.0.1", 0), TokenEndpoint))
         threading.Thread(target=provider.serve_forever).start()

@@ -24,7 +24,7 @@ const GROUPS_AT_ONCE: usize = 64;
 pub(crate) struct KafkaGroup {
     pub id: String,
     /// The protocol type, if it is no consumer group. It is empty for share and streams groups. librdkafka cannot
-    /// describe the members of any of these.
+    /// describe the members of any of these, and drops their states from the response to ListGroups.
     pub other_protocol: Option<String>,
     /// The client id and host of each member.
     pub members: BTreeSet<String>,

@@ -39,6 +39,7 @@ impl Mover {
             for line in live_groups(&groups, |topic| survey.is_pending(topic)) {
                 self.report.note(line);
             }
+            self.check_replicas(&survey);
             self.warn_of_expired(&survey, &reader)?;
             self.warn_of_groups(&survey, &groups);
             self.warn_of_transactions(&survey, &reader)?;

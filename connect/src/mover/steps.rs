@@ -103,6 +103,7 @@ impl Mover {
         let groups = self.kafka.groups()?;
         let survey = self.survey()?;
         self.check_stopped(&survey, &groups);
+        self.check_replicas(&survey);
         for topic in survey.pending().filter(|topic| !topic.has_open_transaction()) {
             let name = &topic.kafka.name;
             let change = match first.topics.get(name) {

@@ -10,6 +10,9 @@ use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
 use rdkafka::error::RDKafkaErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Kafka stores its groups in this topic. It lists no groups of an offline partition, and reports no error.
+const GROUP_LOG: &str = "__consumer_offsets";
+
 /// One look at both sides.
 #[derive(Default)]
 pub(super) struct Survey {
@@ -21,6 +24,8 @@ pub(super) struct Survey {
     pub listed: BTreeSet<String>,
     /// The hidden topics that Kafka no longer has.
     pub deleted: Vec<MovedTopic>,
+    /// For each topic with under-replicated partitions, the fewest in-sync replicas that one of them has.
+    pub under_replicated: BTreeMap<String, usize>,
 }
 
 /// A topic on both sides.
@@ -137,12 +142,16 @@ impl Mover {
         };
         for topic in inspector.metadata()?.topics() {
             let name = topic.name();
-            // Kafka lists no groups of an offline partition of its own topic, and reports no error.
-            let is_needed = selection.contains(name) || name == "__consumer_offsets";
+            let is_needed = selection.contains(name) || name == GROUP_LOG;
             if is_needed && topic.partitions().iter().any(|partition| partition.leader() < 0) {
                 return Err(EngineError::Client(format!("topic {name}: a partition has no leader")));
             }
             survey.listed.insert(name.to_owned());
+            let partitions = topic.partitions().iter();
+            let degraded = partitions.filter(|partition| partition.isr().len() < partition.replicas().len());
+            if let Some(fewest) = degraded.map(|partition| partition.isr().len()).min() {
+                survey.under_replicated.insert(name.to_owned(), fewest);
+            }
         }
         let selected = survey.listed.iter().filter(|name| selection.contains(name));
         let names: BTreeSet<&str> = selected
@@ -203,16 +212,39 @@ impl Mover {
         Ok(survey)
     }
 
-    /// Reports patterns that match nothing, and those for which Kafka may hide topics from the user.
+    /// Blocks the topics with too few in-sync replicas. Kafka still acknowledges their writes with `acks=1`, but shows
+    /// the records to no consumer until the replicas return.
+    pub(super) fn check_replicas(&self, survey: &Survey) {
+        for topic in survey.pending() {
+            let name = &topic.kafka.name;
+            if let Some(&in_sync) = survey.under_replicated.get(name)
+                && let Some(required) = topic.number("min.insync.replicas")
+                && required > in_sync as i64
+            {
+                self.report.blocks(format!(
+                    "topic {name}: a partition has only {in_sync} of {required} min.insync.replicas, so Kafka may hide \
+                     its newest records. Start the missing brokers, or reassign the partition to those that run"
+                ));
+            }
+        }
+    }
+
+    /// Reports patterns that match nothing, and topics and groups that Kafka may hide from the user.
     pub(super) fn check_selection(&self, survey: &Survey) -> Result<(), StepError> {
         const CURE: &str = "Allow the user of [kafka] Describe on all topics, or name each one in move.topics";
-        // Kafka denies the description of a missing topic, too, unless an ACL covers its prefix.
-        let may_hide = |prefix: &str| {
-            let probe = format!("{prefix}tessaridb-probe");
-            let found = self.kafka.query(|inspector| inspector.topics(&[&probe]))?;
+        let is_hidden = |name: &str| {
+            let found = self.kafka.query(|inspector| inspector.topics(&[name]))?;
             let denied = ReportedAccess::Refused(RDKafkaErrorCode::TopicAuthorizationFailed);
             Ok::<_, StepError>(found.values().any(|topic| topic.access == denied))
         };
+        if !survey.listed.contains(GROUP_LOG) && is_hidden(GROUP_LOG)? {
+            self.report.differs(format!(
+                "groups: if a partition of {GROUP_LOG} is offline, its groups stay behind unnoticed. Check that all of \
+                 Kafka's brokers run, or allow the user of [kafka] Describe on that topic"
+            ));
+        }
+        // Kafka denies the description of a missing topic, too, unless an ACL covers its prefix.
+        let may_hide = |prefix: &str| is_hidden(&format!("{prefix}tessaridb-probe"));
         let selection = &self.config.section.topics;
         if selection.is_all() && may_hide("")? {
             self.report.blocks(format!(

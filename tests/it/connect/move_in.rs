@@ -60,6 +60,12 @@ fn operator_errors_and_a_full_disk_do_no_harm() {
 
 #[test]
 #[ignore = "needs Python, Java"]
+fn a_dead_broker_of_kafka_costs_no_record_and_no_group() {
+    run("test_brokers");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
 fn live_applications_move_in_two_waves() {
     run("test_waves.Waves");
 }
