@@ -6,6 +6,7 @@ mod reach;
 pub use grants::Needs;
 
 use crate::config::{ConnectorConfig, KafkaProperties};
+use crate::dead_letter;
 use crate::engine::EngineError;
 use crate::exit::ConnectError;
 use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
@@ -150,7 +151,13 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
         let Some(access) = found.get(topic).map(|topic| &topic.access) else {
             continue;
         };
-        let finding = judge(access, operations);
+        let mut finding = judge(access, operations);
+        if matches!(finding, Finding::Fine(_))
+            && needs.dead_letter.as_ref() == Some(topic)
+            && let Err(e) = dead_letter::check_topic(&cluster, topic)
+        {
+            finding = Finding::Failed(e.to_string());
+        }
         if matches!(finding, Finding::Denied(_)) {
             missing.topics.insert(topic.clone(), access.lacking(operations));
         }

@@ -2,7 +2,7 @@
 
 use crate::check::{self, Needs};
 use crate::config::{ConfigError, ConnectorConfig, Deliver, Produce, Source};
-use crate::dead_letter::DeadLetters;
+use crate::dead_letter::{self, DeadLetters};
 use crate::decode::Decoder;
 use crate::deliver::Run;
 use crate::engine::{EngineError, RunningEngine, Work};
@@ -102,20 +102,29 @@ async fn start(
     let decoder = Decoder::new(source.key, source.value, registry);
     let run = Run::new(deliver, source.concurrency, terminal)?;
     let dead_letters = dead_letters.transpose()?;
-    let (cluster, group) = (cluster_id(config).await?, config.group().to_owned());
+    let (cluster, group) = (inspect_cluster(config).await?, config.group().to_owned());
     let work = Work::new(decoder, run, dead_letters, EventOrigin { cluster, group });
     tracing::info!("{}", title(config));
     let engine = RunningEngine::start(&config.kafka, source, &deliver.retry, Arc::new(work), observer.clone())?;
     Ok(engine)
 }
 
-/// Asks for the cluster's identifier until a broker answers. Events carry it, so nothing can begin without.
-async fn cluster_id(config: &ConnectorConfig) -> Result<String, EngineError> {
+/// Waits until a broker responds, checks the dead-letter topic, and returns the cluster's identifier. Events carry that
+/// identifier, so nothing can begin without it.
+async fn inspect_cluster(config: &ConnectorConfig) -> Result<String, ConnectError> {
     loop {
         let kafka = config.kafka.clone();
-        let query = tokio::task::spawn_blocking(move || Ok(ClusterInspector::connect(&kafka)?.cluster_id()));
+        let dead_letter_topic = config.dead_letter().map(str::to_owned);
+        let query = tokio::task::spawn_blocking(move || -> Result<String, ConnectError> {
+            let cluster = ClusterInspector::connect(&kafka)?;
+            let id = cluster.cluster_id();
+            if let Some(topic) = dead_letter_topic {
+                dead_letter::check_topic(&cluster, &topic)?;
+            }
+            Ok(id)
+        });
         match query.await {
-            Ok(Err(EngineError::Client(reason))) => tracing::warn!("{reason}; trying again"),
+            Ok(Err(ConnectError::Engine(EngineError::Client(reason)))) => tracing::warn!("{reason}; trying again"),
             Ok(result) => return result,
             Err(_) => tracing::warn!("asking for the cluster's id failed; trying again"),
         }

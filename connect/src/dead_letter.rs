@@ -3,9 +3,12 @@
 //! If a record does not fit into that topic, its dead letter is a reference: it names the record, and has its digest.
 
 use crate::config::{ConfigError, ConnectorConfig};
+use crate::engine::EngineError;
+use crate::inspector::ClusterInspector;
 use crate::produce::{FittingPublisher, OutgoingRecord, PublishError};
 use crate::record::{Failures, Record};
 use bytes::Bytes;
+use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
 
 /// Headers that are added to a dead letter begin with one of these. `connect redrive` removes them.
 pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
@@ -65,6 +68,24 @@ pub fn restore(letter: &mut Record) -> Option<DeadLetterOrigin> {
         .headers
         .extend(ours.into_iter().filter(|(name, _)| !is_added(name)));
     Some(origin)
+}
+
+/// Fails if the topic is compacted. Blocks.
+///
+/// A user who may only write cannot read the topic's settings, so a failed query is only logged.
+pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(), ConfigError> {
+    let found = cluster.settings(RD_KAFKA_RESOURCE_TOPIC, &[topic]).unwrap_or_else(|e| {
+        let (EngineError::Denied(reason) | EngineError::Client(reason) | EngineError::Uncommitted(reason)) = e;
+        tracing::info!("make sure that the dead-letter topic is not compacted; its settings cannot be read: {reason}");
+        Default::default()
+    });
+    match found.get(topic).and_then(|settings| settings.get("cleanup.policy")) {
+        Some(policy) if policy.contains("compact") => Err(ConfigError(format!(
+            "deliver.dead_letter {topic:?} is compacted, so it would keep only the last dead letter of each key: \
+             set its cleanup.policy to delete, or name another topic"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Where a record failed. Headers and metrics have its name in lower case.

@@ -12,6 +12,8 @@ pub struct Needs {
     pub(super) topics: BTreeMap<String, Vec<Operation>>,
     /// Consumer groups that are joined.
     pub(super) groups: Vec<String>,
+    /// The topic that gets dead letters.
+    pub(super) dead_letter: Option<String>,
 }
 
 impl Needs {
@@ -24,6 +26,7 @@ impl Needs {
         }
         if let Some(topic) = config.dead_letter() {
             needs.writes(topic);
+            needs.dead_letter = Some(topic.to_owned());
         }
         if let Some(produce) = &config.produce {
             produce.topics.iter().for_each(|t| needs.writes(t));

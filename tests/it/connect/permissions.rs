@@ -173,3 +173,22 @@ fn check_finds_what_is_not_there() {
     );
     assert!(output.out.contains("failed  run http://127.0.0.1:1: "));
 }
+
+#[test]
+fn a_compacted_dead_letter_topic_is_refused() {
+    let node = Process::with_database();
+    node.script("USE NAMESPACE shop DATABASE orders; DEFINE TOPIC payments; DEFINE TOPIC dead COMPACT");
+    let settings = "group.id = \"g\"
+         [source]
+         topics = [\"payments\"]
+         [deliver]
+         exec = [\"cat\"]
+         dead_letter = \"dead\"\n";
+    let connector = ConnectorFile::new(&node, settings);
+    for (command, status) in [("check", 1), ("run", 2)] {
+        let output = connector.run(command, &[], "");
+        let text = output.out + &output.errors;
+        assert_eq!(output.status, Some(status), "{text}");
+        assert!(text.contains("\"dead\" is compacted"), "{text}");
+    }
+}

@@ -329,7 +329,10 @@ fn a_record_that_waits_for_the_dead_letter_topic_stops_no_probe_of_the_run() {
     let connector = Connector::start(&broker, "probed", &file(&topic, &run.url, &dead));
     broker.produce(&topic, records(1));
     until_some("the dead letter has no topic", || {
-        connector.log().contains("dead-letter topic").then_some(())
+        connector
+            .log()
+            .contains(&format!("dead-letter topic {dead}:"))
+            .then_some(())
     });
     run.judge(|_| Reply::Status(401));
     broker.produce(&topic, records(10).skip(1));
