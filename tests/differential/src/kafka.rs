@@ -19,7 +19,7 @@ pub struct Kafka {
     /// Its address.
     pub address: SocketAddr,
     process: Child,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Kafka {
@@ -62,7 +62,7 @@ impl Kafka {
             String::from_utf8_lossy(&formatted.stderr)
         );
         let log = fs::File::create(folder.path().join("kafka.log"))?;
-        let mut process = Command::new("java")
+        let process = Command::new("java")
             .args(["-Xmx512M", "-Xms256M", "-XX:+UseSerialGC"])
             .arg(format!("-Dlog4j2.configurationFile={}", logging.display()))
             .args(["-cp", &classes, "kafka.Kafka"])
@@ -72,20 +72,21 @@ impl Kafka {
             .stderr(log)
             .spawn()?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        // From here on, an error kills the process.
+        let mut kafka = Kafka {
+            address,
+            process,
+            folder,
+        };
         let deadline = Instant::now() + Duration::from_secs(90);
         while TcpStream::connect(address).is_err() {
-            if let Some(status) = process.try_wait()? {
-                let log = fs::read_to_string(folder.path().join("kafka.log")).unwrap_or_default();
+            if let Some(status) = kafka.process.try_wait()? {
+                let log = fs::read_to_string(kafka.folder.path().join("kafka.log")).unwrap_or_default();
                 bail!("Kafka ended with {status}: {log}");
             }
             ensure!(Instant::now() < deadline, "Kafka does not listen");
             std::thread::sleep(Duration::from_millis(100));
         }
-        let kafka = Kafka {
-            address,
-            process,
-            _folder: folder,
-        };
         kafka.warm_up(deadline)?;
         Ok(kafka)
     }
