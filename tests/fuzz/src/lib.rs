@@ -26,7 +26,7 @@ pub struct Target {
     budget: fn(usize) -> usize,
 }
 
-/// `record`: validates a produced batch and reads it.
+/// `record`: validates a produced or moved batch and reads it.
 pub const RECORD_BATCH: Target = Target {
     name: "record_batch",
     run: record_batch::run,
@@ -57,7 +57,7 @@ pub const RESP_COMMAND: Target = Target {
     budget: |len| (64 << 10) + 64 * len,
 };
 
-/// `connect`: decodes a key or value with a schema.
+/// `connect`: compiles a Protobuf schema, and decodes a key or value with a schema.
 pub const SCHEMA_FRAME: Target = Target {
     name: "schema_frame",
     run: schema_frame::run,

@@ -1,12 +1,12 @@
 //! Raw batches; the same batches with correct length and CRC, so that mutations get past these checks; and the same
-//! records with each codec, which must give the same result as uncompressed.
+//! records with each codec, which must give the same result as uncompressed. Each is also tried as a batch of a move.
 
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use record::Offset;
 use record::{
     BatchHeader, BatchLimits, Compression, HEADER_LEN, RecordBatchError, RecordReader, TimestampType, batch_crc,
-    find_by_timestamp, restamp_time, validate,
+    find_by_timestamp, restamp_time, split_batches, validate, validate_moved,
 };
 use std::io::Write;
 
@@ -26,11 +26,11 @@ pub(crate) fn run(data: &[u8]) {
     // Reading an invalid batch must be safe, too: a bit on disk may have flipped.
     read(data, CAP);
     let Some(sealed) = seal(data, None) else { return };
+    judge_moved(data);
     let plain = judge(&sealed);
     let header = BatchHeader::parse(&sealed).expect("sealed");
     if header.compression() == Some(Compression::None) {
-        // The CRC is always recomputed, so one of its bytes can choose the codec.
-        let codec = (data[20] & 3) as i16 + 1;
+        let codec = codec_for(data);
         let packed = seal(data, Some(codec)).expect("sealed");
         let packed = judge(&packed);
         match (&plain, &packed) {
@@ -38,6 +38,40 @@ pub(crate) fn run(data: &[u8]) {
             (Err(_), Err(_)) => {}
             (plain, packed) => panic!("uncompressed {plain:?}, codec {codec} {packed:?}"),
         }
+    }
+}
+
+/// The CRC is always recomputed, so one of its bytes can choose the codec.
+fn codec_for(data: &[u8]) -> i16 {
+    i16::from(data[20] & 3) + 1
+}
+
+/// Validates batches as `POST /move` does. `data` has at least a header.
+fn judge_moved(data: &[u8]) {
+    for (_, batch) in split_batches(Bytes::copy_from_slice(data)).flatten() {
+        let _ = validate_moved(&batch);
+    }
+    // A moved batch has leader epoch 0, and producer id -1.
+    let mut data = data.to_vec();
+    data[12..16].fill(0);
+    data[43..51].fill(0xff);
+    let sealed = seal(&data, None).expect("sealed");
+    let is_valid = validate_moved(&sealed).is_ok();
+    let header = BatchHeader::parse(&sealed).expect("sealed");
+    // A move accepts compressed records that are too large to read within this target's budget.
+    if header.compression() != Some(Compression::None) {
+        return;
+    }
+    let packed = seal(&data, Some(codec_for(&data))).expect("sealed");
+    assert_eq!(validate_moved(&packed).is_ok(), is_valid);
+    if is_valid {
+        let mut reader = RecordReader::new(&packed, CAP).expect("readable");
+        let mut offsets = Vec::new();
+        while let Some(record) = reader.next().expect("readable") {
+            offsets.push(record.offset.0);
+        }
+        assert_eq!(offsets.len(), header.record_count as usize);
+        assert!(offsets.is_sorted_by(|one, next| one < next), "{offsets:?}");
     }
 }
 

@@ -11,6 +11,9 @@ macro_rules! data {
     };
 }
 
+/// After this first byte, the input has the text of a Protobuf schema, a zero byte, and a payload.
+const OWN_SCHEMA: u8 = 0x7f;
+
 const LIST: &str = r#"{"type": "record", "name": "List", "fields": [{"name": "next", "type": ["null", "List"]}]}"#;
 const EMPTY: &str = r#"{"type": "array", "items": {"type": "map", "values": "null"}}"#;
 const TREE: &str = r##"{"additionalProperties": {"$ref": "#"}, "items": {"$ref": "#"}, "pattern": "^(a+)+$"}"##;
@@ -47,24 +50,46 @@ fn compile(kind: &str, text: &str, reference: Option<(&str, &str)>) -> Schema {
     Schema::compile(SchemaId::Number(1), "", &source).expect("a valid schema")
 }
 
-/// Decoded data is JSON that others can parse.
 pub(crate) fn run(data: &[u8]) {
     let Some((choice, bytes)) = data.split_first() else {
         return;
     };
+    if *choice == OWN_SCHEMA {
+        return decode_with_own_schema(bytes);
+    }
     let frame = match choice & 0x80 {
-        0 => Frame {
-            schema: SchemaId::Number(1),
-            header_rest: None,
-            payload: bytes,
-        },
+        0 => frame_of(bytes),
         _ => match Frame::parse(Part::Value, bytes, &[]) {
             Ok(frame) => frame,
             Err(_) => return,
         },
     };
-    let schema = &SCHEMAS[usize::from(choice & 0x7f) % SCHEMAS.len()];
-    if let Ok(decoded) = schema.decode(&frame) {
+    decode(&SCHEMAS[usize::from(choice & 0x7f) % SCHEMAS.len()], &frame);
+}
+
+fn decode_with_own_schema(bytes: &[u8]) {
+    let mut parts = bytes.splitn(2, |byte| *byte == 0);
+    let source = SchemaSource {
+        kind: "PROTOBUF".into(),
+        text: String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned(),
+        references: vec![("customer.proto".into(), data!("customer.proto").into())],
+    };
+    if let Ok(schema) = Schema::compile(SchemaId::Number(1), "", &source) {
+        decode(&schema, &frame_of(parts.next().unwrap_or_default()));
+    }
+}
+
+fn frame_of(payload: &[u8]) -> Frame<'_> {
+    Frame {
+        schema: SchemaId::Number(1),
+        header_rest: None,
+        payload,
+    }
+}
+
+/// Decoded data is JSON that others can parse.
+fn decode(schema: &Schema, frame: &Frame<'_>) {
+    if let Ok(decoded) = schema.decode(frame) {
         serde_json::from_str::<serde_json::Value>(decoded.json.get()).expect("readable by others");
     }
 }
