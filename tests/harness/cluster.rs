@@ -119,8 +119,19 @@ impl Cluster {
     }
 
     fn start_by<'s>(count: usize, flags: ClusterFlags, extra: &[&str], by: &dyn Fn(usize) -> Option<&'s str>) -> Self {
+        let mut cluster = Self::stopped((0..count).map(|_| free_port()).collect(), flags, extra);
+        for (number, node) in cluster.nodes.iter_mut().enumerate() {
+            if let Some(script) = by(number) {
+                node.set_script(script);
+            }
+        }
+        cluster.start_all();
+        cluster
+    }
+
+    /// Nodes that have never run, with these ports for each other and with `extra` arguments.
+    pub fn stopped(peers: Vec<u16>, flags: ClusterFlags, extra: &[&str]) -> Self {
         let authority = Authority::new();
-        let peers: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let addresses: Vec<String> = peers.iter().map(|peer| format!("127.0.0.1:{peer}")).collect();
         let members = addresses.join(",");
         let node = |(number, address): (usize, &String)| {
@@ -143,15 +154,53 @@ impl Cluster {
                 arguments.extend(["--cluster-members", &members]);
             }
             arguments.extend(extra);
-            Process::start_unready(by(number), &arguments)
+            Process::stopped(&arguments)
         };
-        let mut nodes: Vec<Process> = addresses.iter().enumerate().map(node).collect();
-        nodes.iter_mut().for_each(Process::until_ready);
+        let nodes = addresses.iter().enumerate().map(node).collect();
         Self {
             nodes,
             peers,
             numbered: matches!(flags, ClusterFlags::IdAndMembers),
             authority,
+        }
+    }
+
+    /// Starts the stopped nodes together, and waits until all are ready.
+    pub fn start_all(&mut self) {
+        self.nodes.iter_mut().for_each(Process::begin);
+        self.nodes.iter_mut().for_each(Process::until_ready);
+    }
+
+    /// Like [`Self::form_with_arguments`], with another build.
+    pub fn form_with_program(count: usize, program: &Path, arguments: &[&str]) -> Self {
+        let peers = (0..count).map(|_| free_port()).collect();
+        let mut cluster = Self::stopped(peers, ClusterFlags::IdAndMembers, arguments);
+        cluster.nodes.iter_mut().for_each(|node| node.set_program(program));
+        cluster.start_all();
+        Self::declare_members(cluster)
+    }
+
+    /// Restarts one member after the other with `program`, as docs/operate/upgrade.md says. Calls `after_each` with
+    /// the restarted member, once all members are in sync again.
+    pub fn roll_to(&mut self, program: &Path, mut after_each: impl FnMut(&Process)) {
+        self.until_in_sync();
+        for number in 0..self.nodes.len() {
+            let node = &mut self.nodes[number];
+            assert!(node.terminate().success(), "member {number} stops cleanly");
+            node.set_program(program);
+            node.restart();
+            self.until_in_sync();
+            after_each(&self.nodes[number]);
+        }
+    }
+
+    /// Waits until each member reports that it is in sync.
+    pub fn until_in_sync(&self) {
+        for node in &self.nodes {
+            eventually("the member is in sync", || match node.get("/ready?in-sync") {
+                Some((200, _)) => Ok(()),
+                other => Err(other),
+            });
         }
     }
 

@@ -62,10 +62,15 @@ impl Process {
 
     /// Like [`Self::start`], with another build.
     pub fn start_program(program: &Path, arguments: &[&str]) -> Self {
-        let mut process = Self::prepare(arguments, &[], None, None);
-        process.program = Some(program.to_owned());
+        let mut process = Self::stopped(arguments);
+        process.set_program(program);
         process.restart();
         process
+    }
+
+    /// A node that has never run. Its data directory does not exist yet.
+    pub fn stopped(arguments: &[&str]) -> Self {
+        Self::prepare(arguments, &[], None, None)
     }
 
     /// Starts a node with TLS. Its certificate is from the test's own authority.
@@ -135,6 +140,11 @@ impl Process {
     /// Adds an environment variable to the next start.
     pub fn add_variable(&mut self, name: &str, value: &str) {
         self.environment.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Sets the build of the next start.
+    pub fn set_program(&mut self, program: &Path) {
+        self.program = Some(program.to_owned());
     }
 
     /// Sets the script of the next start, as for [`Self::start_by`].
@@ -343,6 +353,11 @@ impl Process {
     /// [`Process::try_script`]; `None` if there is no answer.
     pub fn ask(&self, script: &str) -> Option<(u16, String)> {
         self.ask_as(None, TEXT, script)
+    }
+
+    /// Like [`Self::ask`], with a name and a password. The response is JSON.
+    pub fn ask_for_json(&self, user: (&str, &str), script: &str) -> Option<(u16, String)> {
+        self.ask_as(Some(user), JSON, script)
     }
 
     fn ask_as(&self, user: Option<(&str, &str)>, accept: &str, script: &str) -> Option<(u16, String)> {

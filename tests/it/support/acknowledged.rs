@@ -29,6 +29,8 @@ struct Stored {
     times: HashMap<i32, Vec<(u64, Instant)>>,
     /// Why a producer gave up.
     gave_up: Option<String>,
+    /// The settings of all its clients.
+    settings: &'static [(&'static str, &'static str)],
 }
 
 impl ClientContext for Acknowledged {}
@@ -59,6 +61,22 @@ fn number(value: &[u8]) -> u64 {
 }
 
 impl Acknowledged {
+    /// A context whose clients have these settings, such as a user and a password.
+    pub fn with_settings(settings: &'static [(&'static str, &'static str)]) -> Self {
+        let acknowledged = Self::default();
+        acknowledged.stored().settings = settings;
+        acknowledged
+    }
+
+    fn config(&self, bootstrap: &str) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", bootstrap);
+        for (name, value) in self.stored().settings {
+            config.set(*name, *value);
+        }
+        config
+    }
+
     fn stored(&self) -> MutexGuard<'_, Stored> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -96,8 +114,7 @@ impl Acknowledged {
 
     /// An idempotent producer that retries quickly, with a delivery timeout of five minutes.
     pub fn producer(&self, bootstrap: &str) -> BaseProducer<Self> {
-        ClientConfig::new()
-            .set("bootstrap.servers", bootstrap)
+        self.config(bootstrap)
             .set("enable.idempotence", "true")
             .set("linger.ms", "2")
             .set("message.timeout.ms", "300000")
@@ -113,13 +130,13 @@ impl Acknowledged {
     /// Reads a whole topic from `bootstrap`. It must contain every acknowledged record once, in order, at its
     /// acknowledged offset, and no other records.
     pub fn check(&self, bootstrap: &str, topic: &str, partitions: i32) {
-        let acknowledged = &self.lock().places;
-        let consumer: BaseConsumer = ClientConfig::new()
-            .set("bootstrap.servers", bootstrap)
+        let consumer: BaseConsumer = self
+            .config(bootstrap)
             .set("group.id", "check")
             .set("check.crcs", "true")
             .create()
             .expect("a consumer");
+        let acknowledged = &self.lock().places;
         for partition in 0..partitions {
             let (low, high) = watermarks(&consumer, topic, partition);
             assert_eq!(low, 0);

@@ -4,6 +4,7 @@ use harness::wait::{TIMEOUT, until};
 use rdkafka::ClientConfig;
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
+use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -23,6 +24,8 @@ pub struct Ledger {
     furthest: Mutex<HashMap<i32, i64>>,
     /// Errors found so far.
     wrong: Mutex<Vec<String>>,
+    /// The errors that polls and commits have returned. The members go on after them.
+    pub client_errors: Mutex<Vec<KafkaError>>,
 }
 
 impl Ledger {
@@ -147,8 +150,13 @@ impl Member {
         let (stopped, ledger) = (stop.clone(), ledger.clone());
         let thread = std::thread::spawn(move || {
             while !stopped.load(SeqCst) {
-                let Some(Ok(message)) = consumer.poll(Duration::from_millis(50)) else {
-                    continue;
+                let message = match consumer.poll(Duration::from_millis(50)) {
+                    Some(Ok(message)) => message,
+                    Some(Err(error)) => {
+                        ledger.client_errors.lock().unwrap().push(error);
+                        continue;
+                    }
+                    None => continue,
                 };
                 let record = (message.partition(), message.offset());
                 ledger.note(record);
@@ -177,6 +185,7 @@ fn commit(consumer: &BaseConsumer<Events>, message: &BorrowedMessage<'_>, ledger
             let late = format!("{}/{} not committed: {error}", message.partition(), message.offset());
             return ledger.wrong.lock().unwrap().push(late);
         }
+        ledger.client_errors.lock().unwrap().push(error);
         std::thread::sleep(Duration::from_millis(5));
     }
 }
