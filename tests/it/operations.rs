@@ -13,3 +13,4 @@ mod proto_formats;
 mod shell;
 mod store_settings;
 mod version;
+mod upgrade;

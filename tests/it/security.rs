@@ -1,10 +1,10 @@
 //! Users, rights, encryption, and clients that misbehave.
 
 mod abuse;
-mod authorization;
+pub(crate) mod authorization;
 mod proxy;
 mod quotas;
 mod sasl;
-mod tenants;
+pub(crate) mod tenants;
 mod tls;
 mod users;

@@ -17,16 +17,16 @@ use record::{BatchBuilder, NewRecord, filter_batch};
 use serde::de::DeserializeOwned;
 use std::ops::Range;
 
-const PASSWORD: &str = "a long password";
+pub(super) const PASSWORD: &str = "a long password";
 
 /// Sends requests to one member.
-struct Mover {
+pub(super) struct Mover {
     port: u16,
     user: &'static str,
 }
 
 impl Mover {
-    fn at(node: &Process) -> Self {
+    pub(super) fn at(node: &Process) -> Self {
         Self {
             port: node.http,
             user: "root",
@@ -75,7 +75,7 @@ impl Mover {
     }
 
     /// Returns the id of the first topic.
-    fn declare(&self, source: &Source) -> u64 {
+    pub(super) fn declare(&self, source: &Source) -> u64 {
         assert_eq!(self.findings(MoveRequest::Declare, source).blocks, [""; 0]);
         let mut topics = self.status().into_iter();
         topics
@@ -85,11 +85,11 @@ impl Mover {
     }
 
     /// Returns the end of the partition.
-    fn write(&self, topic: u64, offsets: Range<i64>, batches: &[u8]) -> i64 {
+    pub(super) fn write(&self, topic: u64, offsets: Range<i64>, batches: &[u8]) -> i64 {
         self.call::<Vec<i64>>(&write(topic, offsets, batches), batches).0[0]
     }
 
-    fn finish(&self, source: &Source) {
+    pub(super) fn finish(&self, source: &Source) {
         assert_eq!(self.findings(MoveRequest::Finish, source).blocks, [""; 0]);
     }
 }
@@ -108,7 +108,7 @@ fn scope() -> MoveScope {
 }
 
 /// One topic with one partition.
-fn source(name: &str, Range { start, end }: Range<i64>) -> Source {
+pub(super) fn source(name: &str, Range { start, end }: Range<i64>) -> Source {
     Source {
         scope: scope(),
         topics: vec![SourceTopic {
@@ -160,7 +160,7 @@ fn batch_with(offsets: &[i64], timestamp: i64, value: &[u8]) -> Vec<u8> {
     filtered.expect("valid records").expect("some records").to_vec()
 }
 
-fn batch_at(offsets: &[i64]) -> Vec<u8> {
+pub(super) fn batch_at(offsets: &[i64]) -> Vec<u8> {
     batch_with(offsets, 1_700_000_000_000, b"moved")
 }
 

@@ -1,7 +1,7 @@
 //! Authorization on the Kafka port: every supported request kind, sent by every kind of user.
 
 mod acls;
-pub(super) mod calls;
+pub(crate) mod calls;
 mod changes;
 mod matrix;
 mod sight;

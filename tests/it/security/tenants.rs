@@ -8,7 +8,7 @@ mod offsets;
 mod passwords;
 mod quotas;
 mod rights;
-mod share_worker;
+pub(crate) mod share_worker;
 mod shares;
 mod tools;
 

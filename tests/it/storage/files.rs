@@ -1,8 +1,7 @@
-//! The files of a node: bytes written, space given back, and folders of this format and of an older one.
+//! The files of a node: bytes written, and space given back.
 
 use crate::support::requests::{fetch_from, produce};
 use bytes::Bytes;
-use harness::paths;
 use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
@@ -10,13 +9,10 @@ use kafka_protocol::records::RecordBatchDecoder;
 use record::{BatchBuilder, NewRecord};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::SystemTime;
 
 const LARGE: usize = 900_000;
 
-/// The value at an offset, as in `tests/data/folders/make`.
+/// The value at an offset.
 fn value(offset: i64) -> Vec<u8> {
     vec![offset as u8; if offset % 2 == 1 { LARGE } else { 10 }]
 }
@@ -81,65 +77,4 @@ fn large_batches_are_stored_once_and_their_space_returns() {
     node.kill();
     node.restart();
     assert_eq!(offsets(&node, "shop.orders.kept", 80), Vec::from_iter(0..80));
-}
-
-/// A stopped node whose folder is an archive of `tests/data/folders`.
-fn with_folder(name: &str) -> Process {
-    let mut node = Process::start(&[]);
-    node.wipe();
-    std::fs::create_dir(node.data()).expect("a folder");
-    let archive = paths::root().join(format!("tests/data/folders/{name}.tar.gz"));
-    let unpacked = Command::new("tar")
-        .arg("-xzf")
-        .arg(archive)
-        .current_dir(node.data())
-        .status();
-    assert!(unpacked.expect("tar").success());
-    node
-}
-
-/// Fails if a file format changes while the folder's format number stays: see "File formats" in CONTRIBUTING.md.
-#[test]
-fn a_folder_of_the_current_format_opens_with_all_its_records() {
-    let mut node = with_folder("current");
-    for end in [44, 45, 46] {
-        node.restart();
-        assert_eq!(offsets(&node, "shop.orders.plain", end), Vec::from_iter(0..end));
-        let left = offsets(&node, "shop.orders.table", 44);
-        assert!(left.len() < 22 && left.ends_with(&Vec::from_iter(37..44)), "{left:?}");
-        append(&mut Wire::connect(node.kafka), "shop.orders.plain", end);
-        node.terminate();
-    }
-}
-
-/// Modification time and content of `path` and of everything below it. A folder has no content.
-fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
-    let modified = path.metadata().and_then(|file| file.modified()).expect("a time");
-    let (mut all, mut content) = (BTreeMap::new(), Vec::new());
-    if path.is_dir() {
-        for entry in path.read_dir().expect("a folder") {
-            all.extend(tree(&entry.expect("an entry").path()));
-        }
-    } else {
-        content = std::fs::read(path).expect("a file");
-    }
-    all.insert(path.to_owned(), (modified, content));
-    all
-}
-
-#[test]
-fn an_older_folder_is_refused_and_left_untouched() {
-    // Its node was killed, so opening it would repair the metadata store and replay the log.
-    let mut node = with_folder("older");
-    std::fs::remove_file(node.data().join("lock")).expect("a lock file");
-    let before = tree(&node.data());
-    node.begin();
-    assert!(!node.ended().success());
-    let log = node.log();
-    assert!(log.contains("an older build") && log.contains("empty folder"), "{log}");
-    let after = tree(&node.data());
-    assert_eq!(Vec::from_iter(after.keys()), Vec::from_iter(before.keys()));
-    for (path, file) in &before {
-        assert!(after[path] == *file, "{} was changed", path.display());
-    }
 }

@@ -1,0 +1,112 @@
+//! This build opens the data directories and restores the backup of each release, and responds as that release did.
+//!
+//! If one of these tests fails, users would lose data in an upgrade. Fix the build, and leave the fixtures as they are.
+
+use super::{bucket_url, checksum, define_root, file_checksums, transcript};
+use harness::cluster::{Cluster, ClusterFlags};
+use harness::daemon::free_port;
+use harness::paths;
+use harness::process::Process;
+use harness::program::piped;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Each release, with the checksum of its fixtures. A release adds a line, and no line ever changes.
+const RELEASES: &[(&str, u64)] = &[("0.1.0", 0)];
+
+/// Committed offsets must not expire, however old the fixtures are.
+pub const KEEP_OFFSETS: &str = "--offsets-retention-minutes=0";
+
+/// Records or verifies the transcript in a file.
+pub type Reader<'r> = &'r dyn Fn(&Process, &Path);
+
+pub fn directory() -> PathBuf {
+    paths::root().join("tests/data/releases")
+}
+
+fn releases() -> impl Iterator<Item = PathBuf> {
+    RELEASES.iter().map(|(version, _)| directory().join(version))
+}
+
+/// One checksum over all files of a release.
+pub fn release_checksum(release: &Path) -> u64 {
+    checksum(&Vec::from_iter(
+        file_checksums(release).into_values().flat_map(u64::to_le_bytes),
+    ))
+}
+
+fn unpack(release: &Path, name: &str, to: &Path) {
+    std::fs::create_dir_all(to).expect("a directory");
+    let archive = release.join(format!("{name}.tar.gz"));
+    piped(Command::new("tar").arg("-xmzf").arg(archive).current_dir(to), &[]);
+}
+
+/// Starts a single node on its data directory and its bucket.
+pub fn open_node(release: &Path, read: Reader<'_>) {
+    let bucket = tempfile::tempdir().expect("a temporary directory");
+    unpack(release, "bucket", bucket.path());
+    let mut node = Process::stopped(&[KEEP_OFFSETS, "--bucket", &bucket_url(bucket.path())]);
+    unpack(release, "node", &node.data());
+    node.restart();
+    read(&node, &release.join("node.txt"));
+    // The directory now has files of both builds.
+    assert!(node.terminate().success());
+    piped(Command::new(paths::broker()).arg("check").arg(node.data()), &[]);
+}
+
+/// Starts an empty node with the bucket. The transcript restores it.
+pub fn open_bucket(release: &Path, read: Reader<'_>) {
+    let bucket = tempfile::tempdir().expect("a temporary directory");
+    unpack(release, "bucket", bucket.path());
+    let node = Process::start(&[KEEP_OFFSETS, "--bucket", &bucket_url(bucket.path())]);
+    define_root(&node);
+    read(&node, &release.join("bucket.txt"));
+}
+
+/// Starts three members on their data directories, with new addresses and certificates.
+pub fn open_cluster(release: &Path, read: Reader<'_>) {
+    let peers = (0..3).map(|_| free_port()).collect();
+    let mut cluster = Cluster::stopped(peers, ClusterFlags::Members, &[KEEP_OFFSETS]);
+    for (number, node) in cluster.nodes.iter().enumerate() {
+        unpack(release, &format!("member-{number}"), &node.data());
+    }
+    cluster.start_all();
+    read(&cluster.nodes[0], &release.join("cluster.txt"));
+    cluster.until_in_sync();
+    // A member that finds its directory damaged would recover from the others, under a new node id.
+    for (number, node) in cluster.nodes.iter().enumerate() {
+        let info = transcript::run(node, "INFO FOR STORE");
+        assert_eq!(info["value"]["node"], harness::cluster::node_id(number));
+    }
+}
+
+#[test]
+fn the_data_directory_of_each_release_opens_with_all_its_state() {
+    releases().for_each(|release| open_node(&release, &transcript::verify));
+}
+
+#[test]
+fn the_backup_of_each_release_is_restored_with_all_its_state() {
+    releases().for_each(|release| open_bucket(&release, &transcript::verify));
+}
+
+#[test]
+fn the_members_of_each_release_continue_their_store() {
+    releases().for_each(|release| open_cluster(&release, &transcript::verify));
+}
+
+#[test]
+fn fixtures_are_never_renewed() {
+    for (version, pinned) in RELEASES {
+        let found = release_checksum(&directory().join(version));
+        assert_eq!(
+            found, *pinned,
+            "the fixtures of {version} have changed: restore them from git"
+        );
+    }
+    for entry in directory().read_dir().expect("a directory") {
+        let path = entry.expect("an entry").path();
+        let is_tested = releases().any(|release| release == path);
+        assert!(is_tested || path.is_file(), "add {} to RELEASES", path.display());
+    }
+}

@@ -1,0 +1,219 @@
+//! A rolling upgrade and its rollback under load. `tests/upgrade/run` names the second build in one of two variables:
+//!
+//! * `TESSARIDB_OLD_PROGRAM` is an earlier build, from which the members change to the build under test;
+//! * `TESSARIDB_EXAMPLE_PROGRAM` is a build with `tests/upgrade/example.patch`, to which they change.
+//!
+//! Without them, both builds are the same, and this is a test of rolling restarts.
+
+use super::transcript::run;
+use super::{PASSWORD, bucket_url, define_root, file_checksums};
+use crate::support::acknowledged::Acknowledged;
+use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member};
+use crate::support::load::{Load, Stream};
+use harness::cluster::{Cluster, alone};
+use harness::paths;
+use harness::process::Process;
+use harness::program::piped;
+use harness::wait::until;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+const STREAM: Stream = Stream {
+    topic: "shop.orders.events",
+    partitions: 4,
+    pace: Duration::from_millis(200),
+};
+const CREDENTIALS: &[(&str, &str)] = &[
+    ("security.protocol", "SASL_PLAINTEXT"),
+    ("sasl.mechanism", "PLAIN"),
+    ("sasl.username", "app"),
+    ("sasl.password", PASSWORD),
+];
+
+/// Idempotent producers, and a consumer group of each protocol that commits every record.
+struct Clients {
+    acknowledged: Acknowledged,
+    load: Load,
+    groups: [(Arc<Ledger>, Member); 2],
+}
+
+impl Clients {
+    fn start(cluster: &Cluster) -> Self {
+        let bootstrap = Vec::from_iter(cluster.nodes.iter().map(Process::bootstrap)).join(",");
+        let acknowledged = Acknowledged::with_settings(CREDENTIALS);
+        let load = Load::start(&acknowledged, &bootstrap, STREAM);
+        let groups = [("group.protocol", "classic"), CONSUMER_PROTOCOL].map(|protocol| {
+            let ledger = Ledger::new(&bootstrap, STREAM.topic);
+            let settings = [CREDENTIALS, &[protocol, ("group.id", protocol.1)]].concat();
+            let member = Member::start(&ledger, 0, &settings);
+            (ledger, member)
+        });
+        Self {
+            acknowledged,
+            load,
+            groups,
+        }
+    }
+
+    /// Waits until each partition has new records, and the groups have caught up.
+    fn until_progress(&self) {
+        for partition in 0..STREAM.partitions {
+            let next = self.load.next(partition);
+            until("records are stored", || {
+                self.acknowledged.first_from(partition as i32, next).is_some()
+            });
+        }
+        let count = self.acknowledged.count() as usize;
+        self.groups.iter().for_each(|(ledger, _)| ledger.wait(count));
+    }
+
+    /// Stops the clients. None may have seen an error, and each group must have read each record once.
+    fn finish(self) -> Acknowledged {
+        let sent = self.load.finish();
+        assert_eq!(self.acknowledged.count(), sent);
+        for (ledger, member) in self.groups {
+            ledger.wait(sent as usize);
+            member.stop();
+            ledger.check();
+            let mut errors = ledger.client_errors.lock().unwrap().clone();
+            errors.retain(|error| !is_reconnect(error));
+            assert_eq!(errors, []);
+        }
+        eprintln!("{sent} records were written and read");
+        self.acknowledged
+    }
+}
+
+/// librdkafka reports each closed connection to the application, and reconnects by itself.
+fn is_reconnect(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure};
+    matches!(
+        error,
+        KafkaError::MessageConsumption(BrokerTransportFailure | AllBrokersDown)
+    )
+}
+
+fn store_version(node: &Process) -> Value {
+    run(node, "INFO FOR NODE")["value"]["store_version"].take()
+}
+
+/// Declares a database, and returns the field that the example adds to it.
+fn creation_time(node: &Process, database: &str) -> Value {
+    run(
+        node,
+        &format!("USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS {database}"),
+    );
+    run(node, &format!("USE shop.{database}; INFO FOR DATABASE"))["value"]["created_ms"].take()
+}
+
+/// Restores a whole store on a new node.
+fn restore(program: &Path, bucket: &Path) -> Process {
+    let node = Process::start_program(program, &["--bucket", &bucket_url(bucket)]);
+    define_root(&node);
+    run(&node, "RESTORE STORE");
+    run(&node, "INFO FOR BACKUP | until \"state\":\"done\"");
+    node
+}
+
+/// The build `program` restores all that the store has acknowledged so far, with the user that reads it.
+fn assert_restores(program: &Path, store: &Process, bucket: &Path) {
+    let read = |node: &Process, partition: usize| {
+        let script = format!("as app READ FROM {} PARTITION {partition} LIMIT 100000", STREAM.topic);
+        run(node, &script)["records"].as_array().expect("records").clone()
+    };
+    let saved = Vec::from_iter((0..STREAM.partitions).map(|partition| read(store, partition)));
+    run(store, "BACKUP STORE");
+    let restored = restore(program, bucket);
+    for (partition, saved) in saved.iter().enumerate() {
+        assert!(
+            !saved.is_empty() && read(&restored, partition).starts_with(saved),
+            "partition {partition}"
+        );
+    }
+}
+
+fn assert_refuses_directory(program: &Path, node: &mut Process) {
+    let (files, log_bytes) = (file_checksums(&node.data()), node.log().len());
+    node.set_program(program);
+    node.begin();
+    assert!(!node.ended().success());
+    assert!(node.log()[log_bytes..].contains("newer"));
+    assert_eq!(file_checksums(&node.data()), files);
+}
+
+#[test]
+#[ignore = "slow"]
+fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
+    let _alone = alone();
+    let [old, example] =
+        ["TESSARIDB_OLD_PROGRAM", "TESSARIDB_EXAMPLE_PROGRAM"].map(|name| std::env::var_os(name).map(PathBuf::from));
+    let [old, new] = [&old, &example].map(|program| program.as_deref().unwrap_or_else(|| paths::broker()));
+    let bucket = tempfile::tempdir().expect("a temporary directory");
+    let mut cluster = Cluster::form_with_program(3, old, &["--bucket", &bucket_url(bucket.path())]);
+    cluster.define_topic("events", STREAM.partitions);
+    let first = &cluster.nodes[0];
+    define_root(first);
+    run(
+        first,
+        &format!("DEFINE USER IF NOT EXISTS app ON shop.orders ROLE editor PASSWORD '{PASSWORD}'"),
+    );
+    run(first, "ALTER STORE BACKUP EVERY 1s; ALTER STORE HOLD VERSION");
+    let old_version = store_version(first);
+    let clients = Clients::start(&cluster);
+    clients.until_progress();
+
+    let mut restarts = 0;
+    for (step, program) in [("upgrade", new), ("rollback", old), ("second upgrade", new)] {
+        eprintln!("{step} to {}", program.display());
+        assert_restores(program, &cluster.nodes[0], bucket.path());
+        cluster.roll_to(program, |member| {
+            restarts += 1;
+            let created = creation_time(member, &format!("held_{restarts}"));
+            clients.until_progress();
+            run(member, "BACKUP STORE");
+            assert_eq!(store_version(member), old_version);
+            assert!(
+                example.is_none() || created.is_null(),
+                "the new field must wait for the store version"
+            );
+        });
+    }
+
+    // A new store has the highest version that its build supports.
+    let new_version = {
+        let node = Process::start_program(new, &[]);
+        define_root(&node);
+        store_version(&node)
+    };
+    eprintln!("store version {old_version} becomes {new_version}");
+    run(&cluster.nodes[0], "ALTER STORE RELEASE VERSION");
+    until("the store version rises", || {
+        cluster.nodes.iter().all(|node| store_version(node) == new_version)
+    });
+    let created = creation_time(&cluster.nodes[0], "released");
+    if example.is_some() {
+        assert_ne!(new_version, old_version);
+        assert!(created.is_number(), "the new field is in use");
+    }
+
+    let last = &mut cluster.nodes[2];
+    assert!(last.terminate().success());
+    if new_version != old_version {
+        assert_refuses_directory(old, last);
+    }
+    piped(Command::new(new).arg("check").arg(last.data()), &[]);
+    last.set_program(new);
+    last.restart();
+    clients.until_progress();
+
+    let acknowledged = clients.finish();
+    run(last, "BACKUP STORE; CHECK BACKUP");
+    for node in [&*last, &restore(new, bucket.path())] {
+        acknowledged.check(&node.bootstrap(), STREAM.topic, STREAM.partitions as i32);
+        assert_eq!(creation_time(node, "released"), created);
+    }
+}
