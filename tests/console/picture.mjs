@@ -23,10 +23,10 @@ const inRepository = (path) => fileURLToPath(new URL(`../../${path}`, import.met
 // The charts show only what the open page has seen.
 const [SETTLE_SECONDS, WATCH_SECONDS] = [15, 70];
 const TOPICS = `
-  DEFINE TOPIC shop.orders.orders PARTITIONS 6 BY customer;
-  DEFINE TOPIC shop.orders.shipments PARTITIONS 3 BY customer;
-  USE NAMESPACE shop; DEFINE DATABASE web;
-  DEFINE TOPIC shop.web.clicks PARTITIONS 12 BY customer RETAIN 7d;`;
+  DEFINE TOPIC orders PARTITIONS 6 BY customer;
+  DEFINE TOPIC shipments PARTITIONS 3 BY customer;
+  DEFINE TOPIC carts PARTITIONS 6 BY customer COMPACT;
+  DEFINE TOPIC clicks PARTITIONS 12 BY customer RETAIN 7d;`;
 
 const folder = mkdtempSync(join(tmpdir(), "console-picture-"));
 const cluster = spawn(inRepository("deploy/local-cluster"), [folder, "--free-ports", "--binary", binary],

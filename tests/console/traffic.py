@@ -11,12 +11,13 @@ from confluent_kafka import Consumer, Producer
 settings = {"bootstrap.servers": sys.argv[1]}
 TICK = 0.05
 # Records each second.
-RATES = {"shop.web.clicks": 1500, "shop.orders.orders": 200, "shop.orders.payments": 200, "shop.orders.shipments": 60}
+RATES = {"clicks": 1500, "carts": 300, "orders": 200, "payments": 200, "shipments": 60}
 # The topic of each group, and how many records it can handle each second. billing is too slow, and falls behind.
 GROUPS = {
-    "billing": ("shop.orders.payments", 120),
-    "search-index": ("shop.orders.orders", 1000),
-    "analytics": ("shop.web.clicks", 5000),
+    "billing": ("payments", 120),
+    "search-index": ("orders", 1000),
+    "tracking": ("shipments", 500),
+    "analytics": ("clicks", 5000),
 }
 
 producer = Producer({**settings, "partitioner": "murmur2_random"})
