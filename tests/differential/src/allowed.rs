@@ -160,9 +160,9 @@ const NOT_SERVED: &str = "\
 |---|---|
 | AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit, DescribeTransactions, ListTransactions, DescribeProducers | idempotent producers |
 | AlterUserScramCredentials; CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken | `DEFINE USER` |
-| AlterPartitionReassignments, AlterReplicaLogDirs | the store places its copies |
+| AlterPartitionReassignments, AlterReplicaLogDirs | the store places its replicas |
 | AddRaftVoter, RemoveRaftVoter, UnregisterBroker | `DEFINE REPLICA` and `DROP REPLICA` |
-| UpdateFeatures | the store version rises by itself |
+| UpdateFeatures | the [store version](../operate/upgrade.md) is raised automatically |
 | DescribeTopicPartitions | clients fall back to Metadata |
 | ListConfigResources, GetTelemetrySubscriptions, PushTelemetry | |
 | all requests of streams groups | consumer groups |
@@ -175,20 +175,20 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
     writeln!(
         text,
         "# Differences from Apache Kafka\n\n\
-         Unchanged Kafka clients work with tessaridb. This page lists the requests that are not served, and the answers that differ from Apache Kafka 4.4.0.\n\n\
+         Unmodified Kafka clients work with tessaridb. This page lists the requests that are not served, and the responses that differ from Apache Kafka 4.4.0.\n\n\
          | feature of Kafka | here |\n\
          |---|---|\n\
          | produce, fetch, idempotent producers, consumer groups of both protocols, admin clients | yes |\n\
          | SASL | PLAIN |\n\
          | transactions, streams groups | no |\n\
-         | topics that are created by their first use | with `--kafka-auto-create` |\n\
+         | automatic topic creation | with `--kafka-auto-create` |\n\
          | topic names with dots | with `--kafka-plain-names` |\n\
          | [log compaction](../use/compaction.md) | yes |\n\n\
          {NOT_SERVED}\n\
          The differences below were found with {exchanges} requests in {scenarios} scenarios. They cover the served requests in each version, with good,\n\
-         unusual and broken bodies. Both servers get the same bytes, and their answers are compared field by field. Not compared are\n\
+         unusual and broken bodies. Both servers get the same bytes, and their responses are compared field by field, except for\n\
          generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\
-         The scenarios about names, lists, creation and settings run a second time with the two flags.\n\n\
+         The scenarios about names, lists, creation and settings run a second time with plain names and auto-creation.\n\n\
          This page is generated from `tests/differential/differences.json`: `cargo run -p differential -- document`."
     )?;
     let headings = [
