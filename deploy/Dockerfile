@@ -18,7 +18,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     install -s target/release/tessaridb target/release/tessaridb-connect /usr/local/bin/
 
 FROM ${DEBIAN}
-# Volumes take the owner of the folder they are mounted over.
+# Volumes take the owner of the directory they are mounted over.
 RUN groupadd --system --gid 10001 tessaridb && \
     useradd --system --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/tessaridb tessaridb && \
     install -d -m 0700 -o tessaridb -g tessaridb /var/lib/tessaridb /etc/tessaridb/pki /etc/tessaridb/authority
@@ -29,7 +29,7 @@ USER 10001:10001
 VOLUME /var/lib/tessaridb
 # TessariQL over HTTP, Kafka clients, the other members.
 EXPOSE 9080 9092 9180
-# SIGTERM, as docker sends it, hands over what the node leads; give it time: docker stop --time 60.
+# SIGTERM, as docker sends it, makes the node transfer its leaderships. Give it time: docker stop --time 60.
 STOPSIGNAL SIGTERM
 # Under TLS: tessaridb ready --in-sync localhost:9080 --tls-authority FILE.
 HEALTHCHECK --interval=5s --timeout=6s --start-period=60s --retries=3 CMD ["tessaridb", "ready", "--in-sync", "127.0.0.1:9080"]

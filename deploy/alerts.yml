@@ -8,7 +8,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus."
+          summary: "{{ $labels.instance }} does not respond to Prometheus."
           description: Look at its process and its log, then start it again.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
@@ -26,7 +26,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} reaches no majority, so it can't store anything."
+          summary: "{{ $labels.instance }} can't reach a majority (quorum), so it can't store anything."
           description: Ask /ready on this member for the missing members. Start them, or repair the network between them.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
@@ -45,7 +45,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} members are unreachable for the others."
-          description: Find them with INFO FOR NODE. If they run, check the network and the certificates between members.
+          description: Find them with INFO FOR NODE. If they are up, check the network and the members' certificates.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbLinkBroken
@@ -81,7 +81,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} for {{ $labels.for }} expires within 14 days."
-          description: Replace its files. The node reads them again by itself.
+          description: Replace its files. The node reloads them automatically.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
   - name: tessaridb-disk
@@ -101,7 +101,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged segments that it could not repair."
-          description: Its log names the files and the reason. Check its disk, and that the other copies are up.
+          description: Its log names the files and the reason. Check its disk, and that the other replicas are up.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDamagedFolder
@@ -109,8 +109,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} can't trust its write-ahead log or its checkpoint."
-          description: INFO FOR HEALTH says why. Do not stop a node that has the last copy.
+          summary: "{{ $labels.instance }} has a damaged write-ahead log or checkpoint in its data directory."
+          description: INFO FOR HEALTH says why. Do not stop a node that has the last replica.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDiskHangs
@@ -163,7 +163,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The group {{ $labels.group }} falls further and further behind in {{ $labels.topic }}."
+          summary: "The consumer lag of group {{ $labels.group }} keeps growing in {{ $labels.topic }}."
           description: Look at its consumers. INFO FOR GROUP shows its members and the lag of each partition.
           runbook: docs/operate/operations.md#find-out-why-a-consumer-is-slow
 
@@ -173,7 +173,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The group {{ $labels.group }} can't write the dead letters of {{ $labels.topic }}."
-          description: The log of the partition's leader says why. Create their topic, or restore the rights to it.
+          description: The partition leader's log says why. Create the dead-letter topic, or fix its permissions.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbBackupLate
@@ -181,8 +181,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The newest point of the backup is {{ $value | humanizeDuration }} old."
-          description: INFO FOR BACKUP says why. Check the bucket and its keys.
+          summary: "The newest restore point of the backup is {{ $value | humanizeDuration }} old."
+          description: INFO FOR BACKUP says why. Check the bucket and its credentials.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbProduceSlow
@@ -213,6 +213,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} turns down {{ $value | humanize }} sign-ins a second ({{ $labels.outcome }})."
-          description: Find the client in the audit log. It has an old password, or someone guesses passwords.
+          summary: "{{ $labels.instance }} rejects {{ $value | humanize }} authentications/s ({{ $labels.outcome }})."
+          description: Find the client in the audit log. It has an old password, or someone is guessing passwords.
           runbook: docs/operate/operations.md#respond-to-an-alert

@@ -31,7 +31,7 @@ x-member: &member
     - --kafka-plain-names
     - --kafka-auto-create
   restart: unless-stopped
-  # SIGTERM hands over what the member leads first.
+  # SIGTERM makes the member transfer its leaderships first.
   stop_grace_period: 60s
   depends_on:
     certificates:
@@ -40,7 +40,7 @@ x-member: &member
     nofile: 65536
 
 services:
-  # The authority's key stays in a volume that no member sees.
+  # The CA's private key stays in a volume that no member sees.
   certificates:
     <<: [*image, *confined]
     build:
@@ -112,7 +112,7 @@ services:
     ulimits:
       nofile: 20000
     # Before the store is formed, each member is a store of its own, and one that a client declared something in would
-    # not be taken in any more.
+    # no longer be able to join.
     depends_on:
       form:
         condition: service_completed_successfully

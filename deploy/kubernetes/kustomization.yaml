@@ -1,6 +1,6 @@
 # Three members of one store. ../kubernetes-secure adds TLS for clients, and users.
 #
-# 1. Create certificates for the connections between members, with an authority for this store only:
+# 1. Create certificates for the connections between members, with a certificate authority (CA) for this store only:
 #
 #   tessaridb certs pki --node tessaridb-0.tessaridb-peers tessaridb-1.tessaridb-peers tessaridb-2.tessaridb-peers
 #   mv pki/ca.key SOMEWHERE-SAFE

@@ -54,7 +54,7 @@ spec:
       containers:
         - name: tessaridb
           image: tessaridb
-          # Without --node-id: a member that lost its volume needs a new id. The others fill it again.
+          # Without --node-id: a member that lost its volume needs a new id. It then replicates the data again.
           args:
             - /var/lib/tessaridb/data
             - --serve=0.0.0.0:9080
@@ -101,7 +101,7 @@ spec:
               containerPort: 9094
             - name: peers
               containerPort: 9180
-          # A new member opens its ports only when the others have taken it in.
+          # A new member opens its ports only when the others have let it join.
           startupProbe:
             httpGet: { path: /health, port: http }
             periodSeconds: 5
@@ -111,7 +111,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Rolling updates and evictions wait for this probe, so it passes only once the member's copies are complete.
+          # Rolling updates and evictions wait for this probe, so it passes only once all its replicas are complete.
           readinessProbe:
             httpGet: { path: "/ready?in-sync", port: http }
             periodSeconds: 2
@@ -123,7 +123,7 @@ spec:
               exec:
                 command: ["sleep", "5"]
           resources:
-            # Requests and answers take up to --max-inflight-bytes (256 MiB) each. The rest is for the page cache.
+            # Requests and responses take up to --max-inflight-bytes (256 MiB) each. The rest is for the page cache.
             requests: { cpu: "1", memory: 1Gi }
             limits: { memory: 2Gi }
           securityContext:

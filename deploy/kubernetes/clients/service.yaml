@@ -1,4 +1,4 @@
-# Where clients begin. Kafka clients then get each member's own address (tessaridb-N.tessaridb-peers.NAMESPACE.svc),
+# Bootstrap address. Kafka clients then get each member's own address (tessaridb-N.tessaridb-peers.NAMESPACE.svc),
 # which reaches them within the cluster. outside.yaml is for all other clients.
 apiVersion: v1
 kind: Service
@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: tessaridb
 spec:
-  # A token of POST /session is known to the member that gave it.
+  # A token of POST /session is valid only on the member that issued it.
   sessionAffinity: ClientIP
   selector:
     app.kubernetes.io/name: tessaridb

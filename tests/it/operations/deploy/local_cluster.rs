@@ -115,7 +115,7 @@ fn a_local_cluster_serves_clients_outlives_a_kill_and_goes_on_where_it_was_stopp
         assert!(!signal(cluster.pid(member), 0), "{member} still runs");
     }
     let (stopped, error) = stop(&folder);
-    assert!(!stopped && error.contains("nothing runs"), "{error}");
+    assert!(!stopped && error.contains("nothing is running"), "{error}");
 
     let mut again = LocalCluster::start(&folder);
     let printed = again.paste("To see the members");
@@ -166,5 +166,5 @@ fn a_folder_whose_members_run_is_left_alone() {
         .expect("it runs");
     assert!(!out.status.success());
     let error = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert!(error.contains("run already"), "{error}");
+    assert!(error.contains("are already running"), "{error}");
 }
