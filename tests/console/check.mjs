@@ -393,7 +393,7 @@ async function closedStore(browser, url, [owner, password], open) {
     await page.getByRole("button", { name: "Declare the owner" }).click();
     await page.getByLabel("Name").fill(owner);
     await page.getByLabel("Password").fill(password);
-    await page.getByRole("button", { name: "Close the store" }).click();
+    await page.getByRole("button", { name: "Require authentication" }).click();
     await row(page, owner).waitFor();
     await signOut();
   }

@@ -129,7 +129,7 @@ export class Mock {
   info(what, caller) {
     const all = { STORE: () => ({ namespaces: ["ops", "shop"], node: node(0), version: "0.1.0" }),
       NODE: () => {
-        if (caller?.on) throw new Refusal(403, "forbidden", `this lies outside what ${caller.name} may reach`);
+        if (caller?.on) throw new Refusal(403, "forbidden", `this is outside the scope of user ${caller.name}`);
         return { broker: 1, members: this.members(), node: node(0), version: "0.1.0" };
       },
       TOPICS: () => this.topics.map((one) => {
@@ -146,10 +146,10 @@ export class Mock {
       USERS: () => this.users.map(({ password, ...one }) => one),
       HEALTH: () => {
         const problems = [...this.away].map((name) =>
-          ({ severity: "critical", subject: `member ${name}`, what: `${name} does not answer for 12 s.`,
+          ({ severity: "critical", subject: `member ${name}`, what: `${name} does not respond for 12 s.`,
             advice: "Read the end of its log, then start it. Do not stop another member meanwhile." }));
         if (this.away.size) problems.push({ severity: "warning", subject: "partitions",
-          what: "94 partitions lack a copy.", advice: "They are complete again once all members are back." });
+          what: "94 partitions lack a replica.", advice: "They are complete again once all members are back." });
         problems.push({ severity: "warning", subject: "group billing",
           what: "It has not read 18,400 messages, the oldest for 47 minutes.",
           advice: "See whether its consumers fail, or start more of them." });
@@ -340,7 +340,7 @@ export class Mock {
     const user = scheme === "Bearer" ? this.sessions.get(rest)
       : this.users.find((one) => one.name === name && one.password === password);
     if (!user) throw new Refusal(401, "unauthenticated",
-      scheme === "Basic" ? "the name or the password is wrong" : "sign in first");
+      scheme === "Basic" ? "authentication failed: wrong user name or password" : "authentication required");
     return user;
   }
 

@@ -6,7 +6,7 @@ import { bytesOrString, name, string, topicName } from "./tessariql.js";
 export class Refusal extends Error {
   constructor(status, { error, code }) {
     const at = /^([^]*) \(at (\d+)\.\.(\d+)\)$/.exec(error ?? "");
-    super(at ? at[1] : error ?? `the answer had the status ${status}`);
+    super(at ? at[1] : error ?? `the response had the status ${status}`);
     this.status = status;
     this.code = code;
     this.span = at && [Number(at[2]), Number(at[3])];
@@ -58,7 +58,7 @@ async function request(path, method, authorization, body, signal) {
     });
     text = await response.text();
   } catch (error) {
-    throw new Error("This member does not answer", { cause: error });
+    throw new Error("This member does not respond", { cause: error });
   }
   try {
     answer = JSON.parse(text, exactly);

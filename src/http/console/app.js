@@ -76,7 +76,7 @@ function attention() {
 
 function userMenu() {
   if (!api.session.user) return h("a", { class: "open-store", href: "#/users",
-    title: "Everybody who reaches this store may do everything" }, "open store");
+    title: "Authentication is off: anyone who can connect has all permissions" }, "open store");
   return h("details", { class: "menu" }, h("summary", null, api.session.user),
     h("div", null, h("p", null, me.user && rightsInWords(me.user)),
       button("Change password", () => changePassword(me.user)), button("Sign out", leave)));
@@ -110,16 +110,16 @@ function draw() {
     late && h("p", { class: "banner", role: "alert" }, trouble(late)),
     h("main", { id: "main", "data-view": first }, content()),
     h("div", { id: "toasts", role: "status", popover: "manual" }),
-    h("footer", { class: "foot" }, state.version && `tessaridb ${state.version}`, button("Keys", keyHelp),
+    h("footer", { class: "foot" }, state.version && `tessaridb ${state.version}`, button("Shortcuts", keyHelp),
       h("kbd", null, "?")));
 }
 
 function content() {
   if (state.problem) return empty("This member is not ready", h("p", null, state.problem),
-    h("p", { class: "dim" }, "The page tries again by itself."));
+    h("p", { class: "dim" }, "The page retries automatically."));
   if (!view.failure) return body?.();
   const refused = view.failure.status === 403;
-  return empty(refused ? "You may not see this" : "This cannot be shown", h("p", null, view.failure.message),
+  return empty(refused ? "Permission denied" : "This cannot be shown", h("p", null, view.failure.message),
     refused && me.user && h("p", { class: "dim" }, `You are signed in as ${me.user.name}. ${rightsInWords(me.user)}`),
     h("p", null, h("a", { href: address(view.path.slice(0, 1)) },
       `Back to ${TITLES[view.path[0]] ?? "the overview"}`)));
@@ -130,7 +130,7 @@ function trouble(error) {
   const others = (api.last.node?.members ?? []).map((one) => one.http_at ?? one.clients_at)
     .filter((at) => /^[\w.:[\]-]+$/.test(at ?? "") && at !== location.host);
   return [
-    status("warning", `${error.message}. What you see may be old. Trying again.`),
+    status("warning", `${error.message}. What you see may be out of date. Trying again.`),
     !error.status && others.length > 0 && h("span", null, " Or go to ", others.map((at, number) =>
       [number > 0 && ", ", h("a", { href: `${location.protocol}//${at}/${location.hash}` }, at)])),
   ];

@@ -54,7 +54,7 @@ export function span(ms) {
 }
 
 /** A TessariQL duration, as short as it can be written: `168h` is `7d`. */
-export const duration = (text) => (text ? span(milliseconds(text)) : "for ever");
+export const duration = (text) => (text ? span(milliseconds(text)) : "forever");
 
 /** How long ago a time was. */
 export const ago = (time) => span(Math.max(1000, Date.now() - new Date(time)));

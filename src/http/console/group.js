@@ -41,7 +41,7 @@ export function group(view) {
       info && info.topics.map((topic) => partitions(view, topic, info, lags)),
       info && !info.topics.length && note(info.members.length
         ? "The topics to which its members subscribe do not exist. Compare the names."
-        : "It has not committed anything."),
+        : "It has no committed offsets."),
       info && members(view, info.members),
     ];
   };
@@ -91,7 +91,7 @@ function partitions(view, topic, info, lags) {
 }
 
 function members(view, all) {
-  if (!all.length) return note("No consumer runs. If one should, compare its group.id.");
+  if (!all.length) return note("No consumer is running. If you expect one, check its group.id.");
   const columns = [
     { title: "Member", by: (one) => one.client,
       cell: (one) => [one.client, one.instance && h("small", null, ` ${one.instance}`)] },

@@ -16,7 +16,7 @@ const HELP = [
 ];
 
 export const keyHelp = () => open((dialog) => [
-  h("h2", null, "Keys"),
+  h("h2", null, "Keyboard shortcuts"),
   h("dl", { class: "keys" }, HELP.map(([keys, text]) =>
     h("div", null, h("dt", null, keys.split(" ").map((key) => h("kbd", null, key))), h("dd", null, text)))),
   h("footer", null, button("Close", dialog.close)),

@@ -146,7 +146,7 @@ function members(view) {
     chosen && details(chosen),
     placement(view, members, drawn, loads),
     members.length === 1 &&
-      note("This store has one node. With three members, each has a copy, and the others take over if one fails."),
+      note("This store has one node. With three members, each has a replica, and the others take over if one fails."),
     (api.last.topics?.length ?? 0) > drawn.length && drawn.length > 0 &&
       h("p", null, link(["topics"], `All ${count(api.last.topics.length)} topics`)));
 }
@@ -180,7 +180,7 @@ const details = (one) => h("section", { class: "panel", "aria-label": `Member ${
     one.load && ["Free disk", `${bytes(one.load.disk_free)} of ${bytes(one.load.disk_size)}`],
     one.load && ["Scrubber", `${one.load.scrub_percent} % of a round, ${plural(one.load.scrub_rounds, "round")} done`],
     one.load && ["Segments", `${count(one.load.damaged_segments)} damaged, ${count(one.load.repaired_segments)} repaired`],
-    one.load && ["Up", duration(one.load.uptime)],
+    one.load && ["Uptime", duration(one.load.uptime)],
     one.load && ["Version", one.load.version], ["Broker id", one.broker], ["Node id", h("code", null, one.node)]));
 
 const firstTopic = () => empty("There are no topics yet",

@@ -61,12 +61,12 @@ function tiles(topic, member) {
   const shown = Math.min(topic.each.length, MOST);
   const words = Object.entries(kinds).filter(([, all]) => all.length).map(([kind, all]) =>
     `${kind === "behind" ? "is behind in" : kind} ${all.join(", ")}`);
-  const label = `${member.name ?? "this node"} ${words.join("; ") || "has no copy"}`;
+  const label = `${member.name ?? "this node"} ${words.join("; ") || "has no replica"}`;
   const viewBox = `0 0 ${across() * SIZE} ${Math.ceil(shown / across()) * SIZE}`;
   return h("svg", { viewBox, role: "img", "aria-label": label }, h("title", null, label),
     Object.entries(kinds).map(([kind, all]) => h("path", { class: kind, d: all.map(tile).join("") })));
 }
 
-const LEGEND = { leads: "leads", follows: "has a copy", behind: "behind or unreachable" };
+const LEGEND = { leads: "leads", follows: "has a replica", behind: "behind or unreachable" };
 const legend = () => h("span", { class: "legend" }, Object.entries(LEGEND).map(([kind, text]) => h("span", null,
   h("svg", { viewBox: "0 0 7 7", "aria-hidden": "true" }, h("path", { class: kind, d: tile(0) })), text)));

@@ -27,7 +27,7 @@ export function produce(topic, partitions, record, done) {
         hint: "Without one, the record is a tombstone." },
       { name: "headers", label: "Headers", rows: 2, placeholder: "source: web",
         value: (record?.headers ?? []).map((one) => `${one.name}: ${typed(one.value)}`).join("\n"),
-        hint: "One in each line." },
+        hint: "One per line." },
       { name: "partition", label: "Partition",
         options: [["", "by the key"], ...Array.from({ length: partitions }, (_, at) => [String(at), String(at)])],
         when: () => partitions > 1 },

@@ -35,7 +35,7 @@ export function queues(view) {
       title("Queues ", rows?.length > 0 && h("small", null, count(rows.length))),
       rows?.length > 0 && table(view, { name: "queues", label: "Queues", columns, rows, key: queueId, sort: -2 }),
       rows?.length === 0 && empty("There are no queues yet",
-        h("p", null, "The workers of a queue share partitions, and acknowledge each record by itself."),
+        h("p", null, "The workers of a queue share partitions, and acknowledge each record individually."),
         h("pre", { class: "statement" }, "DEFINE GROUP 'workers' ON TOPIC jobs ACK DEADLINE 30s"),
         h("p", { class: "dim" }, "docs/use/queues.md has examples for Kafka and Redis clients, too.")),
     ];

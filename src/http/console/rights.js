@@ -48,7 +48,7 @@ export function rightsInWords(user) {
   const where = user.on ? `in ${user.on}` : "in the whole store";
   const granted = grantsOf(user).map(([on, operations]) => `${operations.join(", ")} on ${on}`).join("; ");
   const grants = granted && `Is granted ${granted}.`;
-  if (user.role === "none") return grants || "May do nothing yet.";
+  if (user.role === "none") return grants || "Has no permissions yet.";
   const role = {
     viewer: `Reads messages ${where}.${grants ? "" : " Changes nothing."}`,
     editor: `Reads and writes messages, and manages topics ${where}.`,

@@ -30,7 +30,7 @@ export function declareTopic(known) {
         pattern: "[A-Za-z0-9_\\-]+\\.[A-Za-z0-9_\\-]+",
         hint: "As namespace.database. What is missing is declared, too." },
       { name: "partitions", label: "Partitions", type: "number", min: 1, value: "3", required: true,
-        hint: "As many consumers of a group can share the work. Can grow later." },
+        hint: "Limits how many consumers of a group share the work. Can grow later." },
       { name: "compact", label: "Store", options: KEEP },
       { name: "key", label: "Key field", placeholder: "no field", when: (values) => values.compact,
         hint: "TessariQL's CREATE and Redis clients need it. Kafka clients send their own keys." },
@@ -39,7 +39,8 @@ export function declareTopic(known) {
         hint: "Optional. TessariQL puts messages with the same value of this field into the same partition. Kafka " +
           "clients use the key." },
       { name: "retain", label: "Keep messages for", placeholder: "the default", pattern: DURATION,
-        when: (values) => !values.compact, hint: "Such as 12h or 7d. Without a default retention, empty means for ever." },
+        when: (values) => !values.compact,
+        hint: "Such as 12h or 7d. Without a default retention, empty means forever." },
     ],
     script({ name: called, database, partitions, compact, key, by, retain }) {
       const [namespace, inner, ...more] = database.split(".");
@@ -70,7 +71,7 @@ export function alterTopic(topic, info, done) {
         hint: "Can only grow. Later messages of a key may then go to another partition." },
       { name: "compact", label: "Store", options: KEEP, value: info.compact ? "on" : "",
         hint: "Compaction deletes older messages of each key, and all messages without a key." },
-      { name: "retain", label: "Keep messages for", value: info.retain ?? "", placeholder: "for ever",
+      { name: "retain", label: "Keep messages for", value: info.retain ?? "", placeholder: "forever",
         pattern: DURATION },
       { name: "retain_bytes", label: "Keep at most, in bytes for each partition", type: "number", min: 1,
         value: String(info.retain_bytes ?? ""), placeholder: "no limit" },

@@ -61,7 +61,7 @@ function overall({ info, samples }) {
   return facts(["Messages", messageCount(info, sum(held))],
     ["Written", grown.some((one) => one !== undefined) ? `${rate(grown.reduce((a, b) => a + (b ?? 0), 0))}/s` : "–"],
     ["Size", bytes(sum((one) => one.bytes))], ["Partitions", info.partitions],
-    ["Kept", [kept(info), info.retain_bytes && `, at most ${bytes(info.retain_bytes)} each`]],
+    ["Retention", [kept(info), info.retain_bytes && `, at most ${bytes(info.retain_bytes)} each`]],
     ["Message size limit", bytes(info.max_bytes)]);
 }
 
@@ -75,7 +75,7 @@ function partitions(view, which, { info, samples }) {
         String(one.partition)) },
     several && { title: "Leader", by: (one) => one.leader_name ?? "",
       cell: (one) => one.leader_name ?? (one.leader ? one.leader.slice(0, 8) : status("critical", "none")) },
-    several && { title: "Copies", class: "wide", cell: copies },
+    several && { title: "Replicas", class: "wide", cell: copies },
     { title: "First offset", class: "num wide", by: (one) => Number(one.first),
       cell: (one) => (held(one) ? exact(Number(one.first) - 1) : "–") },
     { title: "Last offset", class: "num", by: (one) => Number(one.last),

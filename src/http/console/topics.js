@@ -26,8 +26,8 @@ export function topics(view) {
       cell: (one) => messageCount(one, one.messages) },
     { title: "Size", class: "num", by: (one) => Number(one.bytes), cell: (one) => bytes(one.bytes) },
     { title: "Partitions", class: "num wide", by: (one) => one.partitions, cell: (one) => count(one.partitions) },
-    { title: "Copies", class: "num wide", by: (one) => one.replication, cell: (one) => one.replication ?? "–" },
-    { title: "Kept", class: "wide", cell: (one) =>
+    { title: "Replicas", class: "num wide", by: (one) => one.replication, cell: (one) => one.replication ?? "–" },
+    { title: "Retention", class: "wide", cell: (one) =>
       [kept(one), one.retain_bytes && `, ${bytes(one.retain_bytes)} each`] },
   ];
   return () => {
@@ -65,5 +65,5 @@ export const messageCount = ({ compact }, offsets) => `${compact && offsets > 0 
 
 export function health(topic) {
   if (topic.leaderless) return status("critical", `${count(topic.leaderless)} without a leader`);
-  return topic.under_replicated > 0 && status("warning", `${count(topic.under_replicated)} lack a copy`);
+  return topic.under_replicated > 0 && status("warning", `${count(topic.under_replicated)} under-replicated`);
 }

@@ -34,7 +34,7 @@ export function users(view) {
     { title: "User", by: (one) => one.name, cell: (one) =>
       [one.name, one.name === me.user?.name && h("small", null, " you")] },
     { title: "Role", by: (one) => one.role, cell: (one) => one.role },
-    { title: "May", class: "wide", cell: rightsInWords },
+    { title: "Permissions", class: "wide", cell: rightsInWords },
     { title: "Change", class: "acts", cell: (one) => [
       button("Role", () => changeRole(one, refresh)), button("Password", () => changePassword(one)),
       button("Grant", () => grant(one, refresh)),
@@ -56,8 +56,8 @@ export function users(view) {
       all.length
         ? table(view, { name: "users", label: "Users", columns, rows: all, key: (one) => one.name })
         : empty("This store is open",
-          h("p", null, "Everybody who reaches its ports may do everything."),
-          h("p", null, "Declare an owner, and every client has to sign in from then on."),
+          h("p", null, "Anyone who can connect to its ports has all permissions."),
+          h("p", null, "Declare an owner, and every client has to authenticate from then on."),
           h("p", null, button("Declare the owner", close, { class: "primary" }))),
     ];
   };
@@ -67,7 +67,7 @@ export function users(view) {
 const close = () => form({
   title: "Declare the owner",
   text: "All clients need a user and a password from now on, also those that are connected.",
-  submit: "Close the store",
+  submit: "Require authentication",
   fields: [{ name: "user", label: "Name", required: true, autofocus: true, autocomplete: "username" },
     password({ hint: "Declare a second owner later: one can reset the other's password." })],
   script: (values) => values.user && values.password &&
@@ -84,7 +84,7 @@ const define = (done) => form({
   fields: [
     { name: "user", label: "Name", required: true, autofocus: true }, password(),
     { name: "role", label: "Role", options: ROLES },
-    { name: "on", label: "Within", placeholder: me.user?.on ?? "the whole store", value: me.user?.on ?? "",
+    { name: "on", label: "Scope", placeholder: me.user?.on ?? "the whole store", value: me.user?.on ?? "",
       among: within(), hint: "A namespace such as shop, or a database such as shop.orders." },
   ],
   script({ user, password, role, on }) {
@@ -132,7 +132,7 @@ const grant = (user, done) => form({
   text: "A grant adds to the role. A read grant on a group closes it to other viewers.",
   submit: "Grant",
   fields: [
-    { name: "right", label: "Right", options: RIGHTS },
+    { name: "right", label: "Permission", options: RIGHTS },
     { name: "kind", label: "Kind", options: Object.keys(TARGETS) },
     { name: "target", label: "Name or prefix", required: true, autofocus: true,
       among: (api.last.topics ?? []).map(topicName), placeholder: "shop.orders.payments" },
