@@ -27,8 +27,8 @@ use zeroize::Zeroizing;
 
 /// A durable, clustered message store that unchanged Kafka clients use as their broker.
 ///
-/// With --serve, --kafka or --resp it is a node; otherwise it runs TessariQL on the store at PATH, or on a node with
-/// --at.
+/// With --serve, --kafka or --resp it runs as a node; otherwise it runs TessariQL on the store at PATH, or on a node
+/// with --at.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "tessaridb", version, max_term_width = 100)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -37,7 +37,7 @@ pub struct Config {
     #[command(subcommand)]
     pub task: Option<Task>,
 
-    /// Folder of the store. A node creates it if it is missing; other commands only with --create.
+    /// Data directory. A node creates it if it is missing; other commands only with --create.
     #[arg(value_name = "PATH", env = "TESSARIDB_PATH")]
     pub path: Option<PathBuf>,
 
@@ -69,7 +69,7 @@ pub struct Config {
     #[arg(long, value_name = "ID", env = "TESSARIDB_NODE_ID")]
     pub node_id: Option<storage::ids::NodeId>,
 
-    /// Give the metrics of topics and consumer groups a series for each partition.
+    /// Export the metrics of topics and consumer groups per partition.
     #[arg(long, env = "TESSARIDB_METRICS_PARTITIONS")]
     pub metrics_partitions: bool,
 
@@ -98,7 +98,7 @@ pub struct Config {
 pub enum LogFormat {
     /// One line of text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -106,7 +106,7 @@ pub enum LogFormat {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Listening")]
 pub struct Listen {
-    /// Serve TessariQL over HTTP here.
+    /// Serve HTTP on this address: the web console, TessariQL, metrics and health checks.
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_SERVE", value_parser = address)]
     pub serve: Option<String>,
 
@@ -115,12 +115,12 @@ pub struct Listen {
     #[arg(long, value_name = "NAME,..", env = "TESSARIDB_SERVE_NAMES", value_delimiter = ',')]
     pub serve_names: Vec<String>,
 
-    /// Serve the Kafka protocol here. Repeat it with a name for clients on another network.
+    /// Listen for Kafka clients on this address. Repeat the flag with a name to add a listener for another network.
     #[arg(long = "kafka", value_name = "[NAME=]HOST:PORT", env = "TESSARIDB_KAFKA", value_delimiter = ',',
           value_parser = listeners::address)]
     pub kafka: Vec<PerListener<String>>,
 
-    /// Serve the Redis protocol (RESP2 and RESP3) here: topics as streams.
+    /// Serve the Redis protocol (RESP2 and RESP3) on this address. Topics appear as streams.
     #[arg(long = "resp", value_name = "HOST:PORT", env = "TESSARIDB_RESP", value_parser = address)]
     pub resp: Option<String>,
 
@@ -135,7 +135,7 @@ pub struct Listen {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Web console")]
 pub struct SchemaRegistry {
-    /// Show Avro, Protobuf and JSON Schema records as JSON, by the schemas of this Schema Registry.
+    /// Show Avro, Protobuf and JSON Schema records as JSON, using the schemas of this Schema Registry.
     #[arg(long, value_name = "URL", env = "TESSARIDB_REGISTRY")]
     pub registry: Option<String>,
 
@@ -148,7 +148,7 @@ pub struct SchemaRegistry {
     )]
     pub registry_auth_file: Option<PathBuf>,
 
-    /// Certificate authorities of the registry, instead of the system's.
+    /// CA certificates of the registry, instead of the system's.
     #[arg(
         long,
         value_name = "FILE",
@@ -162,30 +162,32 @@ pub struct SchemaRegistry {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Kafka clients")]
 pub struct Kafka {
-    /// Database of topic names without a dot, as NAMESPACE.DATABASE.
+    /// Default database for topic names without a dot, as NAMESPACE.DATABASE.
     #[arg(long, value_name = "NS.DB", env = "TESSARIDB_KAFKA_DATABASE", value_parser = database)]
     pub kafka_database: Option<(String, String)>,
 
-    /// Make that database look like a Kafka cluster: it has all names that Kafka allows, and others are hidden. Default
-    /// database: main.main.
+    /// Make the default database look like a Kafka cluster: every Kafka topic name is valid in it, and other databases
+    /// are hidden. Default database: main.main.
     #[arg(long, env = "TESSARIDB_KAFKA_PLAIN_NAMES")]
     pub kafka_plain_names: bool,
 
-    /// Create a topic when a client that may create it first asks for it, or appends to it with XADD.
+    /// Create a missing topic automatically when a client with permission to create it requests it, or appends to it
+    /// with XADD (Kafka's auto.create.topics.enable).
     #[arg(long, env = "TESSARIDB_KAFKA_AUTO_CREATE")]
     pub kafka_auto_create: bool,
 
-    /// Create no topic by its first use once its database has this many.
+    /// Stop creating topics automatically once their database has this many.
     #[arg(long, value_name = "TOPICS", env = "TESSARIDB_KAFKA_AUTO_CREATE_LIMIT", default_value_t = 10_000,
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub kafka_auto_create_limit: u32,
 
-    /// Partitions of a topic that a client creates without a number.
+    /// Default number of partitions of a topic that a client creates (Kafka's num.partitions).
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_KAFKA_PARTITIONS", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub kafka_partitions: u32,
 
-    /// Address that the clients of a listener get for further connections. Default: the address they used.
+    /// Address that a listener advertises to its clients (Kafka's advertised.listeners). Default: the address that the
+    /// client connected to.
     #[arg(long, value_name = "[NAME=]HOST:PORT", env = "TESSARIDB_KAFKA_ADVERTISE", value_delimiter = ',',
           value_parser = listeners::advertised)]
     pub kafka_advertise: Vec<PerListener<(String, u16)>>,
@@ -205,17 +207,20 @@ pub struct Kafka {
           value_parser = clap::value_parser!(u32).range(1024..=104_857_600))]
     pub max_message_bytes: u32,
 
-    /// Seconds after which a client must sign in again, or its connection is closed; 0: never.
+    /// Seconds after which a client must reauthenticate, or its connection is closed (Kafka's
+    /// connections.max.reauth.ms); 0: never.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_KAFKA_SESSION_SECONDS", default_value_t = 0,
           value_parser = clap::value_parser!(u32).range(0..=31_536_000))]
     pub kafka_session_seconds: u32,
 
-    /// Milliseconds that the first rebalance of a new group waits for more members.
+    /// Milliseconds that the first rebalance of a new group waits for more members (Kafka's
+    /// group.initial.rebalance.delay.ms).
     #[arg(long, value_name = "MS", env = "TESSARIDB_GROUP_INITIAL_DELAY_MS", default_value_t = 0,
           value_parser = clap::value_parser!(u32).range(0..=60_000))]
     pub group_initial_delay_ms: u32,
 
-    /// Minutes to keep the committed offsets of a group without members; 0: for ever.
+    /// Minutes to keep the committed offsets of a group without members (Kafka's offsets.retention.minutes); 0:
+    /// forever.
     #[arg(long, value_name = "MINUTES", env = "TESSARIDB_OFFSETS_RETENTION_MINUTES", default_value_t = 10_080,
           value_parser = clap::value_parser!(u32).range(0..=2_147_483_647))]
     pub offsets_retention_minutes: u32,
@@ -235,7 +240,7 @@ pub enum Validate {
 #[command(next_help_heading = "Cluster")]
 #[group(requires_all = ["cluster_address", "cluster_credential", "cluster_key", "cluster_authority"])]
 pub struct Cluster {
-    /// Listen for other members here.
+    /// Listen for other members on this address.
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_CLUSTER_ADDRESS", value_parser = address)]
     pub cluster_address: Option<String>,
 
@@ -247,17 +252,20 @@ pub struct Cluster {
     #[arg(long, value_name = "FILE", env = "TESSARIDB_CLUSTER_KEY")]
     pub cluster_key: Option<PathBuf>,
 
-    /// Certificate of the store's own authority (PEM file). Nodes with a certificate from it may connect.
+    /// Certificate of the store's own certificate authority (CA), as a PEM file. Any node with a certificate from this
+    /// CA may connect.
     #[arg(long, value_name = "FILE", env = "TESSARIDB_CLUSTER_AUTHORITY")]
     pub cluster_authority: Option<PathBuf>,
 
-    /// Cluster addresses of all members of the store, including this one. A node with an empty folder asks them before
-    /// it creates a store: if they have one, it waits to join it. A member also looks here for members that have moved.
+    /// Cluster addresses of all members of the store, including this one. A node with an empty data directory asks them
+    /// before it creates a store: if they have one, it waits to join it. A member also looks here for members that have
+    /// moved.
     #[arg(long, value_name = "HOST:PORT,..", env = "TESSARIDB_CLUSTER_MEMBERS", value_parser = address,
           value_delimiter = ',')]
     pub cluster_members: Vec<String>,
 
-    /// The rack or zone of this member, unless RACK in its row names another. Copies go to different racks.
+    /// The rack or zone of this member (Kafka's broker.rack). RACK in DEFINE REPLICA or ALTER REPLICA overrides it.
+    /// Replicas are placed in different racks.
     #[arg(long, value_name = "NAME", env = "TESSARIDB_RACK", value_parser = rack)]
     pub rack: Option<String>,
 }
@@ -266,8 +274,9 @@ pub struct Cluster {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Storage")]
 pub struct Storage {
-    /// Where the backup is: s3://NAME/PREFIX, gs://.., az://.., or file:///FOLDER that all members share. Keys come from the
-    /// provider's variables, such as AWS_ACCESS_KEY_ID. ALTER STORE BACKUP starts the backup.
+    /// Location of the backup: s3://NAME/PREFIX, gs://.., az://.., or file:///DIRECTORY that all members share.
+    /// Credentials come from the provider's environment variables, such as AWS_ACCESS_KEY_ID. ALTER STORE BACKUP starts
+    /// the backup.
     #[arg(long, value_name = "URL", env = "TESSARIDB_BUCKET", hide_env_values = true)]
     pub bucket: Option<String>,
     /// Size in bytes at which a partition's segment file is closed.
@@ -300,14 +309,14 @@ pub struct Storage {
           value_parser = clap::value_parser!(u64).range(1_000..))]
     pub scrub_bytes_per_second: u64,
 
-    /// Seconds that the scrubber pauses between two rounds, at least. After a long round it pauses up to 180 times as
+    /// Minimum pause of the scrubber between two rounds, in seconds. After a long round it pauses up to 180 times as
     /// long.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_SCRUB_PAUSE_SECONDS", default_value_t = 20,
           value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
     pub scrub_pause_seconds: u64,
 
-    /// Most bytes per second that a member fetches to catch up. 0: no limit. It never catches up with a store that is
-    /// written faster.
+    /// Replication throttle: maximum bytes per second that a member fetches to catch up. 0: no limit. If clients write
+    /// faster than this, the member never catches up.
     #[arg(
         long,
         value_name = "BYTES",
@@ -325,7 +334,7 @@ pub struct Script {
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_AT", value_parser = bare_address)]
     pub at: Option<String>,
 
-    /// With --at: use TLS, and trust this authority (PEM file).
+    /// With --at: use TLS, and trust this CA certificate (PEM file).
     #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_AUTHORITY")]
     pub tls_authority: Option<PathBuf>,
 
@@ -341,11 +350,12 @@ pub struct Script {
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub file: Option<PathBuf>,
 
-    /// Sign in as this user, with the password in TESSARIDB_PASSWORD. Without one, a terminal is asked.
+    /// Authenticate as this user, with the password in TESSARIDB_PASSWORD. If that is not set, the password is prompted
+    /// for on a terminal.
     #[arg(long, value_name = "NAME", env = "TESSARIDB_USER", value_parser = user)]
     pub user: Option<String>,
 
-    /// Format of answers. Default: tables on a terminal, and TessariQL elsewhere.
+    /// Output format. Default: tables on a terminal, and TessariQL elsewhere.
     #[arg(long, value_enum, value_name = "FORM")]
     pub format: Option<shell::Format>,
 
@@ -418,7 +428,7 @@ fn first_user(
             let name = user(&name).map_err(|e| anyhow!("TESSARIDB_INITIAL_USER: {e}"))?;
             ensure!(
                 password.len() <= MAX_PASSWORD,
-                "TESSARIDB_INITIAL_PASSWORD: a password may have {MAX_PASSWORD} bytes at most"
+                "TESSARIDB_INITIAL_PASSWORD: a password may have at most {MAX_PASSWORD} bytes"
             );
             Ok(Some(Credentials { name, password }))
         }

@@ -12,18 +12,18 @@ use tracing_subscriber::EnvFilter;
 
 const VERSION: &str = build_version::version!();
 
-/// Hand each record of Kafka topics to a run, and commit only what was accepted.
+/// Deliver each record of Kafka topics to your code (a "run"), and commit only the records that it accepts.
 #[derive(Debug, Parser)]
 #[command(name = "tessaridb connect", version = VERSION, max_term_width = 100)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
 
-    /// How log lines look.
+    /// Format of log lines.
     #[arg(long, global = true, value_enum, default_value = "text")]
     log_format: LogFormat,
 
-    /// What is logged: error, warn, info, debug, trace, or a filter.
+    /// Log level: error, warn, info, debug, trace, or a filter.
     #[arg(long, global = true, env = "TESSARIDB_LOG", default_value = "info")]
     log: String,
 }
@@ -45,7 +45,7 @@ enum Command {
         #[arg(long)]
         topic: String,
 
-        /// Print only the answers of records that failed.
+        /// Print only the results of records that failed.
         #[arg(long, short)]
         quiet: bool,
     },
@@ -60,7 +60,7 @@ enum Command {
         dry_run: bool,
     },
 
-    /// Move topics from Kafka into a store, with their offsets, groups, settings and ACLs.
+    /// Migrate topics from Kafka into a store, with their offsets, groups, settings and ACLs.
     Move {
         /// The step of the move.
         #[arg(value_enum)]

@@ -51,7 +51,8 @@ impl Config {
         let (is_client, listens) = (typed("at"), any(&PORTS));
         if is_client && listens {
             return conflict(
-                "--at connects to a running node, but --serve, --kafka, --resp and --cluster-address start one: give either",
+                "--at connects to a running node, but --serve, --kafka, --resp and --cluster-address start one: use \
+                 one or the other",
             );
         }
         if is_client && !typed("path") {
@@ -63,7 +64,7 @@ impl Config {
             return conflict("PATH opens a local store and --at connects to a running node: give only one of them");
         }
         if self.path.is_none() && self.script.at.is_none() {
-            let message = "give PATH, the folder of a store, or --at, the address of a node";
+            let message = "give PATH, the data directory of a store, or --at, the address of a node";
             return Err((ErrorKind::MissingRequiredArgument, message.to_owned()));
         }
         if self.script.at.is_none() && self.script.tls_authority.take().is_some() && typed("tls_authority") {

@@ -4,18 +4,18 @@ use clap::Command;
 
 /// The flags of the short help, each with a text of one line.
 const COMMON_FLAGS: [(&str, &str); 14] = [
-    ("path", "Folder of the store"),
-    ("serve", "Serve the console and TessariQL here"),
-    ("kafka", "Serve Kafka clients here"),
-    ("resp", "Serve Redis clients here"),
+    ("path", "Data directory"),
+    ("serve", "Serve the console and TessariQL on this address"),
+    ("kafka", "Serve Kafka clients on this address"),
+    ("resp", "Serve Redis clients on this address"),
     ("kafka_plain_names", "Allow every topic name that Kafka allows"),
-    ("kafka_auto_create", "Create topics by their first use"),
-    ("kafka_advertise", "Address that Kafka clients reconnect to"),
-    ("tls_cert", "Certificate of the client ports"),
-    ("tls_key", "Its private key"),
+    ("kafka_auto_create", "Create topics automatically on first use"),
+    ("kafka_advertise", "Address advertised to Kafka clients"),
+    ("tls_cert", "TLS certificate of the client ports"),
+    ("tls_key", "Private key of that certificate"),
     ("at", "Run TessariQL on the node at this address"),
-    ("tls_authority", "With --at: use TLS, and trust this authority"),
-    ("user", "Sign in, with the password in TESSARIDB_PASSWORD"),
+    ("tls_authority", "With --at: use TLS, and trust this CA certificate"),
+    ("user", "Authenticate, with the password in TESSARIDB_PASSWORD"),
     ("execute", "Run this script"),
     ("file", "Run the script in this file"),
 ];
@@ -27,11 +27,11 @@ Examples:
         --kafka-plain-names --kafka-auto-create
   Read the newest records of a topic:
     tessaridb --at 127.0.0.1:9080 -e 'READ FROM orders.v1 LAST 10'
-  Make three running nodes one store, and check it:
+  Form a cluster of three running nodes, and check its health:
     tessaridb form --at db-1:9080 one=db-1:9180 two=db-2:9180 three=db-3:9180
     tessaridb status --at db-1:9080
 
---help lists all flags with their variables, also those of clusters, limits and storage.";
+--help lists all flags and their environment variables, including those for clusters, limits and storage.";
 
 /// Reduces the help of the command to the short one.
 pub(super) fn shorten(command: Command) -> Command {

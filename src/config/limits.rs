@@ -8,38 +8,38 @@ use clap::builder::RangedU64ValueParser;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Limits")]
 pub struct Limits {
-    /// Maximal number of connections to the Kafka port.
+    /// Maximum number of connections to the Kafka port.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_CONNECTIONS", default_value_t = 10_000,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_connections: usize,
 
-    /// Maximal number of connections to the Kafka port from one address.
+    /// Maximum number of connections to the Kafka port from one address.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_CONNECTIONS_PER_ADDRESS", default_value_t = 5_000,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_connections_per_address: usize,
 
-    /// Maximal number of connections to the HTTP port. Half of them may wait in READ .. WAIT.
+    /// Maximum number of connections to the HTTP port. Half of them may wait in READ .. WAIT.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_HTTP_CONNECTIONS", default_value_t = 1_200,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=100_000))]
     pub max_http_connections: usize,
 
-    /// Maximal number of connections to the RESP port; at most three quarters of them from one address.
+    /// Maximum number of connections to the RESP port; at most three quarters of them from one address.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_RESP_CONNECTIONS", default_value_t = 2_000,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_resp_connections: usize,
 
-    /// Maximal number of connections to a port in their TLS handshake or before a required sign-in. Beyond it, the one
-    /// that has been silent longest is closed.
+    /// Maximum number of connections to a port that are in their TLS handshake or have yet to authenticate. Above this
+    /// limit, the connection that has been silent longest is closed.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_UNAUTHENTICATED", default_value_t = 1_000,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_unauthenticated: usize,
 
-    /// Seconds that a connection has for its TLS handshake, and a Kafka or RESP connection for its sign-in, too.
+    /// Timeout in seconds for the TLS handshake. On the Kafka and RESP ports, it also covers authentication.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_SIGN_IN_SECONDS", default_value_t = 10,
           hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub sign_in_seconds: u64,
 
-    /// Largest request on the Kafka and RESP ports, in bytes. Before sign-in, the limits are 524288 and 16384.
+    /// Largest request on the Kafka and RESP ports, in bytes. Before authentication, the limits are 524288 and 16384.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_REQUEST_BYTES", default_value_t = 104_857_600,
           hide_short_help = true, value_parser = clap::value_parser!(u32).range(1_048_576..=1_073_741_824))]
     pub max_request_bytes: u32,
@@ -64,13 +64,13 @@ pub struct Limits {
           hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=604_800))]
     pub idle_seconds: u64,
 
-    /// Close connections that stall within a request or don't read an answer for this many seconds. While others wait
+    /// Close connections that stall within a request or don't read a response for this many seconds. While others wait
     /// for memory, slow connections that hold some are closed after a few seconds.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_STALL_SECONDS", default_value_t = 60,
           hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub stall_seconds: u64,
 
-    /// Bytes of answers that the kernel buffers per connection. 0: the kernel decides, which suits distant clients.
+    /// Bytes of responses that the kernel buffers per connection. 0: the kernel decides, which suits distant clients.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEND_BUFFER_BYTES", default_value_t = 524_288,
           hide_short_help = true, value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
     pub send_buffer_bytes: u32,

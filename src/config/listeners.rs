@@ -45,7 +45,7 @@ fn check_once<T>(flag: &str, values: &[PerListener<T>]) -> Result<(), String> {
         None => Ok(()),
         Some(Some(name)) => Err(format!("{flag} is given twice for the listener {name}")),
         Some(None) => Err(format!(
-            "{flag} is given twice without a name: write NAME=HOST:PORT for a further listener"
+            "{flag} is given twice without a name: write NAME=HOST:PORT for an additional listener"
         )),
     }
 }

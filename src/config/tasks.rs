@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Subcommands. To open a folder with the name of a subcommand, write ./ before it.
+/// Subcommands. To open a data directory with the name of a subcommand, write ./ before it.
 #[derive(Clone, Debug, Subcommand)]
 #[allow(missing_docs)]
 pub enum Task {
@@ -22,7 +22,7 @@ pub enum Task {
 
 /// Deliver each record of Kafka topics to your code.
 ///
-/// Starts tessaridb-connect from this program's folder, or from PATH.
+/// Starts tessaridb-connect from this program's directory, or from PATH.
 #[derive(Clone, Debug, Args)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 pub struct Connect {
@@ -31,22 +31,23 @@ pub struct Connect {
     pub arguments: Vec<OsString>,
 }
 
-/// Verify every file in the folder of a stopped node.
+/// Verify every file in the data directory of a stopped node.
 ///
-/// Changes nothing. Ends with status 0 if all are sound, 1 if not.
+/// Changes nothing. Exits with status 0 if all are intact, 1 if not.
 #[derive(Clone, Debug, Args)]
 pub struct Check {
-    /// Folder of the stopped node.
+    /// Data directory of the stopped node.
     #[arg(value_name = "PATH")]
     pub path: PathBuf,
 }
 
-/// Give up damaged records of which no sound copy is left.
+/// Give up damaged records of which no intact replica is left.
 ///
-/// Only batches that can't be read are removed, for good. `check` prints their offsets. Copy the folder first.
+/// Only batches that can't be read are removed, permanently. `check` prints their offsets. Copy the data directory
+/// first.
 #[derive(Clone, Debug, Args)]
 pub struct GiveUp {
-    /// Folder of the stopped node.
+    /// Data directory of the stopped node.
     #[arg(value_name = "PATH")]
     pub path: PathBuf,
 
@@ -66,50 +67,50 @@ pub struct GiveUp {
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..i64::MAX))]
     pub to: i64,
 
-    /// The node's bucket. The command then says which of the records its backup has.
+    /// The node's bucket. The command then reports which of the records are in the backup.
     #[arg(long, value_name = "URL", env = "TESSARIDB_BUCKET", hide_env_values = true)]
     pub bucket: Option<String>,
 }
 
-/// Continue a store from a stopped node, after most members were lost for good.
+/// Recover a store from a stopped node, after a majority of its members (the quorum) was lost permanently.
 ///
 /// UNSAFE: data that only the lost members had is gone, even if it was acknowledged. Without a flag nothing is changed:
 /// the command prints what this node holds of each range, to compare it with other surviving nodes.
 #[derive(Clone, Debug, Args)]
 pub struct UnsafeRecover {
-    /// Folder of the stopped node.
+    /// Data directory of the stopped node.
     #[arg(value_name = "PATH")]
     pub path: PathBuf,
 
-    /// A member whose folder is lost for good: its name or node id. Can be repeated.
+    /// A member whose data directory is lost permanently: its name or node id. Can be repeated.
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
     pub lost: Vec<String>,
 
-    /// Take the write-ahead log and the checkpoint as they are, although the log's end or an anchor is lost. Only for the
-    /// last copy: the writes at the lost end are given up.
+    /// Accept the write-ahead log and the checkpoint as they are, although the log's end or an anchor is lost. Only for
+    /// the last replica: the writes at the lost end are given up.
     #[arg(long)]
     pub accept_files: bool,
 
-    /// Declare the members lost, although they have the only copies of some ranges.
+    /// Declare the members lost, although they have the only replicas of some ranges.
     #[arg(long)]
     pub give_up_only_copies: bool,
 
-    /// Join the new incarnation of the store that this command has begun on another member.
+    /// Join the new incarnation of the store that this command has started on another member.
     #[arg(long, value_name = "ID")]
     pub incarnation: Option<uuid::Uuid>,
 }
 
 /// Check whether a node is ready.
 ///
-/// Ends with status 0 if it is, 1 if it is not or can't be reached. Needs no user. For
-/// health checks in environments without an HTTP client.
+/// Exits with status 0 if it is, 1 if it is not or can't be reached. Needs no credentials. For health checks in
+/// environments without an HTTP client.
 #[derive(Clone, Debug, Args)]
 pub struct Ready {
     /// HTTP address of the node.
     #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:9080", value_parser = bare_address)]
     pub at: String,
 
-    /// Use TLS, and trust this authority (PEM file).
+    /// Use TLS, and trust this CA certificate (PEM file).
     #[arg(long, value_name = "FILE")]
     pub tls_authority: Option<PathBuf>,
 
@@ -120,7 +121,7 @@ pub struct Ready {
 
 /// Show the health of a store in one screen.
 ///
-/// Ends with status 0 if all is well, 1 if something needs attention, and 2 if the store is down or does not answer.
+/// Exits with status 0 if all is well, 1 if something needs attention, and 2 if the store is down or does not respond.
 #[derive(Clone, Debug, Args)]
 pub struct Status {
     /// The node to ask.
@@ -128,14 +129,15 @@ pub struct Status {
     pub node: NodeAccess,
 }
 
-/// Make running nodes the members of one store.
+/// Form a cluster: make running nodes the members of one store.
 ///
-/// The other nodes join the store of the node at --at. The command waits for their copies. Without --user, it
-/// signs in as TESSARIDB_INITIAL_USER, if that is set. It can run again: if all members have joined before, it changes
-/// nothing and succeeds, also without a user or while a member is down.
+/// The other nodes join the store of the node at --at. The command waits until their replicas are complete. Without
+/// --user, it authenticates as TESSARIDB_INITIAL_USER, if that is set. It can run again: if all members have joined
+/// before, it changes nothing and succeeds, also without a user or while a member is down.
 #[derive(Clone, Debug, Args)]
 pub struct Form {
-    /// All members, the one at --at included: a name, and where the others reach its --cluster-address.
+    /// All members, including the one at --at. Each has a name, and the address at which the others reach its
+    /// --cluster-address.
     #[arg(value_name = "NAME=HOST:PORT", required = true, value_parser = member)]
     pub members: Vec<(String, String)>,
 
@@ -156,11 +158,12 @@ pub struct NodeAccess {
           value_parser = bare_address)]
     pub at: String,
 
-    /// Use TLS, and trust this authority (PEM file).
+    /// Use TLS, and trust this CA certificate (PEM file).
     #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_AUTHORITY")]
     pub tls_authority: Option<PathBuf>,
 
-    /// Sign in as this user, with the password in TESSARIDB_PASSWORD. Without one, a terminal is asked.
+    /// Authenticate as this user, with the password in TESSARIDB_PASSWORD. If that is not set, the password is prompted
+    /// for on a terminal.
     #[arg(long, value_name = "NAME", env = "TESSARIDB_USER", value_parser = user)]
     pub user: Option<String>,
 }

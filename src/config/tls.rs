@@ -16,7 +16,7 @@ pub struct Tls {
     #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_KEY", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
 
-    /// Named Kafka listeners that go without TLS. Their clients' passwords and records are not encrypted.
+    /// Named Kafka listeners that do not use TLS. Their clients' passwords and records are not encrypted.
     #[arg(
         long,
         value_name = "NAME,..",
@@ -30,14 +30,14 @@ pub struct Tls {
     pub require_client_tls: bool,
 }
 
-/// Create a development authority in DIR, and certificates for nodes.
+/// Create a development certificate authority (CA) in DIR, and certificates for nodes.
 ///
 /// Writes ca.pem and ca.key if they are missing, and NAME.pem and NAME.key for each node. Node certificates are valid
 /// for NAME, localhost, 127.0.0.1 and ::1. Existing ones are replaced only with --renew. Clients and nodes need ca.pem
-/// to trust them. Keep ca.key away from nodes. In production, use your own authority.
+/// to trust them. Keep ca.key away from nodes. In production, use your own CA.
 #[derive(Clone, Debug, Args)]
 pub struct Certs {
-    /// Folder for the authority and the certificates. Created if it is missing.
+    /// Directory for the CA and the certificates. Created if it is missing.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
 
@@ -45,11 +45,11 @@ pub struct Certs {
     #[arg(long = "node", value_name = "NAME", num_args = 1.., required = true)]
     pub nodes: Vec<String>,
 
-    /// Further names in each certificate, such as that of a load balancer. A name may begin with "*.".
+    /// Additional names (SANs) in each certificate, such as that of a load balancer. A name may begin with "*.".
     #[arg(long, value_name = "NAME", num_args = 1..)]
     pub also: Vec<String>,
 
-    /// Replace existing keys and certificates of nodes. The authority stays.
+    /// Replace existing keys and certificates of nodes. The CA is kept.
     #[arg(long)]
     pub renew: bool,
 }

@@ -17,7 +17,7 @@ pub(super) fn address(text: &str) -> Result<String, String> {
 /// An address for `--at`. Gives a hint if it is a URL.
 pub(super) fn bare_address(text: &str) -> Result<String, String> {
     match text.split_once("://") {
-        Some(("https", _)) => Err("give HOST:PORT alone; --tls-authority FILE makes it TLS".to_owned()),
+        Some(("https", _)) => Err("give HOST:PORT alone; for TLS, add --tls-authority FILE".to_owned()),
         Some(_) => Err("give HOST:PORT alone".to_owned()),
         None => address(text),
     }

@@ -63,7 +63,7 @@ metrics! {
         build_info: ByLabel<Gauge>,
         /// Time since the start.
         uptime_seconds: Gauge<f64, AtomicU64>,
-        /// Free bytes on the disk of the store's folder.
+        /// Free bytes on the disk of the data directory.
         disk_free_bytes: Gauge,
         /// Records are refused while less than this is free.
         disk_headroom_bytes: Gauge,
@@ -77,7 +77,7 @@ metrics! {
         disk_slow: Gauge,
         /// Bytes that the scrubber has yet to verify in its current round.
         scrub_remaining_bytes: Gauge,
-        /// When the certificate for clients, or that for members or its authority, expires.
+        /// Expiry time of the certificate for clients, and of the certificate for members or its CA.
         certificate_expiry_timestamp_seconds: ByLabel<Gauge>,
         /// Size of the write-ahead log, from the oldest entry that is still needed.
         write_ahead_log_bytes: Gauge,
@@ -97,7 +97,7 @@ metrics! {
         unreachable_members: Gauge,
         /// 1 while this member can't reach a majority, so that nothing can be stored.
         no_majority: Gauge,
-        /// Links between members that calls must go around. Each direction counts.
+        /// Broken links between members, whose calls are relayed. Each direction counts.
         broken_links: Gauge,
         /// 1 while this member has lacked a change of the catalog for several seconds.
         catalog_lags: Gauge,
@@ -119,9 +119,9 @@ metrics! {
 
     /// Metrics of the backup.
     BackupMetrics {
-        /// Age of the newest complete point. Only the catalog's leader reports it; 0 on the other members.
+        /// Age of the newest complete restore point. Only the catalog's leader reports it; 0 on other members.
         backup_lag_seconds: Gauge,
-        /// 1 on the catalog's leader while that age is above 12 rounds.
+        /// 1 on the catalog's leader while the newest complete restore point is older than 12 backup rounds.
         backup_late: Gauge,
         /// Number of the last manifest that this member has written and confirmed.
         backup_manifest: Gauge,
@@ -149,9 +149,9 @@ metrics! {
         scrub_rounds: Counter,
         /// Times that the scrubber has verified the write-ahead log and the checkpoint of this member.
         folder_scrub_rounds: Counter,
-        /// Damaged segments of this member that were repaired from other copies.
+        /// Damaged segments of this member that were repaired from other replicas.
         repaired_segments: Counter,
-        /// Bytes that repairs fetched from other copies.
+        /// Bytes that repairs fetched from other replicas.
         repair_fetched_bytes: Counter,
         /// Records appended.
         appended_records: Counter,
@@ -163,9 +163,9 @@ metrics! {
         queue_acquisitions: Counter,
         /// Bytes read for clients. A fetch that waits for more records reads the same bytes again.
         read_bytes: Counter,
-        /// Bytes of appends that are not answered yet.
+        /// Bytes of appends that are not acknowledged yet.
         append_in_flight_bytes: Gauge,
-        /// Time from an append to its answer, when a majority has stored it. Counted where the client is connected.
+        /// Time from an append to its acknowledgement by a majority. Counted where the client is connected.
         append_seconds: Durations,
     }
 
@@ -185,7 +185,7 @@ metrics! {
 
     /// Metrics by consumer group. They are created for each measurement, so the series of a dropped group disappear.
     GroupMetrics {
-        /// Unread records of a group that this member coordinates, in the topics in which it has committed.
+        /// Consumer lag of a group that this member coordinates, in the topics where it has committed offsets.
         group_lag_records: ByName<Gauge>,
         /// Groups with members that this member coordinates, by type (classic, consumer, share) and state.
         groups: ByName<Gauge>,
@@ -205,9 +205,9 @@ metrics! {
 
     /// Metrics of authentication and quotas.
     AuthMetrics {
-        /// Sign-ins with a password, by outcome.
+        /// Authentication attempts with a password, by outcome.
         sign_ins: ByLabel<Counter> = counters("outcome", &["good", "refused", "throttled", "busy"]),
-        /// Requests after which a client had to wait, by the quota that it exceeded.
+        /// Requests after which a client was throttled, by the quota that it exceeded.
         throttled_requests: ByLabel<Counter> = counters("quota", &["write", "read"]),
     }
 
@@ -215,7 +215,7 @@ metrics! {
     PortMetrics {
         /// Connections open.
         connections: Gauge,
-        /// Connections in their TLS handshake, or not signed in though the store has users.
+        /// Connections in their TLS handshake, or not authenticated although the store has users.
         connections_unauthenticated: Gauge,
         /// Connections accepted.
         connections_accepted: Counter,
@@ -249,7 +249,7 @@ metrics! {
         scripts: ByLabel<Counter, u16>,
         /// Scripts in progress.
         scripts_running: Gauge,
-        /// Time from a script's arrival to its answer.
+        /// Time from a script's arrival to its response.
         script_seconds: Durations,
     }
 }

@@ -13,11 +13,11 @@ Statements end with a semicolon and may span lines. Tab completes, Ctrl-C drops 
   \\du            users
   \\l             namespaces and their databases
   \\c NS[.DB]     select a namespace, or a database
-  \\status        is the store healthy, and what to do if not
-  \\x             lists instead of tables, or back
-  \\a             TessariQL instead of tables, or back: exact, and with all ids
-  \\h [WORDS]     the form of statements: \\h ALTER TOPIC
-  \\q             leave, as do exit and Ctrl-D
+  \\status        the health of the store, with advice for each problem
+  \\x             switch between tables and lists
+  \\a             switch between tables and TessariQL output, which is exact and has all ids
+  \\h [WORDS]     the syntax of statements: \\h ALTER TOPIC
+  \\q             quit (also exit or Ctrl-D)
 ";
 
 /// A command.
