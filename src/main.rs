@@ -79,7 +79,7 @@ fn run(config: &Config) -> anyhow::Result<u8> {
             if !faults.is_empty() {
                 return Ok(1);
             }
-            println!("all files are sound");
+            println!("all files are intact");
         }
         Some(Task::GiveUp(what)) => node::give_up(config, what)?.iter().for_each(|line| println!("{line}")),
         Some(Task::UnsafeRecover(what)) => print!("{}", node::recover(what)?),
@@ -120,7 +120,7 @@ fn become_connector(connect: &Connect) -> anyhow::Error {
         .filter(|path| path.is_file())
         .unwrap_or_else(|| PROGRAM.into());
     let error = Command::new(program).args(&connect.arguments).exec();
-    anyhow!("can't start {PROGRAM} ({error}): install it in the folder of this program, or on PATH")
+    anyhow!("can't start {PROGRAM} ({error}): install it in the directory of this program, or on PATH")
 }
 
 /// Sets the action of SIGHUP to `SIG_IGN` or `SIG_DFL`, and returns the previous one.

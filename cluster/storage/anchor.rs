@@ -112,7 +112,7 @@ impl Anchor {
     pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
         // A copy with the same content may have replaced the file that is open. Then it lags at the next call.
         if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
-            tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: writing it again");
+            tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;
         }
         Ok(())

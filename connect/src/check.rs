@@ -91,8 +91,10 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     }
     match (denied, failed) {
         (0, 0) => Ok(()),
-        (0, _) => Err(ConnectError::Incomplete("see the lines that begin with failed".into())),
-        _ => Err(EngineError::Denied("see the lines that begin with denied".into()).into()),
+        (0, _) => Err(ConnectError::Incomplete(
+            "see the lines that begin with `failed`".into(),
+        )),
+        _ => Err(EngineError::Denied("see the lines that begin with `denied`".into()).into()),
     }
 }
 
@@ -136,7 +138,7 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
         }
     };
     let id = cluster.cluster_id();
-    let mut probes = vec![Probe::new(subject, Finding::Fine(format!("answers as {id}")))];
+    let mut probes = vec![Probe::new(subject, Finding::Fine(format!("responds as {id}")))];
     let mut missing = Needs::default();
     let names: Vec<&str> = needs.topics.keys().map(String::as_str).collect();
     let found = match cluster.topics(&names) {

@@ -226,7 +226,7 @@ fn invalid(message: impl Into<String>) -> ConfigError {
 fn not_literal(name: &str, value: &Secret) -> Result<(), ConfigError> {
     match value {
         Secret::Literal(_) => Err(invalid(format!(
-            "{name} is written out in the file: use {{ file = \"PATH\" }} or {{ env = \"NAME\" }}"
+            "{name} is in plain text in the file: use {{ file = \"PATH\" }} or {{ env = \"NAME\" }}"
         ))),
         _ => Ok(()),
     }
@@ -328,7 +328,7 @@ impl Source {
         }
         if let Some(pattern) = self.topics.iter().find(|t| t.starts_with('^') || t.is_empty()) {
             return Err(invalid(format!(
-                "source.topics: {pattern:?} is no topic name (patterns are not supported)"
+                "source.topics: {pattern:?} is not a topic name (patterns are not supported)"
             )));
         }
         if !(1..=10_000).contains(&self.concurrency) {
@@ -393,7 +393,7 @@ impl Deliver {
         }
         if let Some(topic) = self.dead_letter.as_ref().filter(|t| source.topics.contains(t)) {
             return Err(invalid(format!(
-                "deliver.dead_letter {topic:?} is also in source.topics: its records would go round for ever"
+                "deliver.dead_letter {topic:?} is also in source.topics: its records would loop forever"
             )));
         }
         if !(1..=1000).contains(&self.retry.attempts) {
@@ -436,7 +436,7 @@ fn duration<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Duratio
     parsed
         .ok()
         .and_then(|d| Duration::try_from(d).ok())
-        .ok_or_else(|| serde::de::Error::custom(format!("{text:?} is no duration: write 500ms, 30s or 5m")))
+        .ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a duration: write 500ms, 30s or 5m")))
 }
 
 /// Adds the nearest valid name to serde's sentence about an unknown one.

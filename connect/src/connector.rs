@@ -157,7 +157,7 @@ async fn stop_at_signal(stop_engine: impl FnOnce(), drain: Duration) -> String {
     let limit = drain + LEAVE_TIMEOUT;
     let consequence = "records that were accepted last may be delivered again";
     tokio::select! {
-        () = tokio::time::sleep(limit) => format!("the cluster did not answer while stopping: {consequence}"),
+        () = tokio::time::sleep(limit) => format!("the cluster did not respond while stopping: {consequence}"),
         () = stop_signal() => format!("a second signal came while stopping: {consequence}"),
     }
 }

@@ -162,7 +162,8 @@ impl DeadLetters {
         }
         stored?;
         tracing::warn!(
-            "{} is too large for {}, so its dead letter only names it: redrive it before its own topic deletes it",
+            "{} is too large for {}, so its dead letter only refers to it: redrive it before its source topic \
+             deletes it",
             crate::event::id(record),
             self.topic
         );

@@ -37,7 +37,8 @@ impl Decoder {
         let json = match format {
             Format::Registry => {
                 let registry = self.registry.as_ref();
-                let registry = registry.ok_or_else(|| CodecError::Registry("the connector file has none".into()))?;
+                let registry = registry
+                    .ok_or_else(|| CodecError::Registry("the connector file has no [registry] section".into()))?;
                 return match registry.decode(&record.topic, part, bytes, &record.headers).await {
                     Err(CodecError::Record(why)) => undecodable(why),
                     decoded => decoded.map(Some),

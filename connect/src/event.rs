@@ -82,7 +82,8 @@ impl Event {
                 schema: schema.as_deref(),
             },
         };
-        let body = serde_json::to_vec(&body).map_err(|e| CodecError::Record(format!("no JSON can hold it: {e}")))?;
+        let body = serde_json::to_vec(&body)
+            .map_err(|e| CodecError::Record(format!("it cannot be represented as JSON: {e}")))?;
         Ok(Self {
             id,
             source,

@@ -46,7 +46,7 @@ impl Drop for ExitOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!(
-                "{} failed, so the connector ends: start it again, and report this bug",
+                "{} failed, so the connector exits: start it again, and report this bug",
                 self.0
             );
             // SAFETY: the call has no preconditions. `exit` would clean up OpenSSL while other threads use it.
@@ -65,7 +65,7 @@ pub(crate) async fn exit_on_panic<T>(name: &'static str, task: impl Future<Outpu
 pub fn survive_hangups() {
     let mut hangups = match signal(SignalKind::hangup()) {
         Ok(hangups) => hangups,
-        Err(error) => return tracing::warn!(%error, "can't listen for SIGHUP, so it will end the connector"),
+        Err(error) => return tracing::warn!(%error, "can't listen for SIGHUP, so it will terminate the connector"),
     };
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {

@@ -103,7 +103,9 @@ impl ClusterInspector {
                 trouble => {
                     let reason = trouble.map_or_else(|| e.to_string(), |(_, reason)| reason);
                     let brokers = kafka.get("bootstrap.servers").unwrap_or_default();
-                    return Err(EngineError::Client(format!("no broker answers at {brokers}: {reason}")));
+                    return Err(EngineError::Client(format!(
+                        "no broker responds at {brokers}: {reason}"
+                    )));
                 }
             }
         }
@@ -226,7 +228,7 @@ impl ClusterInspector {
 }
 
 fn unexpected() -> EngineError {
-    EngineError::Client("librdkafka gave an answer to another question".into())
+    EngineError::Client("librdkafka returned a response to a different request".into())
 }
 
 /// Names without NUL, which no topic or group has.

@@ -33,11 +33,11 @@ use store::StoreClient;
 /// A step of a move. Each may be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum MoveStep {
-    /// List what moves, what blocks and what will differ. Change nothing.
+    /// List what will move, what blocks the move, and what will differ. Changes nothing.
     Plan,
     /// Copy the records while the applications run. The topics stay hidden.
     Copy,
-    /// Check that the clients have stopped, copy the rest, and make the topics appear.
+    /// Cut over: check that the clients have stopped, copy the remaining records, and make the topics visible.
     Finish,
     /// Compare all records, and find clients that still use Kafka.
     Verify,
@@ -47,7 +47,7 @@ pub enum MoveStep {
 #[derive(Debug, thiserror::Error)]
 enum StepError {
     /// The report has the causes.
-    #[error("see the lines that begin with blocks")]
+    #[error("see the lines that begin with `blocks`")]
     Blocked,
     /// Kafka or the store has changed under the step, so another attempt may succeed.
     #[error("{0}")]

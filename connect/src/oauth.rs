@@ -196,7 +196,7 @@ unsafe fn set_token(client: *mut rd_kafka_t, token: &Result<Token, String>, exte
         );
         if code != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
             let reason = CStr::from_ptr(error.as_ptr()).to_string_lossy();
-            tracing::warn!("the Kafka client does not take the token: {reason}");
+            tracing::warn!("the Kafka client does not accept the token: {reason}");
         }
     }
 }
@@ -206,7 +206,7 @@ async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenEr
     let unavailable =
         |e: reqwest::Error| TokenError::Unavailable(format!("{server}: {}", root_cause(&e.without_url())));
     let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(unavailable)?;
-    let answered = format!("{server} answered {}", response.status());
+    let answered = format!("{server} responded with {}", response.status());
     match response.status().as_u16() {
         200 => {}
         400 | 401 | 403 => return Err(TokenError::Refused(format!("{answered}: check the credentials"))),

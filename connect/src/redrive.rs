@@ -126,7 +126,7 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
         format!("{} dead letters copied back", copies.finish(&letters)?)
     };
     if skipped > 0 {
-        text += &format!(", {skipped} skipped: they are not of this connector");
+        text += &format!(", {skipped} skipped: they do not belong to this connector");
     }
     if gone > 0 {
         text += &format!(", {gone} too large for {topic} and gone from the source: publish those again");
@@ -181,7 +181,7 @@ impl Copies<'_> {
         match self.failed {
             None => Ok(self.stored),
             Some((topic, error)) => Err(ConnectError::Incomplete(format!(
-                "{} copied back, then one for {topic} failed: {error}; run the command again to go on from there",
+                "{} copied back, then one for {topic} failed: {error}; run the command again to continue from there",
                 self.stored
             ))),
         }

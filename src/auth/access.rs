@@ -116,10 +116,10 @@ impl<'a> AccessTarget<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAuthenticated {
     /// The store has users, and the caller is not signed in.
-    #[error("sign in first")]
+    #[error("authentication required")]
     SignInRequired,
     /// The user was dropped, declared again, or changed its password since the sign-in.
-    #[error("the user was changed since you signed in; sign in again")]
+    #[error("the user was changed since you authenticated; authenticate again")]
     UserChanged,
 }
 

@@ -132,7 +132,11 @@ impl Attempts {
             return;
         };
         let command = CatalogCommand::RecordSignIn { name, address, now_ms };
-        let record = propose(self.catalog.clone(), command, "a sign-in is known on this node only");
+        let record = propose(
+            self.catalog.clone(),
+            command,
+            "a successful authentication is recorded on this node only",
+        );
         if recorded.is_some_and(|known| known.wrong.is_some()) {
             record.await;
         } else if is_first_for_a_while
@@ -148,7 +152,7 @@ async fn propose(catalog: Catalog, command: CatalogCommand, failure: &'static st
     let error = match tokio::time::timeout(RECORD_TIMEOUT, catalog.propose(command)).await {
         Ok(Ok(_)) => return true,
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "no answer in time".to_owned(),
+        Err(_) => "no response in time".to_owned(),
     };
     tracing::warn!(error, "{failure}");
     false

@@ -14,7 +14,9 @@ use cluster::catalog::{CatalogState, Scope};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupNameError {
     /// The home in a full name is not declared, or lies outside the user's scope. Both look the same.
-    #[error("this user has no such namespace or database; a group's full name is @<namespace>.<database>:<id>")]
+    #[error(
+        "the namespace or database does not exist for this user; a group's full name is @<namespace>.<database>:<id>"
+    )]
     UnknownHome,
     /// The group would lose its offsets if it began in another home.
     #[error("groups belong to the database of --kafka-database, which is not declared; declare it")]

@@ -35,10 +35,10 @@ pub enum HashError {
     #[error("too many passwords are being checked; try again")]
     Busy,
     /// Longer than [`MAX_PASSWORD`].
-    #[error("a password may have {MAX_PASSWORD} bytes at most")]
+    #[error("a password may have at most {MAX_PASSWORD} bytes")]
     TooLong,
     /// The password contains NUL, which is the separator in SASL PLAIN (RFC 4616).
-    #[error("a password can't have a NUL character: no Kafka client could sign in with it")]
+    #[error("a password can't have a NUL character: no Kafka client could authenticate with it")]
     Nul,
     /// The hash function failed.
     #[error("the password cannot be hashed")]

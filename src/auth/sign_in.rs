@@ -62,7 +62,7 @@ impl Default for AuthConfig {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignInError {
     /// Unknown user or wrong password.
-    #[error("the name or the password is wrong")]
+    #[error("authentication failed: wrong user name or password")]
     Refused,
     /// Too many wrong passwords for this name, from this address or from unknown ones. This password was not checked.
     #[error("too many wrong passwords; try again in {} s", seconds(*wait))]
@@ -71,13 +71,16 @@ pub enum SignInError {
         wait: Duration,
     },
     /// The queue is full, most of it with sign-ins from one address. This password was not checked.
-    #[error("too many are signing in from the same address; try again in a moment")]
+    #[error("too many clients are authenticating from the same address; try again in a moment")]
     Crowded,
     /// The queue was too long. This password was not checked in time.
-    #[error("too many are signing in; try again in a moment")]
+    #[error("too many clients are authenticating; try again in a moment")]
     Busy,
     /// The password is wrong by this member's catalog, which may be outdated.
-    #[error("the name or the password is wrong, or this member does not know it yet; try again, or use another member")]
+    #[error(
+        "authentication failed: wrong user name or password, or this member does not know these credentials yet; try \
+         again, or use another member"
+    )]
     Unconfirmed,
 }
 

@@ -49,7 +49,7 @@ pub enum TopicAccessError {
     #[error(transparent)]
     Name(#[from] NameError),
     /// The user lacks the right, whether the topic exists or not.
-    #[error("this user may not do this with this topic")]
+    #[error("this user is not authorized for this operation on this topic")]
     Forbidden,
 }
 

@@ -52,7 +52,7 @@ impl Chain {
         let mut read = history.newest;
         let last = history.last_header;
         if let Some(damage) = &read.damage {
-            tracing::warn!(%damage, "the backup continues from the last point that can be read");
+            tracing::warn!(%damage, "the backup continues from the last restore point that can be read");
             let name = manifest_name(history.last_number);
             // The fence needs a predecessor, even if only a damaged mirror is left of it.
             if separate_damage(bucket.get(&name, None).await)?.is_err() {
@@ -231,7 +231,7 @@ pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) 
         // The clean-up would delete them.
         if let Some(object) = bucket.list(DATA).await?.first() {
             return Err(BackupError::Invalid(format!(
-                "the prefix is in use: it has {}. Give --bucket an unused one",
+                "the prefix is in use: it has {}. Give --bucket an unused prefix",
                 object.name
             )));
         }
@@ -279,7 +279,7 @@ fn first_header(catalog: &CatalogState, time_ms: i64) -> Header {
 fn check_owner(header: &Header, catalog: &CatalogState) -> Result<()> {
     if header.store != catalog.store().unwrap_or_default().to_string() {
         return Err(BackupError::Invalid(format!(
-            "the prefix has the backup of another store, {}. Give --bucket an unused one",
+            "the prefix has the backup of another store, {}. Give --bucket an unused prefix",
             header.store
         )));
     }

@@ -82,11 +82,11 @@ impl Backup {
             }
             let objects = Vec::from_iter(repair::objects(self, kept, runs).await?);
             let outcome = if objects.is_empty() && !lacks_manifest {
-                "all of this is repaired now, so check once more"
+                "all of this is repaired now, so run the check again"
             } else {
                 self.ask_backup_leader(RepairRequest { objects }).await?;
-                "not all of this could be repaired. The members upload what new points need. \
-                 The points with the damage need SKIP DAMAGED, and fail this check until they expire"
+                "not all of this could be repaired. The members upload what new restore points need. The restore \
+                 points with the damage need SKIP DAMAGED, and fail this check until they expire"
             };
             found.push(outcome.to_owned());
         }

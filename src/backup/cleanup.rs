@@ -58,7 +58,7 @@ impl CleanUp {
         if self.may_delete
             && let Err(error) = self.delete_expired(bucket, &manifests, &objects).await
         {
-            tracing::warn!(%error, "can't delete old points of the backup, will retry");
+            tracing::warn!(%error, "can't delete old restore points of the backup, will retry");
         }
         let mut losses = Losses::default();
         for number in self.kept.clone() {

@@ -61,6 +61,6 @@ pub(crate) async fn within<T>(
 ) -> Result<T> {
     match tokio::time::timeout(limit, call).await {
         Ok(result) => result.map_err(|error| BackupError::Unavailable(format!("{who}: {error}"))),
-        Err(_) => Err(BackupError::Unavailable(format!("{who}: no answer within {limit:?}"))),
+        Err(_) => Err(BackupError::Unavailable(format!("{who}: no response within {limit:?}"))),
     }
 }

@@ -53,9 +53,7 @@ impl ReadPoint {
     /// The time before which the point has everything.
     pub fn complete_ms(&self) -> Result<i64> {
         let none = || {
-            BackupError::Invalid(
-                "no round of the backup was complete by then; SKIP DAMAGED restores what it has".to_owned(),
-            )
+            BackupError::Invalid("no backup round was complete by then; SKIP DAMAGED restores what it has".to_owned())
         };
         self.point
             .header
@@ -68,7 +66,7 @@ impl ReadPoint {
             None => Ok(()),
             Some(damage) if self.point.header.complete_ms.is_none() => Err(damage.clone()),
             Some(damage) => Err(BackupError::Invalid(format!(
-                "{damage}; the last point before it is AT {}",
+                "{damage}; the last restore point before it is AT {}",
                 datetime(self.point.header.time_ms)
             ))),
         }
@@ -88,7 +86,7 @@ pub(crate) struct History {
 
 impl History {
     pub async fn read(bucket: &Bucket) -> Result<Self> {
-        let none = "the bucket has no backup at this prefix: check --bucket, or begin one with ALTER STORE BACKUP";
+        let none = "the bucket has no backup at this prefix: check --bucket, or start one with ALTER STORE BACKUP";
         Self::find(bucket)
             .await?
             .ok_or_else(|| BackupError::Invalid(none.to_owned()))
@@ -166,9 +164,7 @@ impl History {
             .rposition(|full| until.includes(full.time_ms, full.clock_ms))
         else {
             let oldest = datetime(newest.kept.first().map_or(0, |oldest| oldest.time_ms));
-            return Err(BackupError::Invalid(format!(
-                "the backup reaches back only to {oldest}"
-            )));
+            return Err(BackupError::Invalid(format!("the backup only goes back to {oldest}")));
         };
         let last = newest
             .kept

@@ -145,12 +145,12 @@ fn report(backup: &Backup, result: &Result<i64>) {
         Ok(time_ms) => {
             status.contents.newest_ms = Some(*time_ms);
             if status.why.take().is_some() {
-                tracing::info!("the backup has a complete point again");
+                tracing::info!("the backup has a complete restore point again");
             }
         }
         Err(error) => {
             if status.why.replace(error.to_string()).is_none() {
-                tracing::warn!(%error, "a round of the backup is not complete, will retry");
+                tracing::warn!(%error, "a backup round is incomplete, will retry");
             }
         }
     }
@@ -231,7 +231,7 @@ impl BackupLeader {
         }
         if let Some(object) = self.upkeep.damaged.first() {
             return Err(BackupError::Unavailable(format!(
-                "the object {} is lost or damaged, and its records are not uploaded again yet",
+                "the object {} is lost or damaged, and its records have not been uploaded again yet",
                 object.name()
             )));
         }

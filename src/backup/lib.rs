@@ -140,7 +140,8 @@ impl Backup {
             }
         };
         let result = timeout(limit, attempts).await;
-        result.map_err(|_| BackupError::Unavailable(format!("no point was complete within {limit:?}: {why}")))?
+        result
+            .map_err(|_| BackupError::Unavailable(format!("no restore point was complete within {limit:?}: {why}")))?
     }
 
     fn bucket(&self) -> Result<&Bucket> {

@@ -106,7 +106,7 @@ impl Manifest {
             .and_then(|bytes| Self::decode(Bytes::from(bytes)).ok());
         decoded
             .filter(|manifest| manifest.header.number == number)
-            .ok_or_else(|| BackupError::damaged(&name, "is not that manifest"))
+            .ok_or_else(|| BackupError::damaged(&name, "is not the expected manifest"))
     }
 }
 

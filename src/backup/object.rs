@@ -90,7 +90,7 @@ impl Run {
             (batch.base_offset.0 == next).then_some(batch.last_offset.0 + 1)
         });
         if end != Some(self.to) {
-            return Err(damaged("has other offsets than its manifest says"));
+            return Err(damaged("has offsets that differ from its manifest"));
         }
         Ok(batches)
     }
@@ -146,7 +146,7 @@ impl ObjectIndex {
         });
         index
             .filter(|index| index.object == id)
-            .ok_or_else(|| damaged("is not that object"))
+            .ok_or_else(|| damaged("is not the expected object"))
     }
 }
 

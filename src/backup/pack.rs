@@ -95,7 +95,7 @@ impl<'c> Packer<'c> {
             .await
             .map_err(|error| match error {
                 BackupError::Damaged { .. } => {
-                    BackupError::Unavailable(format!("{member} may have another --bucket: {error}"))
+                    BackupError::Unavailable(format!("{member} may have a different --bucket: {error}"))
                 }
                 error => BackupError::Unavailable(format!("{member}: {error}")),
             })?;

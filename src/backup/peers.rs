@@ -84,7 +84,7 @@ impl Backup {
             answer = part;
         }
         if answer.is_empty() {
-            return Err(BackupError::Unavailable(format!("{member} gave no answer")));
+            return Err(BackupError::Unavailable(format!("{member} did not respond")));
         }
         let answer = BackupAnswer::decode(answer).map_err(BackupError::unavailable)?;
         match answer.result {

@@ -50,11 +50,11 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 /// The URL or a variable is invalid. The message does not repeat the URL, which may have keys by mistake.
 pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
     let invalid = |why: &str| BackupError::Invalid(format!("--bucket: {why}"));
-    let malformed = || invalid("expected s3://NAME/PREFIX, gs://NAME/PREFIX, az://NAME/PREFIX or file:///FOLDER");
+    let malformed = || invalid("expected s3://NAME/PREFIX, gs://NAME/PREFIX, az://NAME/PREFIX or file:///DIRECTORY");
     let url = Url::parse(url).map_err(|_| malformed())?;
     if !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.port().is_some() {
         return Err(invalid(
-            "keys and endpoints belong into variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT",
+            "credentials and endpoints belong in environment variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT",
         ));
     }
     let folder = match url.scheme() {

@@ -225,8 +225,12 @@ async fn carry_out(backup: &Arc<Backup>, restore: &Restore) {
 /// A member whose bucket is missing or empty does not end the restore. An operator can mend that.
 async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<Point> {
     let bucket = backup.bucket().map_err(BackupError::unavailable)?;
-    let elsewhere =
-        || BackupError::Unavailable(format!("{} has another --bucket", backup.name_of(backup.broker.node())));
+    let elsewhere = || {
+        BackupError::Unavailable(format!(
+            "{} has a different --bucket",
+            backup.name_of(backup.broker.node())
+        ))
+    };
     match read_point(bucket, spec.manifest).await {
         Ok(read) if read.damage.is_none() && read.id.checksum != spec.checksum => Err(BackupError::damaged(
             &manifest_name(spec.manifest),

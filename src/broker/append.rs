@@ -132,7 +132,7 @@ impl Appender {
                 }
             }
             drop((in_flight, timer));
-            let unanswered = || Err(ProposeError::Unknown("the range's answer cannot be read").into());
+            let unanswered = || Err(ProposeError::Unknown("the range's response cannot be read").into());
             let answers: Vec<Answer> = answers.into_iter().map(|a| a.unwrap_or_else(unanswered)).collect();
             if answers.iter().all(Result::is_ok) {
                 totals.appends.fetch_add(1, Relaxed);

@@ -135,7 +135,7 @@ impl Copies {
             .await
         {
             Ok(Part::Commits(answer)) => return answer.commits,
-            Ok(_) => tracing::warn!(%leader, "another member's answer can't be read"),
+            Ok(_) => tracing::warn!(%leader, "another member's response can't be read"),
             Err(error) => tracing::debug!(%leader, %error, "a request for commits failed"),
         }
         if expiry.is_cancelled() || sent.elapsed() >= ANSWER_TIMEOUT {
@@ -173,7 +173,7 @@ impl Copies {
     fn note_lag(&self, held: &LocalRange, missed: LogIndex) {
         let before = held.copy.lock().missed.replace((missed, Instant::now()));
         if before.is_none() {
-            tracing::debug!(range = %held.range.id(), "this copy lags, so its readers use the leader");
+            tracing::debug!(range = %held.range.id(), "this replica lags, so its readers use the leader");
             self.wakeups.wake_for_routes();
         }
     }

@@ -167,7 +167,7 @@ pub enum AppendError {
     #[error("the partition was dropped")]
     Gone,
     /// Rejected: fewer copies would have the batch than the topic's `min.insync.replicas` promises (Kafka 19).
-    #[error("the partition has too few copies for min.insync.replicas; try again when its new copies are complete")]
+    #[error("the partition has too few replicas for min.insync.replicas; try again when its new replicas are complete")]
     NotEnoughReplicas,
     /// Rejected: the topic's database or namespace has reached its storage quota (Kafka 56).
     #[error("the database or its namespace has reached its storage quota; delete records, or have the quota raised")]
@@ -210,7 +210,7 @@ pub enum PositionError {
     #[error("the reader's position was changed by another client")]
     Moved,
     /// Invalid: the positions would take more memory than their account may have.
-    #[error("too many positions are stored for this user; delete unused readers or groups")]
+    #[error("too many committed offsets are stored for this user; delete unused readers or groups")]
     NoRoom,
     /// Invalid: there is no such database.
     #[error("the database does not exist")]

@@ -33,7 +33,7 @@ impl ProducerIds {
             };
             let first = match self.catalog.propose(command).await {
                 Ok(CatalogReply::ProducerIds(first)) => first,
-                Ok(_) => return Err(ProposeError::Unknown("unexpected answer from the catalog")),
+                Ok(_) => return Err(ProposeError::Unknown("unexpected response from the catalog")),
                 Err(CatalogFailure::Range(error)) => return Err(error),
                 Err(CatalogFailure::Refused(why)) => return Err(ProposeError::Fatal(why.to_string())),
             };

@@ -71,7 +71,7 @@ pub type QueueResult<T> = Result<T, QueueError>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, prost::Enumeration)]
 pub enum QueueError {
     /// Unknown: the change may still be applied.
-    #[error("the partition's leader did not answer in time")]
+    #[error("the partition's leader did not respond in time")]
     Unknown = 0,
     /// Rejected: the partition has no leader that knows the queue.
     #[error("the partition has no leader")]

@@ -290,7 +290,7 @@ impl Ranges {
     /// Proposes a deletion, which is safe to repeat. A range that can't commit must not hold up deletions in the others.
     async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
         let answer = timeout(self.wait + DELETE_TIMEOUT, self.propose_at(id, command)).await;
-        answer.unwrap_or(Err(ProposeError::Unknown("no majority of the range answered in time")))
+        answer.unwrap_or(Err(ProposeError::Unknown("no majority of the range responded in time")))
     }
 
     /// Raises log starts in a range. Returns the command's index and each partition's log start, `None` for one that the
@@ -304,7 +304,7 @@ impl Ranges {
         let Applied { index, answer } = self.delete(range, RangeCommand::TrimLogStart(trims)).await?;
         let log_starts = RangeAnswer::decode(&answer).log_starts;
         if log_starts.len() != count {
-            return Err(ProposeError::Unknown("the range's answer cannot be read"));
+            return Err(ProposeError::Unknown("the range's response cannot be read"));
         }
         Ok((index, log_starts))
     }

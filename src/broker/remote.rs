@@ -196,7 +196,7 @@ impl RemoteReader {
             Ok(Part::Partitions(answers)) if answers.partitions.len() == count => {
                 return answers.partitions.into_iter().map(messages::decode).collect();
             }
-            Ok(_) => tracing::warn!(%node, "another member's answer can't be read"),
+            Ok(_) => tracing::warn!(%node, "another member's response can't be read"),
             Err(error) => tracing::debug!(%node, %error, "remote read of partitions failed"),
         }
         (0..count).map(|_| Err(AccessError::NotLeader)).collect()
@@ -287,7 +287,7 @@ impl RemoteReader {
             .await
         {
             Ok(Part::Positions(list)) => return Ok(list.rows),
-            Ok(_) => tracing::warn!(%node, "another member's answer can't be read"),
+            Ok(_) => tracing::warn!(%node, "another member's response can't be read"),
             Err(error) => tracing::debug!(%node, %error, "remote request for positions failed"),
         }
         Err(ProposeError::NotLeader { range, leader: None }.into())

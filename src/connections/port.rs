@@ -274,9 +274,9 @@ impl<P: Protocol> Listener<P> {
         let slot = match self.registry.enter(address, activity.clone(), close.clone()) {
             Ok(slot) => slot,
             Err(why) => {
-                self.registry
-                    .log
-                    .log_limited(|more| tracing::warn!(%remote, more, ?why, "{} refused: too many", P::CONNECTION));
+                self.registry.log.log_limited(
+                    |more| tracing::warn!(%remote, more, ?why, "{} refused: too many connections", P::CONNECTION),
+                );
                 if !self.acceptor.is_tls()
                     && let ClientStream::Plain(plain) = &stream
                 {

@@ -111,8 +111,9 @@ impl ConnectionRegistry {
                 close.cancel();
                 open.newcomers.remove(&silent);
                 self.closed(CloseReason::Unauthenticated);
-                self.log
-                    .log_limited(|more| tracing::warn!(more, "idle connection closed: too many sign in"));
+                self.log.log_limited(|more| {
+                    tracing::warn!(more, "idle connection closed: too many connections are authenticating")
+                });
             }
             open.newcomers
                 .insert(number, (address, (activity.clone(), close.clone())));
@@ -233,7 +234,7 @@ impl ConnectionRegistry {
                     tracing::warn!(
                         bytes,
                         more,
-                        "connection closed: others wait for the memory of its requests"
+                        "connection closed: other connections are waiting for the memory of its requests"
                     )
                 });
             }
@@ -256,8 +257,13 @@ impl ConnectionRegistry {
         for ((bytes, _), _, close) in &claims[..claims.len().div_ceil(4)] {
             close.cancel();
             self.closed(CloseReason::HalfFrame);
-            self.log
-                .log_limited(|more| tracing::warn!(bytes, more, "connection closed: others wait for its memory"));
+            self.log.log_limited(|more| {
+                tracing::warn!(
+                    bytes,
+                    more,
+                    "connection closed: other connections are waiting for its memory"
+                )
+            });
         }
     }
 }

@@ -18,10 +18,10 @@ const FREE_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoMemory {
     /// It exceeds [`MAX_RESPONSE_MEMORY`].
-    #[error("the answer would take more than {MAX_RESPONSE_MEMORY} bytes of memory; ask for less at a time")]
+    #[error("the response would take more than {MAX_RESPONSE_MEMORY} bytes of memory; ask for less at a time")]
     TooLarge,
     /// Other responses hold the memory.
-    #[error("other answers hold too much memory; try again")]
+    #[error("other responses hold too much memory; try again")]
     Busy,
 }
 

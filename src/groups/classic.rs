@@ -240,7 +240,7 @@ impl ClassicGroup {
                 member.deadline = NEVER;
                 continue;
             }
-            self.remove(&id, "its session ended");
+            self.remove(&id, "its session timed out");
             self.rebalance_or_complete(now);
         }
     }

@@ -205,7 +205,7 @@ impl ConsumerGroup {
         let late: Vec<_> = late.map(|m| (m.id.clone(), m.session_deadline)).collect();
         for (id, session_deadline) in late {
             let reason = if session_deadline <= now {
-                "its session ended"
+                "its session timed out"
             } else {
                 "it did not give up its partitions in time"
             };

@@ -32,7 +32,7 @@ impl Coordinator {
         if let Ok(Part::Group(answer)) = answer {
             return Ok(answer.description.map(decode));
         }
-        tracing::debug!(%node, ?answer, "no answer from the group's coordinator");
+        tracing::debug!(%node, ?answer, "no response from the group's coordinator");
         Err(GroupError::CoordinatorNotAvailable)
     }
 

@@ -133,7 +133,12 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
     let rights = access_rights(&view, &caller.subject).ok();
     let topic = (view.topic(&request.namespace, &request.database, &request.topic))
         .filter(|topic| rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic))))
-        .ok_or_else(|| response::refusal(Code::Forbidden, "this user may read no such topic"))?;
+        .ok_or_else(|| {
+            response::refusal(
+                Code::Forbidden,
+                "the topic does not exist, or this user may not read it",
+            )
+        })?;
     let name = (decoder.names.short_name(topic)).map_or_else(|| topic.full_name(), str::to_owned);
 
     caller

@@ -21,7 +21,7 @@ pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query
         None | Some("") => Readiness::Serving,
         Some("in-sync") => Readiness::InSync,
         // A misspelled probe must not let a rolling restart continue.
-        Some(_) => return response::invalid(StatusCode::BAD_REQUEST, "ask /ready or /ready?in-sync"),
+        Some(_) => return response::invalid(StatusCode::BAD_REQUEST, "use /ready or /ready?in-sync"),
     };
     match (shared.ready)(wanted) {
         Ok(None) => response::ok_status("ready"),

@@ -141,7 +141,12 @@ async fn read_body(
     body: &mut Body,
     max_bytes: usize,
 ) -> Result<(Bytes, BytePermit), Response> {
-    let no_memory = |_| response::refusal(Code::Unavailable, "no memory for the script in time; try again later");
+    let no_memory = |_| {
+        response::refusal(
+            Code::Unavailable,
+            "timed out waiting for memory for the script; try again later",
+        )
+    };
     let deadline = time::Instant::now() + BODY_TIMEOUT;
     let (mut part, mut held) = (BytePermit::default(), BytePermit::default());
     let (mut script, mut capacity) = (BytesMut::new(), SMALL_BODY_BYTES);
@@ -156,7 +161,7 @@ async fn read_body(
         };
         let length = script.len() + data.len();
         if length > max_bytes {
-            let message = format!("a request may have {max_bytes} bytes at most");
+            let message = format!("a request may have at most {max_bytes} bytes");
             return Err(invalid(StatusCode::PAYLOAD_TOO_LARGE, &message));
         }
         if length > capacity {
@@ -290,7 +295,7 @@ fn parse_body(body: Bytes) -> Result<(Bytes, Parameters), Error> {
     let wrapped: JsonScript = serde_json::from_slice(&body)
         .map_err(|error| ErrorKind::InvalidValue(format!("the body is not a script in JSON: {error}")))?;
     if let Some(name) = wrapped.parameters.keys().find(|name| !is_word(name)) {
-        return Err(ErrorKind::InvalidValue(format!("{name:?} is not a parameter's name")).into());
+        return Err(ErrorKind::InvalidValue(format!("{name:?} is not a parameter name")).into());
     }
     let parameters = ql::parse_parameters(wrapped.parameters)?;
     Ok((wrapped.script.into(), parameters))

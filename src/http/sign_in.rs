@@ -67,7 +67,7 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 /// needs none.
 pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Caller, Response> {
     if !request.method.is_safe() && is_cross_origin(&request.headers) {
-        let message = "pages of other sites may not run scripts; a proxy must pass the header Host on";
+        let message = "pages of other sites may not run scripts; a proxy must forward the Host header";
         return Err(response::refusal(Code::Forbidden, message));
     }
     if let Err(lags) = shared.auth.wait_for_rights().await {
@@ -87,9 +87,13 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
         Credentials::Basic(pair) => Subject::User(basic(shared, &pair, &origin).await?),
         Credentials::Bearer(token) => match shared.auth.session(&token) {
             Some(principal) => Subject::User(principal),
-            None => return Err(unauthenticated("the session is unknown or has ended; sign in again")),
+            None => {
+                return Err(unauthenticated(
+                    "the session is unknown or has ended; authenticate again",
+                ));
+            }
         },
-        Credentials::None => return Err(unauthenticated("sign in first")),
+        Credentials::None => return Err(unauthenticated("authentication required")),
         Credentials::Unknown => return Err(unauthenticated("use Basic, or Bearer with a token")),
     };
     match access_rights(&shared.auth.view(), &subject) {

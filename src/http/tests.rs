@@ -244,7 +244,7 @@ async fn failures_have_one_shape() {
         (
             r#"{"script": "READ FROM t", "parameters": {"1": "1"}}"#,
             400,
-            r#"{"error":"\"1\" is not a parameter's name","code":"invalid"}"#,
+            r#"{"error":"\"1\" is not a parameter name","code":"invalid"}"#,
         ),
     ] {
         assert_eq!(
@@ -264,7 +264,7 @@ async fn a_body_beyond_the_limit_is_refused_and_the_sender_hears_it() {
     let node = start().await;
     let large = " ".repeat(MAX_BODY + 1);
     let (status, body) = answer(node.address, &post(&large, "")).await;
-    assert_eq!((status, body.contains("bytes at most")), (413, true), "{body}");
+    assert_eq!((status, body.contains("may have at most")), (413, true), "{body}");
     let chunked = format!(
         "POST /script HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{large}\r\n0\r\n\r\n",
         large.len()

@@ -172,7 +172,7 @@ fn refused(call: &KafkaCall) -> KafkaCall {
 async fn forward_and_decode<T: Decodable>(call: &KafkaCall, node: NodeId, body: &Bytes) -> Result<T, ForwardError> {
     let mut answer = forward_request(call, node, body, RESPONSE_TIMEOUT).await?;
     let header = 8 + usize::from(call.api.response_header(call.version) > 0);
-    let unreadable = |why: String| ForwardError::Unknown(format!("the answer can't be read: {why}"));
+    let unreadable = |why: String| ForwardError::Unknown(format!("the response can't be read: {why}"));
     if answer.len() < header {
         return Err(unreadable("it is too short".into()));
     }
@@ -207,7 +207,7 @@ async fn forward_request(
     });
     let answer = call.broker().forward().request(node, request, within).await;
     match answer
-        .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not answer"))?
+        .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not respond"))?
     {
         // The answer is here already, so it can't wait for memory. It may be decoded and encoded again.
         Part::Kafka(response) => match call.reservation.try_reserve(2 * response.len()) {

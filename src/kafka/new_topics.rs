@@ -121,12 +121,12 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
     }
     match declared {
         Ok(Ok(_)) => {
-            tracing::info!(topics = ?created, remote = %call.peer.remote, "topics were created by their first use")
+            tracing::info!(topics = ?created, remote = %call.peer.remote, "topics were created automatically")
         }
         // Other clients were faster. The next request sees how many topics still fit.
         Ok(Err(CatalogFailure::Refused(CatalogError::TooManyTopics { .. }))) => {}
         Ok(Err(error)) => log(call, created[0], &error.to_string()),
-        Err(_) => log(call, created[0], "the catalog does not answer"),
+        Err(_) => log(call, created[0], "the catalog does not respond"),
     }
     not_created
 }

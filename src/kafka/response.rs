@@ -38,18 +38,18 @@ pub(crate) enum RequestError {
     /// The codec can't encode the response: an internal error.
     #[error("can't encode the response: {0}")]
     Answer(String),
-    #[error("{0:?} from a client that has not signed in")]
+    #[error("{0:?} from a client that has not authenticated")]
     SignInRequired(ApiKey),
     #[error("the client uses a SASL mechanism other than PLAIN")]
     Mechanism,
     /// The password is wrong, throttled, or could not be checked.
-    #[error("a sign-in was refused")]
+    #[error("authentication failed")]
     SignInRefused,
-    #[error("its requests may be late")]
+    #[error("its requests may be stale")]
     Late,
     #[error("an earlier request has ended the connection")]
     AfterEnd,
-    #[error("the signed-in user was dropped or has changed its password")]
+    #[error("the authenticated user was dropped or has changed its password")]
     UserChanged,
     #[error(transparent)]
     CatalogLags(#[from] cluster::catalog::CatalogLags),
@@ -64,7 +64,7 @@ pub(crate) enum RequestError {
     #[error("this member has no majority, so the client must try another one")]
     NoMajority,
     /// The sign-in has expired (KIP-368).
-    #[error("the sign-in has expired")]
+    #[error("the session has expired without reauthentication")]
     SessionExpired,
     /// A produce with acks=0 failed. Closing makes the client refresh its metadata, as in Kafka.
     #[error("a produce with acks=0 failed")]

@@ -158,7 +158,7 @@ impl Repair {
     pub fn add_chunk(&mut self, chunk: Bytes) -> RewriteResult<()> {
         let (from, (log_start, batches)) = (self.rest.start, decode_chunk(chunk)?);
         if log_start > from {
-            return Err(malformed(format!("the other copy begins at offset {log_start}")).into());
+            return Err(malformed(format!("the other replica begins at offset {log_start}")).into());
         }
         self.marks.compacted_end = self.marks.compacted_end.min(from);
         for batch in batches {

@@ -251,7 +251,7 @@ pub(super) fn remove_files(shared: &LogContext) {
             for kind in [FileKind::Segment, FileKind::Index] {
                 let id = log.file(segment, kind);
                 if let Err(error) = shared.files.remove(id) {
-                    tracing::warn!(file = id.name(), %error, "file can't be removed, will be at the next start");
+                    tracing::warn!(file = id.name(), %error, "can't remove a file, will retry at the next start");
                 }
             }
         }

@@ -38,11 +38,14 @@ pub(crate) fn review(review: &mut Review, state: CatalogState, names: &TopicName
     trial.note_roles();
     for acl in &source.acls {
         if !has_counterpart(acl) {
-            let line = format!("{}: it is left out, because the store has no such right", describe(acl));
+            let line = format!(
+                "{}: it is left out, because the store has no such permission",
+                describe(acl)
+            );
             trial.review.findings.differs.push(line);
         } else if let Err(why) = trial.add(acl) {
             trial.review.findings.blocks.push(format!(
-                "{}: {why}. Or set acls = false, and GRANT the rights yourself",
+                "{}: {why}. Or set acls = false, and GRANT the permissions yourself",
                 describe(acl)
             ));
         }
@@ -162,7 +165,7 @@ impl AclTrial<'_> {
         for user in self.state.users() {
             if user.role != Role::None && !user.owns_store() && self.state.is_within(self.database, user.scope) {
                 self.review.findings.differs.push(format!(
-                    "user {}: its role {} reaches all moved topics without an ACL; the role none prevents that",
+                    "user {}: its role {} gives access to all moved topics without an ACL; the role none prevents that",
                     user.name,
                     <&str>::from(user.role)
                 ));
@@ -177,7 +180,8 @@ impl AclTrial<'_> {
         let grant = kafka::grant_of_acl(&user, &creation(acl), &self.state, &names)?;
         if let Some(topic) = self.opened_topic(&user, &grant) {
             return Err(format!(
-                "it would also open the store's topic {topic}: narrow it, or GRANT that right first if you want it"
+                "it would also give access to the store's topic {topic}: narrow it, or GRANT that permission first \
+                 if you want it"
             ));
         }
         let creates_any = grant.resource.kind == ResourceKind::Store && grant.operation == Operation::Create;

@@ -63,9 +63,9 @@ impl MoveService {
                 let own = present.get(&(reader_name(group), PartitionId::new(topic.id.0, found.partition)));
                 if own.is_none_or(|own| own.offset < found.offset) {
                     lines.push(format!(
-                        "group {group}: its position in partition {} of {} is {} in Kafka, and {} in the store. \
-                         Unless you have reset or deleted the group, a consumer still uses Kafka: \
-                         give it the store's address",
+                        "group {group}: its committed offset in partition {} of {} is {} in Kafka, and {} in the \
+                         store. Unless you have reset or deleted the group, a consumer still uses Kafka: give it the \
+                         store's address",
                         found.partition,
                         found.topic,
                         found.offset,

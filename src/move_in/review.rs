@@ -34,7 +34,7 @@ impl Destination {
                 database: database.to_owned(),
             }),
             _ => Err(MoveError::Invalid(format!(
-                "`{name:.200}` is no database; write <namespace>.<database>, such as main.main"
+                "`{name:.200}` is not a database; write <namespace>.<database>, such as main.main"
             ))),
         }
     }
@@ -192,7 +192,7 @@ impl Review {
         let database = prefix.trim_end_matches('.');
         if names.default_prefix().as_ref() != Some(&prefix) {
             differs.push(match names.plain_database() {
-                Some(_) => format!("database {database}: only users declared ON it reach the topics and groups"),
+                Some(_) => format!("database {database}: only users declared ON it can access the topics and groups"),
                 None => format!(
                     "database {database}: topics are named {prefix}<topic>, and groups {}; to keep the names, \
                      start the members with --kafka-plain-names",

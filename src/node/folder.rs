@@ -40,10 +40,11 @@ impl Folder {
     /// Another process uses the folder; it has no store and none may be created; it contains other files; or this
     /// build can't read its store version. Such a folder is left untouched.
     pub fn claim(config: &Config) -> anyhow::Result<Self> {
-        let dir = config.path.as_deref().context("a store needs a folder")?;
+        let dir = config.path.as_deref().context("a store needs a data directory")?;
         if !is_store(&Disk, dir)? && !config.is_node() && !config.script.create {
             anyhow::bail!(
-                "there is no store at {}. A node makes one (--serve, --kafka or --resp), and so does --create; --help lists the commands",
+                "there is no store at {}. A node creates one (--serve, --kafka or --resp), and so does --create; \
+                 --help lists the commands",
                 dir.display()
             );
         }
@@ -52,7 +53,11 @@ impl Folder {
 
     /// Like [`Self::claim`], for any folder that has a store.
     pub fn claim_existing(dir: &Path) -> anyhow::Result<Self> {
-        anyhow::ensure!(is_store(&Disk, dir)?, "{} has no node", dir.display());
+        anyhow::ensure!(
+            is_store(&Disk, dir)?,
+            "{} is not the data directory of a node",
+            dir.display()
+        );
         Self::claim_at(dir)
     }
 
@@ -67,7 +72,7 @@ impl Folder {
             Ok(lock) => Ok(Self { files, dir, lock }),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                 anyhow::bail!(
-                    "{} is in use by another process; if that is a node, talk to it with --at",
+                    "{} is in use by another process; if that is a node, connect to it with --at",
                     dir.display()
                 )
             }
@@ -95,7 +100,7 @@ fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     match entries.iter().find(|entry| !BEFORE_NODE.contains(&&*entry.name)) {
         None => Ok(false),
         Some(other) => anyhow::bail!(
-            "{} contains other files, such as {}, but no store: give a new or an empty folder",
+            "{} contains other files, such as {}, but no store: give a new or empty directory",
             dir.display(),
             other.name
         ),

@@ -15,12 +15,13 @@ pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(10);
 /// Interval between requests to the catalog's leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The reason that a node without a catalog reports after [`CATALOG_WAIT`].
-pub(super) const NO_CATALOG: &str = "no catalog received yet. Its leader sends it, which needs a majority of the store's \
-                          members. A node that was dropped from the store gets none: start it with an empty folder";
+pub(super) const NO_CATALOG: &str = "no catalog received yet. Its leader sends it, which needs a majority of the \
+                                     store's members. A node that was dropped from the store gets none: start it \
+                                     with an empty data directory";
 /// The reason of a node that reaches the catalog's leader, but gets nothing from it.
-const NO_ENTRIES: &str = "the catalog's leader does not reach this node, or its disk takes no writes. If the member has \
-                          moved, declare its address with ALTER REPLICA .. AT. If this folder is a copy, run \
-                          `tessaridb unsafe-recover` on it";
+const NO_ENTRIES: &str = "the catalog's leader can't reach this node, or its disk accepts no writes. If the member \
+                          has moved, declare its address with ALTER REPLICA .. AT. If this data directory is a copy, \
+                          run `tessaridb unsafe-recover` on it";
 
 /// Waits until this node has applied everything that was in the catalog when it started. Otherwise its clients would
 /// get outdated topics, addresses and rights.
@@ -76,7 +77,7 @@ fn first_producer_id() -> i64 {
 
 /// The error of a node that was dropped from its store. No later start on its folder can succeed.
 #[derive(Debug, thiserror::Error)]
-#[error("node {0} was dropped from its store; start it with an empty folder, which gives it a new id")]
+#[error("node {0} was dropped from its store; start it with an empty data directory, which gives it a new id")]
 pub struct Dropped(NodeId);
 
 pub(super) fn dropped(id: NodeId) -> anyhow::Error {
@@ -111,7 +112,7 @@ pub(super) async fn join(
             catalog.propose(initialize).await?;
             match catalog.propose(CatalogCommand::JoinNode { node: id }).await? {
                 CatalogReply::Broker(broker) => return Ok(broker),
-                other => anyhow::bail!("unexpected answer from the catalog to a join: {other:?}"),
+                other => anyhow::bail!("unexpected response from the catalog to a join: {other:?}"),
             }
         }
         tokio::select! {

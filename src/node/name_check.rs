@@ -27,8 +27,8 @@ async fn problems(settings: &Kafka, catalog: &CatalogState) -> Vec<String> {
         let found = lookup_host((host.as_str(), *port)).await.map(drop);
         if let Err(error) = found {
             problems.push(format!(
-                "this machine can't resolve the host of --kafka-advertise {host}:{port} ({error}): \
-                 Kafka clients that can't either will not reach this node"
+                "this machine can't resolve the host of --kafka-advertise {host}:{port} ({error}): Kafka clients \
+                 that can't resolve it either will not reach this node"
             ));
         }
     }

@@ -221,7 +221,7 @@ impl ClusterLinks {
                 return;
             };
             if why != logged {
-                tracing::warn!("this node keeps serving from its damaged folder: {why}");
+                tracing::warn!("this node keeps serving from its damaged data directory: {why}");
                 logged = why;
             }
         }

@@ -39,7 +39,8 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
             StopReason::Signal => return Ok(()),
             StopReason::Damaged => {}
             StopReason::Declined => tracing::warn!(
-                "another store requested this node, but it has declarations by now: it keeps its own store"
+                "another store asked this node to join, but the node now has declarations (such as topics or users): \
+                 it keeps its own store"
             ),
             StopReason::Claimed(store) => {
                 tracing::warn!(%store, "another store has this node as a member: leaving the node's own empty store to join it");

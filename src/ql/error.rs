@@ -47,15 +47,15 @@ pub enum ErrorKind {
     DuplicateField(String),
     #[error("values may be nested {0} deep at most")]
     TooDeep(usize),
-    #[error("a script may hold {0} values at most")]
+    #[error("a script may hold at most {0} values")]
     TooManyValues(usize),
-    #[error("a script's parameters, at each use, and INSERT's field names, for each row, may have {0} bytes at most")]
+    #[error("a script's parameters, at each use, and INSERT's field names, for each row, may have at most {0} bytes")]
     TooMuchCopied(usize),
-    #[error("a script may have {0} statements at most")]
+    #[error("a script may have at most {0} statements")]
     TooManyStatements(usize),
-    #[error("the answer to one script may have {0} bytes at most; read less at a time")]
+    #[error("the response to one script may have at most {0} bytes; read less at a time")]
     AnswerTooLarge(usize),
-    #[error("a script may have {0} bytes at most")]
+    #[error("a script may have at most {0} bytes")]
     ScriptTooLarge(usize),
     #[error("the parameter ${0} has no value")]
     UnboundParameter(String),
@@ -68,7 +68,7 @@ pub enum ErrorKind {
     #[error("the {kind} {name} does not exist")]
     Unknown { kind: ObjectKind, name: String },
     /// DROP of an object that still contains others.
-    #[error("{0}; drop what is inside first")]
+    #[error("{0}; drop its contents first")]
     NotEmpty(String),
     #[error("no namespace is selected; USE NAMESPACE selects one")]
     NoNamespaceSelected,
@@ -77,7 +77,7 @@ pub enum ErrorKind {
     /// UPDATE, UPSERT or DELETE on a topic, or CREATE with an id.
     #[error("the topic {0} is append-only: messages can't be changed, and the store assigns their positions")]
     TopicIsAppendOnly(String),
-    #[error("a message is larger than the {limit} bytes the topic {topic} takes")]
+    #[error("a message is larger than the {limit} bytes the topic {topic} accepts")]
     TopicMessageTooLarge { topic: String, limit: u64 },
     /// A position or a partition that the topic doesn't have.
     #[error("{0}")]
@@ -88,11 +88,14 @@ pub enum ErrorKind {
     GroupExists(String),
     #[error("{0} is not a group on this topic; DEFINE GROUP declares one")]
     NotAGroup(String),
-    #[error("the group {0} chooses its messages, so it takes no AFTER, SINCE, LAST or WHERE; ALTER GROUP moves it")]
+    #[error(
+        "the group {0} decides which messages are delivered, so AFTER, SINCE, LAST and WHERE are not allowed; use \
+         ALTER GROUP to move it"
+    )]
     AfterOnGroup(String),
     #[error("dead letters can't go to the group's own topic")]
     DeadLetterIsTheTopic,
-    #[error("sign in first")]
+    #[error("authentication required")]
     NotSignedIn,
     #[error("{user} was not granted {action} on {table}")]
     NotGranted {
@@ -110,12 +113,12 @@ pub enum ErrorKind {
     GroupHasMembers(String),
     #[error("the role {role} does not allow this")]
     RoleForbids { role: &'static str },
-    #[error("this lies outside what {0} may reach")]
+    #[error("this is outside the scope of user {0}")]
     OutsideScope(String),
     #[error("the node {0} was dropped and cannot come back")]
     NodeTombstoned(String),
     /// The node does not have the role `writable`.
-    #[error("this node does not take writes")]
+    #[error("this node does not accept writes")]
     NotWritable,
     #[error("{0} is not a role")]
     NoSuchRole(String),

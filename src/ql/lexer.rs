@@ -198,7 +198,7 @@ impl<'s> Lexer<'s> {
             let rest = self.rest();
             let Some(at) = rest.find([quote, '\\']) else {
                 self.at = self.source.len();
-                return Err(self.invalid(start, "the string has no end"));
+                return Err(self.invalid(start, "the string has no closing quote"));
             };
             out.push_str(&rest[..at]);
             self.at += at + 1;
@@ -207,7 +207,7 @@ impl<'s> Lexer<'s> {
             }
             let escape = self.at - 1;
             let Some(c) = self.rest().chars().next() else {
-                return Err(self.invalid(start, "the string has no end"));
+                return Err(self.invalid(start, "the string has no closing quote"));
             };
             self.at += c.len_utf8();
             out.push(match c {

@@ -85,7 +85,7 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
                     statement.action,
                     QueueAction::Define(_) | QueueAction::Alter(_) | QueueAction::Drop
                 ) => {}
-            (_, Some(_)) => return invalid("only USE and declarations may stand between BEGIN and COMMIT"),
+            (_, Some(_)) => return invalid("only USE and declarations are allowed between BEGIN and COMMIT"),
         }
         if statements.len() == MAX_STATEMENTS {
             return Err(ErrorKind::TooManyStatements(MAX_STATEMENTS).at(span));

@@ -46,13 +46,13 @@ pub(crate) enum RespEnd {
     Malformed(ProtocolError),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the user was changed since it signed in")]
+    #[error("the user was changed since it authenticated")]
     Revoked,
     #[error(transparent)]
     TooManyConnections(TooManyConnections),
     #[error("the node is stopping")]
     Stopping,
-    #[error("its commands may be late")]
+    #[error("its commands may be stale")]
     Late,
 }
 

@@ -150,7 +150,7 @@ impl From<AccessError> for RespError {
     fn from(error: AccessError) -> Self {
         match error {
             AccessError::NotLeader | AccessError::FencedEpoch | AccessError::UnknownEpoch => {
-                Self::try_again("the stream's leader does not answer")
+                Self::try_again("the stream's leader does not respond")
             }
             AccessError::Read(error @ ReadError::OutOfRange { .. }) => Self::invalid(error.to_string()),
             AccessError::Read(error @ ReadError::Storage { .. }) => {

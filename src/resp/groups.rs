@@ -71,7 +71,7 @@ fn name(text: &[u8]) -> Result<&str, RespError> {
 fn consumer(text: &[u8]) -> Result<Worker, RespError> {
     if !(1..=MAX_WORKER_NAME).contains(&text.len()) {
         return Err(RespError::invalid(format!(
-            "a consumer's name has 1 to {MAX_WORKER_NAME} bytes"
+            "a consumer's name must have 1 to {MAX_WORKER_NAME} bytes"
         )));
     }
     Ok(Worker {

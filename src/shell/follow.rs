@@ -62,7 +62,7 @@ impl Follow {
         let follow = clauses.iter().find(|clause| is(clause, &["FOLLOW"]))?[0].span;
         if has(&["LIMIT", "WAIT"]) {
             let message = format!(
-                "FOLLOW ends with Ctrl-C and waits by itself: leave out LIMIT and WAIT (at {}..{})",
+                "FOLLOW waits for new messages until Ctrl-C: leave out LIMIT and WAIT (at {}..{})",
                 follow.start, follow.end
             );
             return Some(Err(StoreError::Failed(message)));
@@ -142,7 +142,7 @@ impl Shell {
         let mut answer = self.execute(JSON, &follow.first)?;
         loop {
             let unknown =
-                || StoreError::Failed("the node sent an answer that this shell does not understand".to_owned());
+                || StoreError::Failed("the node sent a response that this shell does not understand".to_owned());
             let read = ReadAnswer::from_json(&answer).ok_or_else(unknown)?;
             let text = self.lines(&read.text);
             if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {

@@ -163,7 +163,7 @@ impl Shell {
         }) {
             None => {
                 let message = format!(
-                    "{}: no answer in {} seconds",
+                    "{}: no response in {} seconds",
                     self.store.name(),
                     CONTACT_TIMEOUT.as_secs()
                 );

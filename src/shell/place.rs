@@ -100,8 +100,12 @@ mod tests {
                 "expected FROM, found the end (at 4..4)",
                 "expected FROM, found the end\n  READ\n      ^",
             ),
-            ("READ FROM t;", "sign in first (at 0..11)", "sign in first"),
-            ("READ FROM t;", "sign in first", "sign in first"),
+            (
+                "READ FROM t;",
+                "authentication required (at 0..11)",
+                "authentication required",
+            ),
+            ("READ FROM t;", "authentication required", "authentication required"),
             ("x", "another script (at 7..9)", "another script\n  x\n   ^"),
         ] {
             assert_eq!(underlined(script, message), shown);

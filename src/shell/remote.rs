@@ -248,7 +248,7 @@ impl Remote {
             text: text.map_err(|error| self.explain(&error))?,
         };
         if answer.status == 400 && answer.field("error").is_some_and(|error| error.starts_with(NEEDS_TLS)) {
-            let advice = "it needs TLS: add --tls-authority with the certificate of its authority";
+            let advice = "it needs TLS: add --tls-authority with its CA certificate";
             return Err(self.unusable(advice));
         }
         self.answered.store(true, Ordering::Relaxed);
@@ -268,12 +268,12 @@ impl Remote {
         let tls = io.and_then(|io| io.get_ref()?.downcast_ref::<rustls::Error>());
         let advice = match error {
             _ if io.is_some_and(|io| io.kind() == ErrorKind::ConnectionRefused) => {
-                return self.unusable("nothing listens there; is this the --serve address of a running node?");
+                return self.unusable("nothing is listening there; is this the --serve address of a running node?");
             }
             ureq::Error::HostNotFound => return self.unusable("the host is not known"),
-            ureq::Error::Timeout(_) => return self.unusable("no answer in time"),
+            ureq::Error::Timeout(_) => return self.unusable("no response in time"),
             _ if matches!(tls, Some(rustls::Error::InvalidCertificate(_))) => {
-                "its certificate is for another host, or not from the authority in --tls-authority"
+                "its certificate is for another host, or not from the CA in --tls-authority"
             }
             _ if self.answered.load(Ordering::Relaxed) => {
                 "the connection broke, so it is not known whether this was done"
@@ -282,7 +282,7 @@ impl Remote {
                 "it does not speak HTTPS; if it has no TLS, leave out --tls-authority"
             }
             ureq::Error::Io(_) | ureq::Error::Protocol(_) => {
-                "it does not speak HTTP; is this the --serve address, and not that for Kafka clients?"
+                "it does not speak HTTP; is this the --serve address, and not the Kafka port?"
             }
             _ => return self.unusable(error),
         };

@@ -27,7 +27,7 @@ impl Shell {
     pub fn status(self) -> u8 {
         // The contact may ask for a password, which takes as long as it takes.
         let health = self.contact().and_then(|()| {
-            let late = || StoreError::Unusable(format!("no answer within {} seconds", HEALTH_TIMEOUT.as_secs()));
+            let late = || StoreError::Unusable(format!("no response within {} seconds", HEALTH_TIMEOUT.as_secs()));
             run_within(HEALTH_TIMEOUT, move || self.health()).ok_or_else(late)?
         });
         match health {

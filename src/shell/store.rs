@@ -43,7 +43,7 @@ pub enum StoreError {
     #[error("{0}")]
     Unusable(String),
     /// The user stopped waiting.
-    #[error("the answer was not waited for; what the script changes may still happen")]
+    #[error("stopped waiting for the response; the script's changes may still be applied")]
     Interrupted,
 }
 

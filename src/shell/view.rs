@@ -6,12 +6,12 @@ use super::table::Layout;
 use super::text::harmless;
 use std::io::{IsTerminal, stderr, stdout};
 
-/// The format of answers.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// Tables, with bytes as text where they are text.
     Table,
-    /// TessariQL, which can be read again.
+    /// TessariQL, which can be parsed again.
     Tessariql,
 }
 

@@ -33,7 +33,7 @@ pub enum CertificateError {
     #[error("{} holds no private key in PEM", .0.display())]
     NoKey(PathBuf),
     /// The key belongs to another certificate.
-    #[error("the key in {} is not that of the certificate in {}", .0.key.display(), .0.certificate.display())]
+    #[error("the key in {} does not match the certificate in {}", .0.key.display(), .0.certificate.display())]
     Mismatch(CertificatePaths),
     /// The TLS library rejects the certificate.
     #[error("the certificate can't be used: {0}")]
@@ -156,7 +156,7 @@ impl<T: FromFiles> Certificates<T> {
             Err(_) if seen.reported == Some(hash) => Reload::Unchanged,
             Err(error) if was_suspect => {
                 seen.reported = Some(hash);
-                tracing::warn!(%error, "the new certificate can't be used; the former one stays in use");
+                tracing::warn!(%error, "the new certificate can't be used; the previous one stays in use");
                 Reload::Refused
             }
             Err(_) => {

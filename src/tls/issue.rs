@@ -32,25 +32,29 @@ pub enum IssueError {
     #[error("{0:?} is not a valid node name: use letters, digits, dots and hyphens, or an IP address")]
     Name(String),
     /// The authority's own name.
-    #[error("a node can't be named ca: ca.pem and ca.key are the authority's files")]
+    #[error("a node can't be named ca: ca.pem and ca.key are the CA's files")]
     Reserved,
     /// Only the first of the authority's two files exists.
-    #[error("{} exists, but {} is missing: restore it, or remove both to create a new authority", .0.display(), .1.display())]
+    #[error("{} exists, but {} is missing: restore it, or remove both to create a new CA", .0.display(), .1.display())]
     IncompleteAuthority(PathBuf, PathBuf),
     /// The node has a key or certificate already, which may be in use.
-    #[error("{} exists already: use --renew to replace a node's key and certificate", .0.display())]
+    #[error("{} already exists: use --renew to replace a node's key and certificate", .0.display())]
     Exists(PathBuf),
     /// The authority can't be read.
     #[error(transparent)]
     Authority(#[from] CertificateError),
     /// The authority's certificate does not verify what its key signs.
-    #[error("{} is not an authority that `tessaridb certs` made, or {} is not its key", .0.certificate.display(), .0.key.display())]
+    #[error(
+        "{} is not a CA that `tessaridb certs` created, or {} is not its key",
+        .0.certificate.display(),
+        .0.key.display()
+    )]
     Foreign(CertificatePaths),
     /// A file can't be written.
     #[error("{}: {}", .0.display(), .1)]
     Write(PathBuf, io::Error),
     /// The certificate library failed.
-    #[error("a certificate can't be made: {0}")]
+    #[error("can't create a certificate: {0}")]
     Library(#[from] rcgen::Error),
 }
 

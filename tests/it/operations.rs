@@ -12,5 +12,5 @@ mod panics;
 mod proto_formats;
 mod shell;
 mod store_settings;
-mod version;
 mod upgrade;
+mod version;

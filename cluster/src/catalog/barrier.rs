@@ -28,7 +28,7 @@ pub(super) type NextRound = Mutex<Option<watch::Sender<()>>>;
 
 /// Rejected: this member's catalog may be outdated. Another member may answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no majority confirms that this member's catalog is current")]
+#[error("this member can't confirm with a majority that its catalog is current")]
 pub struct Unconfirmed;
 
 impl Catalog {

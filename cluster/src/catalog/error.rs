@@ -41,7 +41,7 @@ pub enum CatalogError {
         first: String,
     },
     /// An invalid name: see [`super::check_name`].
-    #[error("{name:?} is not a name: 1 to {MAX_NAME} letters, digits, _ and - (for users also . and @)")]
+    #[error("{name:?} is not a valid name: use 1 to {MAX_NAME} letters, digits, _ and - (for users also . and @)")]
     BadName { name: String },
     /// The partition count is out of bounds or would shrink.
     #[error("{requested} partitions: {why}")]
@@ -58,14 +58,14 @@ pub enum CatalogError {
     #[error("{name} is the last owner of the store")]
     LastOwner { name: String },
     /// The topic lies outside the user's scope.
-    #[error("the topic lies outside the scope of user {name}")]
+    #[error("the topic is outside the scope of user {name}")]
     OutsideScope { name: String },
     /// The node was dropped from the store and is banned for ever.
     #[error("node {node} was dropped and cannot come back")]
     NodeTombstoned { node: NodeId },
     /// Before the command was applied, the store got its first user, or the requesting user was dropped or got another
     /// role, a new password or fewer rights.
-    #[error("your rights changed before the command was applied; sign in again and retry")]
+    #[error("your permissions changed before the command was applied; authenticate again and retry")]
     RequesterChanged,
     /// A value out of bounds.
     #[error("{0}")]

@@ -114,7 +114,7 @@ impl Catalog {
             tracing::warn!(?index, "this node's catalog lags behind the leader's");
         }
         let outcome: CatalogResult = serde_json::from_slice(&answer)
-            .map_err(|_| ProposeError::Unknown("the catalog's answer cannot be read"))?;
+            .map_err(|_| ProposeError::Unknown("the catalog's response cannot be read"))?;
         Ok((index, outcome?))
     }
 

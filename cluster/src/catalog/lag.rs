@@ -24,7 +24,7 @@ pub struct CatalogProgress {
 
 /// Rejected: this node does not know the current rights. Another member may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this member's catalog lags behind, so it does not know the current rights; use another member")]
+#[error("this member's catalog lags behind, so it does not know the current permissions; use another member")]
 pub struct CatalogLags;
 
 /// What the leader has reported.

@@ -176,7 +176,7 @@ impl Member {
 /// It is empty, longer than 255 bytes, or has a control character.
 pub fn check_rack(rack: &str) -> Result<(), CatalogError> {
     if !(1..=255).contains(&rack.len()) || rack.contains(char::is_control) {
-        let why = "the name of a rack has 1 to 255 bytes, and no control characters";
+        let why = "a rack name must have 1 to 255 bytes, and no control characters";
         return Err(CatalogError::InvalidValue(why.into()));
     }
     Ok(())

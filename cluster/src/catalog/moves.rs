@@ -47,9 +47,11 @@ impl MoveSettings {
     pub(super) fn apply(&mut self, change: MoveChange) -> Result<(), CatalogError> {
         let invalid = |why: &str| Err(CatalogError::InvalidValue(why.to_owned()));
         match change {
-            MoveChange::BytesPerSecond(Some(0)) => return invalid("the move rate must be above 0; use PAUSE MOVES"),
+            MoveChange::BytesPerSecond(Some(0)) => {
+                return invalid("the move rate must be above 0; to stop moves, use PAUSE MOVES");
+            }
             MoveChange::ReplaceAfterMs(Some(..MIN_REPLACE_AFTER_MS)) => {
-                return invalid("copies are replaced after 10s at the earliest");
+                return invalid("the time after which replicas are replaced must be at least 10s");
             }
             MoveChange::IsPaused(is_paused) => self.is_paused = is_paused,
             MoveChange::BytesPerSecond(rate) => self.bytes_per_second = rate,

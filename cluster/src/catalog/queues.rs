@@ -90,7 +90,7 @@ pub enum DeadLetterFault {
     #[error("the dead-letter topic does not exist")]
     Missing,
     /// It would lose dead letters, or deliver them again.
-    #[error("the dead-letter topic is compacted, or is the queue's own")]
+    #[error("the dead-letter topic is compacted, or is the queue's own topic")]
     Unfit,
 }
 

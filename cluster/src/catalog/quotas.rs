@@ -64,10 +64,12 @@ impl QuotaEntity {
         let invalid = |why: String| Err(CatalogError::InvalidValue(why));
         match (&self.user, &self.client) {
             (None, None) if self.scope.as_ref().is_some_and(|scope| *scope != ScopeName::Store) => Ok(()),
-            _ if self.scope.is_some() => invalid("a quota is for a database, a namespace, or clients".to_owned()),
+            _ if self.scope.is_some() => {
+                invalid("a quota must apply to a database, a namespace, or clients".to_owned())
+            }
             (None, None) => invalid("a quota needs a user or a client id".to_owned()),
             (_, Some(QuotaName::Named(id))) if id.is_empty() || id.len() > MAX_CLIENT_ID => {
-                invalid(format!("a client id in a quota has 1 to {MAX_CLIENT_ID} bytes"))
+                invalid(format!("a client id in a quota must have 1 to {MAX_CLIENT_ID} bytes"))
             }
             (Some(QuotaName::Named(user)), _) => check_name(ObjectKind::User, user),
             _ => Ok(()),

@@ -532,7 +532,7 @@ pub(super) fn name_taken(kind: ObjectKind, name: String, if_not_exists: bool) ->
 fn check_replication(replication: Option<u8>) -> Result<(), CatalogError> {
     match replication {
         Some(n) if n == 0 || n > MAX_REPLICAS => Err(CatalogError::InvalidValue(format!(
-            "replication factor {n} is not in 1..={MAX_REPLICAS}"
+            "replication factor {n} must be between 1 and {MAX_REPLICAS}"
         ))),
         _ => Ok(()),
     }

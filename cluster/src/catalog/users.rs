@@ -84,7 +84,10 @@ impl CatalogState {
             }
             // A repeated statement would end the password that the clients still use.
             UserChange::AddPassword(_) if row.old_hash.is_some() => {
-                let why = format!("{} has two passwords already; DISCARD OLD PASSWORD first", user.name);
+                let why = format!(
+                    "{} has two passwords already; run DISCARD OLD PASSWORD first",
+                    user.name
+                );
                 return Err(CatalogError::InvalidValue(why));
             }
             UserChange::AddPassword(hash) => {

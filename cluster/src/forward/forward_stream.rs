@@ -64,7 +64,7 @@ impl ForwardStream {
         let given_up = async move {
             tokio::select! {
                 () = expiry.cancelled() => "the leader is silent",
-                () = leader_changed(&routes, range, leader, grace) => "another member leads",
+                () = leader_changed(&routes, range, leader, grace) => "another member is the leader",
             }
         };
         tasks::spawn(
@@ -208,7 +208,7 @@ async fn drive(
                     }
                 };
                 let waiter = unanswered.pop_front();
-                waiter.ok_or_else(|| broken("an answer without a command"))?.resolve(outcome);
+                waiter.ok_or_else(|| broken("a response without a command"))?.resolve(outcome);
             }
         }
     }

@@ -86,18 +86,18 @@ pub enum ForwardError {
     #[error("the request was not sent: {0}")]
     NotSent(String),
     /// Unknown: the handler may have executed the request.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Unknown(String),
 }
 
 impl ForwardError {
     /// The answer is not one to the request. A newer member may have sent it.
     pub fn unexpected_answer() -> Self {
-        Self::Unknown("the answer can't be read".into())
+        Self::Unknown("the response can't be read".into())
     }
 
     pub(super) fn late() -> Self {
-        Self::Unknown("no answer in time".into())
+        Self::Unknown("no response in time".into())
     }
 }
 
@@ -214,7 +214,7 @@ impl Forward {
                 return Ok(ticket);
             }
             if Origin::current().is_late() {
-                return Err(ForwardError::NotSent("its client may have given it up".into()));
+                return Err(ForwardError::NotSent("its client may have timed out".into()));
             }
             if timeout_at(deadline, acquired.changed()).await.is_err() {
                 return Err(ForwardError::NotSent(format!("node {to} is silent")));

@@ -118,14 +118,14 @@ impl TenureKeeper {
     /// bytes of clients.
     pub fn note_return(&mut self) {
         if self.lacks_majority {
-            self.begin_next("it had no majority, and a member answers again");
+            self.begin_next("it had lost its majority, and a member is reachable again");
         }
     }
 
     fn replace_expired(&mut self) {
         if self.tenures.current().has_ended() {
             self.lacks_majority = true;
-            self.begin_next("it has stalled, or no majority has answered it within --lease-ms");
+            self.begin_next("it has stalled, or no majority has responded to it within --lease-ms");
         }
     }
 
@@ -148,6 +148,6 @@ impl TenureKeeper {
         self.extend_from(expires);
         *last.limit.write() = Some(TenureLimit { expires, lease });
         last.ended.cancel();
-        tracing::warn!("this member closes its client connections, as their requests may be late: {why}");
+        tracing::warn!("this member closes its client connections, because their requests may be stale: {why}");
     }
 }

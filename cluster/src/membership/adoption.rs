@@ -70,7 +70,8 @@ fn judge(
     let is_in_other_store = greeting.folder == FolderState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
-            "node {node} at this address was dropped from the store or lost its disk; start it with an empty folder and a new id"
+            "node {node} at this address was dropped from the store or lost its disk; start it with an empty data \
+             directory and a new id"
         ));
     }
     if greeting.supported_store_version < state.store_version() {
@@ -94,7 +95,8 @@ fn judge(
         FolderState::Unchecked => return Err(format!("node {node} is starting")),
         FolderState::Occupied => {
             return Err(format!(
-                "node {node} has declarations of its own: it belongs to another store or incarnation"
+                "node {node} has declarations of its own (such as topics or users): it belongs to another store or \
+                 incarnation"
             ));
         }
         FolderState::Damaged(ids) => {
@@ -139,7 +141,8 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
         _ => return Ok(()),
     };
     Err(format!(
-        "the damaged folder at its address belongs to {owner}; start the member on its own folder, or on an empty one"
+        "the damaged data directory at its address belongs to {owner}; start the member on its own data directory, \
+         or on an empty one"
     ))
 }
 
@@ -160,8 +163,8 @@ async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, mem
         return Ok(());
     }
     Err(
-        "this recovered store runs elsewhere than the original, which may still use this address. Declare the \
-         address of each member with ALTER REPLICA .. AT, even if it stays the same"
+        "this recovered store runs at a different address than the original, which may still use this address. \
+         Declare the address of each member with ALTER REPLICA .. AT, even if it stays the same"
             .to_owned(),
     )
 }

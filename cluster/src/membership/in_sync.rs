@@ -14,7 +14,7 @@ pub enum NotInSync {
     #[error("this member is still joining its store")]
     Joining,
     /// Only the range's leader knows what the member lacks.
-    #[error("this member waits for a report from the leader of range {0}")]
+    #[error("this member is waiting for a report from the leader of range {0}")]
     NoReport(RangeId),
     /// The member's copy is incomplete, or has no vote yet.
     #[error("this member is catching up in range {0}; `tessaridb status` shows what is left")]

@@ -67,7 +67,7 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
             let mut reports = pin!(peers.watch_leadership(node).await?);
             listened = true;
             if std::mem::take(&mut silent) {
-                tracing::info!(peer = %node, "a peer answers again");
+                tracing::info!(peer = %node, "a peer responds again");
             }
             routes.member_answers(node);
             host.member_answers(node).await;
@@ -84,7 +84,7 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
         let ended = reports.await;
         if !std::mem::replace(&mut silent, true) {
             let error = ended.err().map(tracing::field::display);
-            tracing::warn!(peer = %node, error, "a peer does not answer");
+            tracing::warn!(peer = %node, error, "a peer does not respond");
         }
         if listened && peers.has_ended(node).await {
             gossip.set_ended(node);

@@ -10,11 +10,11 @@ use tokio::time::{sleep, timeout};
 pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
     let mut has_failed = false;
     for command in commands {
-        tracing::info!(?command, "changing the members");
+        tracing::info!(?command, "changing the membership");
         let outcome = timeout(CHANGE_TIMEOUT, catalog.propose(CatalogCommand::Member(command))).await;
-        let outcome = outcome.unwrap_or_else(|_| Err(ProposeError::Unknown("no answer in time").into()));
+        let outcome = outcome.unwrap_or_else(|_| Err(ProposeError::Unknown("no response in time").into()));
         let Err(error) = outcome else { continue };
-        tracing::warn!(%error, "a change of the members failed; it will be tried again");
+        tracing::warn!(%error, "a membership change failed; it will be tried again");
         has_failed = true;
         // A refusal concerns one command, and may recur in each round. Other failures would hit all commands.
         if !matches!(error, CatalogFailure::Refused(_)) {

@@ -154,21 +154,29 @@ pub fn check_range(
     let name = |node| state.member_name(node);
     may_give_up(node, loss, &members).map_err(|obstacle| match obstacle {
         Obstacle::Incomplete if matches!(loss, Loss::Files | Loss::Folder { is_serving: true, .. }) => {
-            format!("too few other copies of range {range} answer and are complete")
+            format!("too few other replicas of range {range} respond and are complete")
         }
         Obstacle::Incomplete => {
             let otherwise = match state.range(range).map(|row| row.voters.len()) {
-                Some(1) => "drop the member and give up what only it had",
-                _ => "run `tessaridb unsafe-recover` on the members that have a copy",
+                Some(1) => "drop the member and give up the data that only it had",
+                _ => "run `tessaridb unsafe-recover` on the members that have a replica",
             };
-            let first = if state.is_excluded(node) { "" } else { "start that node on its old folder, or " };
-            format!("range {range} has no majority without node {node}. If that lasts, {first}{otherwise}")
+            let first = if state.is_excluded(node) {
+                ""
+            } else {
+                "start that node on its old data directory, or "
+            };
+            format!("range {range} has no majority without node {node}. If this persists, {first}{otherwise}")
         }
         Obstacle::NotWritable(other) => {
-            format!("range {range} needs {}, which is stopping or has a full or slow disk", name(other))
+            format!(
+                "range {range} needs {}, which is stopping or has a full or slow disk",
+                name(other)
+            )
         }
         Obstacle::Damaged(other) => format!(
-            "the copy of range {range} on {} is damaged, and node {node} may have the last sound one. It waits for the repair",
+            "the replica of range {range} on {} is damaged, and node {node} may have the last intact one. Waiting \
+             for the repair",
             name(other)
         ),
         Obstacle::CannotCopy if state.moves().is_paused => "moves are paused; run ALTER STORE RESUME MOVES".to_owned(),

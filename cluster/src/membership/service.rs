@@ -102,7 +102,7 @@ impl Peers {
             replaces: greeting.folder.former_ids().map(|ids| ids.encode()),
         });
         let answer = tokio::time::timeout(ADOPT_TIMEOUT, call).await;
-        answer.map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {ADOPT_TIMEOUT:?}")))??;
+        answer.map_err(|_| PeerError::Unreachable(format!("{address} did not respond in {ADOPT_TIMEOUT:?}")))??;
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 /// Invalid: the certificate, the key or the authority can't be used.
 #[derive(Debug, thiserror::Error)]
-#[error("invalid certificate, key or authority for peer connections: {0}")]
+#[error("invalid certificate, key or CA certificate for peer connections: {0}")]
 pub struct CredentialsError(String);
 
 fn invalid(error: impl fmt::Display) -> CredentialsError {

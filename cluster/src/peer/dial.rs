@@ -83,7 +83,7 @@ pub enum PeerError {
     #[error("the address of node {0} is unknown")]
     NoAddress(NodeId),
     /// Surely not executed: the link to the node is down, and no other member offers a path.
-    #[error("node {0} can't be reached, neither directly nor through another member")]
+    #[error("node {0} can't be reached directly or through another member")]
     NoPath(NodeId),
     /// The address is invalid.
     #[error("{address:?} is not a valid peer address: {why}")]
@@ -103,7 +103,7 @@ pub enum PeerError {
     #[error("the peer refused the call: {0}")]
     Dropped(String),
     /// The peer's answer is invalid.
-    #[error("the peer's answer can't be read: {0}")]
+    #[error("the peer's response can't be read: {0}")]
     Answer(String),
 }
 

@@ -43,7 +43,7 @@ impl Peers {
         let call = client.hello(HelloRequest {});
         let reply = tokio::time::timeout(HELLO_TIMEOUT, call)
             .await
-            .map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {HELLO_TIMEOUT:?}")))??
+            .map_err(|_| PeerError::Unreachable(format!("{address} did not respond in {HELLO_TIMEOUT:?}")))??
             .into_inner();
         Ok(Greeting {
             store_version: reply.store_version,

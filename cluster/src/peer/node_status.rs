@@ -74,7 +74,7 @@ impl NodeStatus {
         let running = self.observed.get(&caller).and_then(|peer| peer.process);
         if running.is_some() && running != process {
             return Err(Status::failed_precondition(format!(
-                "node {caller} runs in another process; the caller's folder may be a copy"
+                "node {caller} runs in another process; the caller's data directory may be a copy"
             )));
         }
         Ok(())

@@ -85,7 +85,7 @@ impl Peers {
                 self.links().padding(node).of_probe(number)
             };
             let answer = timeout(DOWN_AFTER, self.probe_link(node, padding, was_down)).await;
-            match answer.unwrap_or_else(|_| Err(PeerError::Unreachable("no answer in time".into()))) {
+            match answer.unwrap_or_else(|_| Err(PeerError::Unreachable("no response in time".into()))) {
                 Ok(state) => {
                     failing_since = None;
                     if std::mem::take(&mut was_down) {

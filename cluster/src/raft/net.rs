@@ -100,7 +100,7 @@ impl RangeClient {
 
     fn grpc_as_candidate(&self) -> Result<RaftClient<PeerChannel>, RPCError<Types>> {
         if let Some(address) = self.peers()?.unconfirmed_address() {
-            let why = format!("no call has reached this node at {address}, so it asks for no votes");
+            let why = format!("no member has reached this node at {address} yet, so it starts no election");
             return Err(unreachable(PeerError::Unreachable(why)));
         }
         self.grpc(Class::Urgent)
@@ -215,6 +215,6 @@ async fn within<T>(
     let ttl = option.hard_ttl();
     match tokio::time::timeout(ttl, call).await {
         Ok(answer) => answer.map_err(unreachable),
-        Err(_) => Err(unreachable(PeerError::Unreachable(format!("no answer in {ttl:?}")))),
+        Err(_) => Err(unreachable(PeerError::Unreachable(format!("no response in {ttl:?}")))),
     }
 }

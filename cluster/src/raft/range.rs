@@ -493,7 +493,7 @@ async fn wait(
         // Refused before it was appended.
         Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
         Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown("leadership was lost")),
-        Ok(Err(_)) => Err(ProposeError::Unknown("unexpected answer from Raft")),
+        Ok(Err(_)) => Err(ProposeError::Unknown("unexpected response from Raft")),
         Err(_) => Err(ProposeError::Unknown("this node stopped writing")),
     }
 }

@@ -138,7 +138,7 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
     {
         // Its number would be used again, although partition logs may refer to it.
         let lost = anchor.point().sequence;
-        return Err(OpenError::Corrupt(format!("segment {lost} is lost as a whole")));
+        return Err(OpenError::Corrupt(format!("segment {lost} is lost completely")));
     }
     let point = AnchorPoint {
         owner: header.salt.owner(),

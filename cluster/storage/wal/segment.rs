@@ -301,7 +301,7 @@ impl Segments {
             self.filled.notify_waiters();
         } else {
             let free = self.free.load(Ordering::Acquire) >> 20;
-            tracing::info!("the disk has {free} MiB free again: records are taken");
+            tracing::info!("the disk has {free} MiB free again: records are accepted");
         }
     }
 

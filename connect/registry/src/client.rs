@@ -128,7 +128,7 @@ impl RegistryClient {
         let latest = self
             .schema(self.url(&["subjects", subject, "versions", "latest"]))
             .await?;
-        let id = latest.id.ok_or_else(|| not_a_registry("the answer has no id"))?;
+        let id = latest.id.ok_or_else(|| not_a_registry("the response has no id"))?;
         Ok((SchemaId::Number(id), latest))
     }
 
@@ -139,14 +139,14 @@ impl RegistryClient {
             return Err(SchemaFailure::Unknown);
         }
         let body = body(expect_ok(response)?).await?;
-        serde_json::from_slice(&body).map_err(|e| not_a_registry(&format!("the answer is no schema: {e}")))
+        serde_json::from_slice(&body).map_err(|e| not_a_registry(&format!("the response is not a schema: {e}")))
     }
 
     /// Asks for the supported schema types: the registry must answer, and accept the credentials.
     pub(crate) async fn check(&self) -> Result<(), SchemaFailure> {
         let response = self.get(self.url(&["schemas", "types"])).await?;
         let body = body(expect_ok(response)?).await?;
-        let wrong = |_| not_a_registry("the answer is no list of schema types");
+        let wrong = |_| not_a_registry("the response is not a list of schema types");
         serde_json::from_slice::<Vec<String>>(&body).map(drop).map_err(wrong)
     }
 
@@ -192,12 +192,12 @@ fn expect_ok(response: Response) -> Result<Response, SchemaFailure> {
     let status = response.status();
     let hint = match status {
         StatusCode::OK => return Ok(response),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ": check registry.auth, and what it may read",
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ": check registry.auth, and its read permissions",
         status if status.is_redirection() => ": redirects are not followed, so check registry.url",
         StatusCode::NOT_FOUND => ": check registry.url",
         _ => "",
     };
-    Err(SchemaFailure::Registry(format!("it answered {status}{hint}")))
+    Err(SchemaFailure::Registry(format!("it responded with {status}{hint}")))
 }
 
 async fn body(mut response: Response) -> Result<Vec<u8>, SchemaFailure> {
@@ -206,7 +206,7 @@ async fn body(mut response: Response) -> Result<Vec<u8>, SchemaFailure> {
         if body.len() + chunk.len() > MAX_ANSWER_BYTES {
             // A schema is a JSON object. Anything else is some web page.
             if body.first() != Some(&b'{') {
-                return Err(not_a_registry("the answer is long, and no schema"));
+                return Err(not_a_registry("the response is too long, and not a schema"));
             }
             return Err(SchemaFailure::Unusable(format!(
                 "it takes more than {} MiB",

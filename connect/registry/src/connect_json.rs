@@ -28,7 +28,7 @@ pub fn decode(bytes: &[u8]) -> Result<Box<RawValue>, String> {
     }
     let text = json::verbatim(bytes)?;
     let envelope: Envelope<'_> = serde_json::from_str(text.get())
-        .map_err(|_| "no object of schema and payload, as JsonConverter writes it with schemas.enable=true")?;
+        .map_err(|_| "not an object with schema and payload, as JsonConverter writes it with schemas.enable=true")?;
     let conversion = Conversion::of_connect_schema(&envelope.schema);
     Ok(convert(conversion.as_ref(), envelope.payload))
 }

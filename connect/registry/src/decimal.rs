@@ -55,7 +55,9 @@ pub(crate) fn unscaled(text: &str, scale: i64, precision: Option<usize>) -> Resu
     } else if (&given % &factor).sign() == Sign::NoSign {
         given / factor
     } else {
-        return Err(format!("the decimal has more than {scale} digits behind the point"));
+        return Err(format!(
+            "the decimal has more than {scale} digits after the decimal point"
+        ));
     };
     match precision {
         Some(most) if unscaled.magnitude().to_string().len() > most => {

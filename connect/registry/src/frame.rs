@@ -88,7 +88,7 @@ impl<'a> Frame<'a> {
 }
 
 fn identifier(bytes: &[u8]) -> Result<(SchemaId, &[u8]), String> {
-    let short = || format!("{} bytes are too few for a schema id", bytes.len());
+    let short = || format!("{} bytes are too short for a schema id", bytes.len());
     match bytes.split_first() {
         Some((0x00, rest)) => {
             let (id, rest) = rest.split_first_chunk().ok_or_else(short)?;
@@ -118,7 +118,7 @@ fn identifier(bytes: &[u8]) -> Result<(SchemaId, &[u8]), String> {
 /// Reads the path of a Protobuf message in its file, and returns the bytes behind it: a count, then the position of
 /// each message in its parent, all as zigzag varints. Count 0 stands for the file's first message.
 pub(crate) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), String> {
-    let malformed = || "the Protobuf message indexes behind the schema id are cut off or malformed".to_owned();
+    let malformed = || "the Protobuf message indexes after the schema id are cut off or malformed".to_owned();
     let (count, mut rest) = varint(bytes).ok_or_else(malformed)?;
     if count == 0 {
         return Ok((vec![0], rest));
@@ -184,8 +184,8 @@ mod tests {
     fn errors_name_what_the_bytes_look_like() {
         for (bytes, part) in [
             (&b""[..], "empty"),
-            (&[0, 0, 0, 1], "4 bytes are too few"),
-            (&[1, 0, 0, 1], "4 bytes are too few"),
+            (&[0, 0, 0, 1], "4 bytes are too short"),
+            (&[1, 0, 0, 1], "4 bytes are too short"),
             (&[3, 0, 1, 2, 3, 4, 5, 6], "AWS Glue"),
             (&[0, 0, 0, 0, 0, 0, 0, 0, 7], "Apicurio"),
             (&[0, 0xff, 0, 0, 0, 1], "out of range"),

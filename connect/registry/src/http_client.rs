@@ -41,7 +41,7 @@ pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) ->
         // The system may have no authorities, and none are needed.
         builder = builder.tls_certs_only([]);
     }
-    let advice = "name a file of certificate authorities, or install the system's";
+    let advice = "name a file of CA certificates, or install the system's";
     builder
         .build()
         .map_err(|e| invalid(&format!("{}: {advice}", root_cause(&e))))

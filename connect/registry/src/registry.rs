@@ -146,7 +146,7 @@ impl Registry {
             .await
             .map_err(|what| CodecError::Registry(format!("subject {subject}: {what}")))?;
         let encoded = schema.encode(json, message);
-        encoded.map_err(|what| CodecError::Record(format!("it does not fit the schema of {subject}: {what}")))
+        encoded.map_err(|what| CodecError::Record(format!("it does not match the schema of {subject}: {what}")))
     }
 
     /// Whether the registry answers and accepts the credentials.

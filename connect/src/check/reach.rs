@@ -15,7 +15,7 @@ pub(super) async fn run(config: &Deliver) -> Result<String, String> {
     if let Some(command) = &config.exec {
         let program = command.first().map(String::as_str).unwrap_or_default();
         let path = find(program, std::env::var_os("PATH").unwrap_or_default().as_os_str());
-        let path = path.ok_or_else(|| format!("{program} is no program on the PATH"))?;
+        let path = path.ok_or_else(|| format!("{program} is not a program on the PATH"))?;
         if let Some(script) = script(command) {
             std::fs::metadata(script).map_err(|e| format!("its script {script}: {e}"))?;
         }
@@ -45,15 +45,15 @@ async fn answer(request: RequestBuilder) -> Result<String, String> {
     match request.timeout(PROBE_TIMEOUT).send().await {
         Ok(answer) => match answer.status() {
             status if matches!(status.as_u16(), 401 | 403 | 407) => {
-                Err(format!("answers {status}: check deliver.headers"))
+                Err(format!("responds with {status}: check deliver.headers"))
             }
-            status if matches!(status.as_u16(), 502..=504) => Err(format!("answers {status}")),
+            status if matches!(status.as_u16(), 502..=504) => Err(format!("responds with {status}")),
             status if status.is_redirection() || matches!(status.as_u16(), 404 | 410) => Ok(format!(
-                "answers {status} to OPTIONS; if it does so to POST, deliver.url is wrong"
+                "responds with {status} to OPTIONS; if it does so to POST, deliver.url is wrong"
             )),
-            status => Ok(format!("answers {status}")),
+            status => Ok(format!("responds with {status}")),
         },
-        Err(e) if e.is_timeout() => Err(format!("no answer within {PROBE_TIMEOUT:?}")),
+        Err(e) if e.is_timeout() => Err(format!("no response within {PROBE_TIMEOUT:?}")),
         Err(e) => Err(http_client::root_cause(&e)),
     }
 }

@@ -84,7 +84,7 @@ impl TryFrom<Vec<String>> for TopicSelection {
                 selection.names.insert(entry);
             } else {
                 return Err(format!(
-                    "move.topics: {entry:?} is no topic name: begin a pattern with ^"
+                    "move.topics: {entry:?} is not a topic name: begin a pattern with ^"
                 ));
             }
         }
@@ -126,7 +126,7 @@ impl MoveSection {
         )) {
             Ok(url) if url.path() == move_api::PATH && !address.contains('@') => Ok(url),
             _ => Err(invalid(
-                "move.to is no address: give HOST:PORT of one member's HTTP port",
+                "move.to is not an address: give HOST:PORT of one member's HTTP port",
             )),
         }
     }

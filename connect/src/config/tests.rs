@@ -36,7 +36,7 @@ fn an_unknown_key_is_refused_with_the_nearest_name() {
 #[test]
 fn a_literal_password_is_refused() {
     let text = SMALLEST.replace("group.id", "sasl.password = \"x\"\ngroup.id");
-    assert!(refusal(&text).contains("kafka.sasl.password is written out"));
+    assert!(refusal(&text).contains("kafka.sasl.password is in plain text"));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_publishing_endpoint_that_others_reach_needs_a_token() {
     let text = format!("{SMALLEST}[produce]\nlisten = \"0.0.0.0:9280\"\ntopics = [\"t\"]\n");
     assert!(refusal(&text).contains("set produce.token"));
     let text = format!("{text}token = \"s3cret\"\n");
-    assert!(refusal(&text).contains("produce.token is written out"));
+    assert!(refusal(&text).contains("produce.token is in plain text"));
     assert!(!refusal(&text).contains("s3cret"));
 }
 

@@ -159,7 +159,7 @@ async fn supervise(
             biased;
             reason = write(input, first, &mut requests, &waiting) => reason,
             reason = read(&mut output, timeout, &waiting) => reason,
-            () = cancelled => "had events whose delivery was cut off",
+            () = cancelled => "had events whose delivery was interrupted",
         };
         // It must not go on with cancelled events: the partition's next owner delivers later ones of their keys.
         let grace = if waiting.lock().has_cancelled() {
@@ -230,12 +230,12 @@ async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<Unans
         let deadline = waiting.lock().since().unwrap_or_else(Instant::now) + timeout;
         match tokio::time::timeout_at(deadline.into(), lines.next()).await {
             Ok(None) => return "ended",
-            Ok(Some(Err(_))) => return "printed a line that is too long or no UTF-8",
+            Ok(Some(Err(_))) => return "printed a line that is too long or not UTF-8",
             Ok(Some(Ok(line))) => take(&line, waiting),
             Err(_) => {}
         }
         if waiting.lock().expire(timeout, Instant::now()) {
-            return "did not answer in time";
+            return "did not respond in time";
         }
     }
 }
@@ -248,7 +248,7 @@ fn take(line: &str, waiting: &Mutex<Unanswered>) {
         }
         Err(_) if line.trim().is_empty() => {}
         Err(e) => {
-            tracing::warn!("the command printed a line that is no verdict ({e}): use standard error for messages");
+            tracing::warn!("the command printed a line that is not a verdict ({e}): use standard error for messages");
         }
     }
 }

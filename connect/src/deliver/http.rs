@@ -67,7 +67,7 @@ impl HttpRun {
         let verdict = match request.body(event.body.clone()).send().await {
             Ok(response) => judge(response, &headers).await,
             Err(e) if e.is_connect() => Verdict::unavailable(root_cause(&e)),
-            Err(e) if e.is_timeout() => Verdict::no_answer(format!("no answer within {:?}", self.timeout)),
+            Err(e) if e.is_timeout() => Verdict::no_answer(format!("no response within {:?}", self.timeout)),
             Err(e) => Verdict::no_answer(root_cause(&e)),
         };
         if matches!(verdict.status(), Some(401 | 403 | 407)) {
@@ -81,7 +81,7 @@ impl HttpRun {
         let secrets = self.secrets.clone();
         match tokio::task::spawn_blocking(move || read(&secrets)).await {
             Ok(Ok(headers)) => *self.headers.write() = headers,
-            Ok(Err(e)) => tracing::warn!("the former request headers stay in use: {e}"),
+            Ok(Err(e)) => tracing::warn!("the previous request headers stay in use: {e}"),
             Err(_) => {}
         }
     }

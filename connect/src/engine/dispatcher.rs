@@ -187,7 +187,7 @@ impl Dispatcher {
             self.misconfigured = None;
             if self.breaker.answered() {
                 self.evidence.end_outage();
-                tracing::info!("the run answers again");
+                tracing::info!("the run responds again");
             }
         }
         if let Some(failure) = verdict.failure() {
@@ -224,7 +224,9 @@ impl Dispatcher {
     fn run_failed(&mut self, failure: &Failure, outage: Outage) {
         let reason = &failure.reason;
         if self.breaker.failed(Instant::now(), reason, outage, failure.retry_after) {
-            tracing::warn!("the run takes no records ({reason}); they wait, and one at a time probes it");
+            tracing::warn!(
+                "the run accepts no records ({reason}); delivery is paused, and is retried with one record at a time"
+            );
         }
     }
 
@@ -232,7 +234,7 @@ impl Dispatcher {
     fn report_misconfigured(&mut self, item: &Item, failure: &Failure) {
         let Some(mark) = &item.failed_at else { return };
         if self.misconfigured.is_none() && !self.evidence.has_accepted_since(mark) {
-            tracing::warn!("the run takes no records ({}): check [deliver]", failure.reason);
+            tracing::warn!("the run accepts no records ({}): check [deliver]", failure.reason);
             self.misconfigured = Some((Instant::now(), failure.reason.clone()));
         }
     }
@@ -280,7 +282,7 @@ impl Dispatcher {
         if let Some(failures) = item.failures.as_ref().filter(|_| !item.is_reported) {
             item.is_reported = true;
             tracing::warn!(
-                "{} waits, and its key with it: {} (deliver.dead_letter would let them go on)",
+                "{} is blocking its key: {} (set deliver.dead_letter to move such records to a dead-letter topic)",
                 crate::event::id(&item.record),
                 failures.reason
             );

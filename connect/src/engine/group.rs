@@ -52,7 +52,7 @@ impl Rebalance {
             _ => consumer.unassign(),
         };
         if let Err(e) = answered {
-            tracing::warn!("a rebalance could not be answered: {e}");
+            tracing::warn!("a rebalance could not be handled: {e}");
         }
     }
 }

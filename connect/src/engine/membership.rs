@@ -170,7 +170,7 @@ impl Membership {
         tracing::warn!("partitions were lost: the group's session timed out, or their topic was deleted");
         let assignments = owned(&lost, pipeline);
         if pipeline.dispatcher.is_busy(&assignments) || !pipeline.is_committed(&assignments) {
-            self.warn_of_repeats("work on the lost partitions was cut off");
+            self.warn_of_repeats("work on the lost partitions was interrupted");
         }
         pipeline.forget(&assignments);
         self.drain(assignments, Some(lost), pipeline);
@@ -207,7 +207,7 @@ impl Membership {
                 return;
             }
             self.warn_of_repeats(if is_busy {
-                "deliveries were cut off after source.drain"
+                "deliveries were interrupted after source.drain"
             } else {
                 "the last offsets of partitions that moved were not committed in time"
             });

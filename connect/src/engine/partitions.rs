@@ -110,7 +110,7 @@ impl Partitions {
         if let Some(status) = self.topics.get(topic)
             && !ledger.bind(status.tag)
         {
-            tracing::warn!("{topic} {number}: the committed offset belongs to a deleted topic; going on from 0");
+            tracing::warn!("{topic} {number}: the committed offset belongs to a deleted topic; continuing from 0");
             ledger = Ledger::new(0, order);
             ledger.bind(status.tag);
         }
@@ -292,7 +292,7 @@ impl Partitions {
             return Ok(());
         };
         let (topic, number, next) = (&partition.topic, partition.number, partition.ledger.next());
-        tracing::warn!("{topic} {number}: the log does not go on at offset {next}; going on from {from}");
+        tracing::warn!("{topic} {number}: the log does not continue at offset {next}; continuing from {from}");
         let sought = seek(&self.consumer, &partition, from);
         (partition.ledger, partition.bytes, partition.committed) = (partition.ledger.restarted_at(from), 0, None);
         partition.failed_keys.clear();

@@ -36,7 +36,7 @@ impl<'a> AdminRequest<'a> {
         // SAFETY: the queue is alive.
         let event = unsafe { rd_kafka_queue_poll(self.0.0, TIMEOUT_MS + 1000) };
         if event.is_null() {
-            return Err(EngineError::Client(format!("no answer within {QUERY_TIMEOUT:?}")));
+            return Err(EngineError::Client(format!("no response within {QUERY_TIMEOUT:?}")));
         }
         Ok(Owned(event, rd_kafka_event_destroy))
     }

@@ -51,8 +51,9 @@ impl Mover {
         for group in groups {
             let id = &group.id;
             if group.unstable.iter().any(|topic| survey.is_pending(topic)) {
-                self.report
-                    .blocks(format!("group {id}: an open transaction changes its positions. {CURE}"));
+                self.report.blocks(format!(
+                    "group {id}: an open transaction changes its committed offsets. {CURE}"
+                ));
             }
             if group.is_rebalancing && group.topics().next().is_none() {
                 self.report.blocks(format!(
@@ -70,8 +71,8 @@ impl Mover {
             let outside = listed(group.topics().filter(|topic| !survey.topics.contains_key(*topic)));
             if is_moving && !outside.is_empty() {
                 self.report.differs(format!(
-                    "group {id}: it also reads {outside}, outside this move. A consumer has one cluster: move its \
-                     topics together"
+                    "group {id}: it also reads {outside}, outside this move. A consumer connects to only one \
+                     cluster: move its topics together"
                 ));
             }
             match group.other_protocol.as_deref() {

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 /// Requests for last records that are in flight together.
 const READS_AT_ONCE: usize = 16;
-const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean election";
+const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean leader election";
 
 /// Why topics must be copied anew, by their names.
 pub(super) type Renewals = BTreeMap<String, &'static str>;

@@ -35,7 +35,7 @@ impl Mover {
                 continue;
             }
             if offsets > 0 && start.elapsed() > LONG_ROUND {
-                let text = "the copy does not gain on the producers. Raise move.rate, or move fewer topics";
+                let text = "the copy is not catching up with the producers. Raise move.rate, or move fewer topics";
                 self.report.note(text.into());
             }
             for topic in survey.pending() {
@@ -121,7 +121,8 @@ impl Mover {
         for id in source.groups.keys().chain(before.keys()) {
             if before.get(id) != source.groups.get(id) {
                 self.report.blocks(format!(
-                    "group {id}: its positions in Kafka still change. Stop its consumers, and repeat the command"
+                    "group {id}: its committed offsets in Kafka are still changing. Stop its consumers, and repeat \
+                     the command"
                 ));
             }
         }
@@ -162,11 +163,11 @@ impl Mover {
                 Some(line) => self.report.blocks(line),
                 None => self
                     .report
-                    .note(format!("topic {name}: it has moved already, and stays as it is")),
+                    .note(format!("topic {name}: it has already moved, and stays as it is")),
             }
         }
         if !has_work {
-            self.done("the move is finished already. Next: `move verify`".into())?;
+            self.done("the move is already finished. Next: `move verify`".into())?;
         }
         Ok(has_work.then_some(survey))
     }

@@ -183,14 +183,14 @@ impl StoreClient {
 fn interpret<T: DeserializeOwned>(store: &str, status: StatusCode, body: Bytes) -> Result<(T, Bytes), StepError> {
     let no_route = || {
         StepError::Failed(format!(
-            "{store} does not take a move: set move.to to the HTTP port of a member with this program's version"
+            "{store} does not accept a move: set move.to to the HTTP port of a member with this program's version"
         ))
     };
     match status.as_u16() {
         200 => move_api::decode(body).map_err(|_| no_route()),
         300..=399 | 404 | 405 => Err(no_route()),
         400 if error_text(status, &body).starts_with("this port needs TLS") => Err(StepError::Failed(format!(
-            "{store} needs TLS: set move.authority to the certificate of its authority"
+            "{store} needs TLS: set move.authority to its CA certificate"
         ))),
         409 => Err(StepError::Changed(error_text(status, &body))),
         401 | 403 => Err(StepError::Failed(format!(

@@ -72,7 +72,8 @@ impl Mover {
             .sum();
         if trimmed > 0 {
             self.report.note(format!(
-                "topic {name}: {trimmed} offsets of Kafka lie before the store's starts, and are not compared"
+                "topic {name}: {trimmed} offsets of Kafka are below the store's log start offsets, and are not \
+                 compared"
             ));
         }
         if found.undecided_keys > 0 {

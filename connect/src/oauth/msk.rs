@@ -136,7 +136,7 @@ async fn from_cli() -> Result<Vec<u8>, TokenError> {
             "no AWS credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install the AWS CLI ({e})"
         ))),
         Err(_) => Err(TokenError::Unavailable(format!(
-            "aws: no answer within {REQUEST_TIMEOUT:?}"
+            "aws: no response within {REQUEST_TIMEOUT:?}"
         ))),
     }
 }

@@ -57,7 +57,7 @@ impl OidcProvider {
         let (server, requested) = (http_client::origin(self.url.as_str()), Timestamp::now());
         let answer = fetch(request.body(form), &server).await?;
         let (value, expires) = parse(&answer, requested).ok_or_else(|| {
-            TokenError::Unavailable(format!("the answer of {server} has no access_token with a lifetime"))
+            TokenError::Unavailable(format!("the response of {server} has no access_token with a lifetime"))
         })?;
         Ok(Token {
             value,

@@ -55,20 +55,28 @@ impl Default for Metrics {
         let mut registry = Registry::with_prefix("tessari_connect");
         let r = &mut registry;
         let delivery_seconds = Histogram::new(exponential_buckets(0.001, 2.0, 16));
-        r.register("delivery_seconds", "Time of an attempt", delivery_seconds.clone());
+        r.register(
+            "delivery_seconds",
+            "Duration of a delivery attempt",
+            delivery_seconds.clone(),
+        );
         Self {
             deliveries: add(r, "deliveries", "Attempts, by outcome and HTTP status (0: none)"),
             delivery_seconds,
             dead_letters: add(r, "dead_letters", "Records in the dead-letter topic"),
-            published: add(r, "published", "Records from clients, by status of the answer"),
-            lag: add(r, "lag", "Offsets that are not finished; absent while unknown"),
+            published: add(r, "published", "Records from clients, by status of the response"),
+            lag: add(
+                r,
+                "lag",
+                "Consumer lag: offsets that are not finished; absent while unknown",
+            ),
             oldest: add(r, "oldest_unaccepted_seconds", "Age of the oldest unfinished record"),
             gap: add(r, "frontier_gap", "Offsets read beyond the committed one"),
             metadata_bytes: add(r, "metadata_bytes", "Length of the commit's metadata, at most 4096"),
-            in_flight: add(r, "in_flight", "Deliveries that run"),
+            in_flight: add(r, "in_flight", "Deliveries in flight"),
             buffered_bytes: add(r, "buffered_bytes", "Memory of records that are not finished"),
             blocked_keys: add(r, "blocked_keys", "Keys that wait behind a failed record"),
-            breaker_open: add(r, "breaker_open", "1 while the run takes no records"),
+            breaker_open: add(r, "breaker_open", "1 while the run accepts no records"),
             skipped: add(r, "skipped", "Records that an earlier owner had finished"),
             rebalances: add(r, "rebalances", "Rebalances of the group"),
             drain_timeouts: add(

@@ -68,7 +68,7 @@ fn text(now: &Snapshot, accepted: u64, rate: f64) -> String {
         now.partitions.len(),
     );
     let trouble = match (&now.run, now.waiting.first()) {
-        (Some(run), _) => format!("the run takes no records: {}", run.reason),
+        (Some(run), _) => format!("the run accepts no records: {}", run.reason),
         (None, Some(oldest)) => {
             let failures = &oldest.failures;
             let waited = Timestamp::now().duration_since(failures.since).unsigned_abs();
@@ -84,7 +84,7 @@ fn text(now: &Snapshot, accepted: u64, rate: f64) -> String {
         }
         (None, None) if !now.assigned => "joining the consumer group".into(),
         (None, None) if now.partitions.is_empty() => "standing by: other processes have all partitions".into(),
-        (None, None) => "nothing waits".into(),
+        (None, None) => "no records are waiting".into(),
     };
     format!("  {figures}\n  {trouble}")
 }

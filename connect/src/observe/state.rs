@@ -87,7 +87,7 @@ impl Snapshot {
         }
         if let Some(run) = &self.run {
             obstacles.push(format!(
-                "the run has taken no records for {} s: {}",
+                "the run has accepted no records for {} s: {}",
                 run.seconds, run.reason
             ));
         }

@@ -29,13 +29,13 @@ pub enum PublishError {
     #[error("{0}")]
     TooLarge(String),
     /// The producer's queue has no room: the cluster is slower than the clients.
-    #[error("too many records wait to be written: send this one again later")]
+    #[error("too many records are waiting to be written: send this one again later")]
     QueueFull,
     /// The cluster did not take the record. It is surely not written.
     #[error("not written: {0}")]
     Unavailable(String),
     /// The cluster did not answer. The record may be written: sending it again may duplicate it.
-    #[error("the outcome is unknown, the record may be written: {0}")]
+    #[error("the outcome is unknown, the record may have been written: {0}")]
     Unknown(String),
 }
 

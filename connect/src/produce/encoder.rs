@@ -40,7 +40,7 @@ impl Encoder {
         let Some(registry) = &self.registry else {
             return match input.message {
                 Some(_) => Err(PublishError::Invalid(
-                    "message needs produce.value = \"registry\"".into(),
+                    "the field message needs produce.value = \"registry\"".into(),
                 )),
                 None => Ok(record),
             };

@@ -120,7 +120,9 @@ impl PublishEndpoint {
         };
         match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, lines::MAX_LINE_BYTES)).await {
             Ok(read) => read.map_err(|_| too_large()),
-            Err(_) => Err(PublishError::Syntax(format!("no whole body within {BODY_TIMEOUT:?}"))),
+            Err(_) => Err(PublishError::Syntax(format!(
+                "the body did not arrive completely within {BODY_TIMEOUT:?}"
+            ))),
         }
     }
 

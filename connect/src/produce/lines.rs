@@ -87,7 +87,7 @@ fn lines(
                             cut.buffer.clear();
                             cut.ended = true;
                             if e.kind() != io::ErrorKind::Interrupted {
-                                let broken = PublishError::Syntax(format!("the input broke off: {e}"));
+                                let broken = PublishError::Syntax(format!("the input ended unexpectedly: {e}"));
                                 return Some(((cut.number + 1, Err(broken)), cut));
                             }
                         }

@@ -79,7 +79,7 @@ pub(super) fn receipt(outcome: Outcome) -> Receipt {
 }
 
 fn lost() -> PublishError {
-    PublishError::Unknown("the producer ended before the cluster answered".into())
+    PublishError::Unknown("the producer ended before the cluster responded".into())
 }
 
 impl Publisher {
@@ -160,7 +160,7 @@ impl Publisher {
                     // Dropping it gives up what it had in flight, and may take a while.
                     std::thread::spawn(move || drop(old));
                 }
-                Err(e) => tracing::error!("no new producer can be made: {e}"),
+                Err(e) => tracing::error!("cannot create a new producer: {e}"),
             }
         }
         true

@@ -37,7 +37,7 @@ fn a_value_that_its_type_cannot_hold_is_refused() {
         ("AVRO", "\"int\"", "2147483648", "32 bits"),
         ("AVRO", "\"long\"", "1.5", "an integer"),
         ("AVRO", "\"float\"", "1e39", "range"),
-        ("AVRO", decimal, "19.999", "behind the point"),
+        ("AVRO", decimal, "19.999", "after the decimal point"),
         ("AVRO", decimal, "\"100.00\"", "more than 4 digits"),
         ("AVRO", record, "{}", "field n: it is missing"),
         (

@@ -38,7 +38,7 @@ async fn records_that_name_no_schema_are_at_fault() {
     let registry = client(&server);
     for (bytes, part) in [
         (&b"{}"[..], "first byte 0x7b"),
-        (&[0, 0], "too few"),
+        (&[0, 0], "too short"),
         (&[0, 0, 0, 0, 9, 1], "does not know it"),
         (&[1; 20], "does not know it"),
         (&[3, 0, 1, 2, 3, 4], "AWS Glue"),

@@ -80,7 +80,10 @@ impl Point {
         self.declarations = rows.into();
         for saved in closed.readers {
             let reader = StoredReader::decode(&saved.row).map_err(|error| {
-                BackupError::Invalid(format!("the positions of {} can't be read: {error}", saved.name))
+                BackupError::Invalid(format!(
+                    "the committed offsets of {} can't be read: {error}",
+                    saved.name
+                ))
             })?;
             self.readers.insert((DatabaseId(saved.database), saved.name), reader);
         }

@@ -22,7 +22,7 @@ pub(super) fn of_point(read: &ReadPoint, topics: &[&Arc<Topic>]) -> RestoreRepor
         }));
         if read.point.has_old_positions(topic) {
             differences.push(format!(
-                "the positions in {name} may be missing, or older than the restore point"
+                "the committed offsets in {name} may be missing, or older than the restore point"
             ));
         }
     }
@@ -80,13 +80,13 @@ fn of_namespace(before: &Namespace, now: &Namespace) -> Option<String> {
     if before.default_retain_ms != now.default_retain_ms {
         settings.push("DEFAULT RETAIN");
     }
-    (!settings.is_empty()).then(|| format!("the namespace {} keeps its present {}", now.name, settings.join(", ")))
+    (!settings.is_empty()).then(|| format!("the namespace {} keeps its current {}", now.name, settings.join(", ")))
 }
 
 fn of_store(saved: &CatalogState, store: &CatalogState) -> Vec<String> {
     let mut found = Vec::new();
     if store.default_retain_ms().is_some() && store.default_retain_ms() != saved.default_retain_ms() {
-        found.push("the store keeps its present DEFAULT RETAIN".to_owned());
+        found.push("the store keeps its current DEFAULT RETAIN".to_owned());
     }
     for before in saved.namespaces() {
         found.extend(store.namespace(&before.name).and_then(|now| of_namespace(before, now)));
@@ -102,14 +102,14 @@ fn of_store(saved: &CatalogState, store: &CatalogState) -> Vec<String> {
             && now != before
         {
             found.push(format!(
-                "the user {} keeps its present password, role and grants",
+                "the user {} keeps its current password, role and grants",
                 now.name
             ));
         }
     }
     for (entity, before) in saved.quotas() {
         if store.quotas_of(entity).is_some_and(|now| now != before) {
-            found.push(format!("the quota for {} keeps its present limits", quota_name(entity)));
+            found.push(format!("the quota for {} keeps its current limits", quota_name(entity)));
         }
     }
     found

@@ -226,8 +226,8 @@ impl<'r> Mapping<'r> {
             .any(|index| queue.start(index) < self.end(topic, index))
         {
             self.note(format!(
-                "the queue {:.255} on {} begins again at its first unfinished records, \
-                 without later acknowledgements, delays and delivery counts",
+                "the queue {:.255} on {} restarts at its first unfinished records, without later acknowledgements, \
+                 delays and delivery counts",
                 saved.group,
                 topic.now.full_name()
             ));
@@ -277,7 +277,7 @@ impl<'r> Mapping<'r> {
         let has_lived_on = home == saved_home && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(
-                "the group {} keeps its present settings",
+                "the group {} keeps its current settings",
                 group_name(self.catalog, home, group)
             ));
             return Some(home);

@@ -215,7 +215,7 @@ impl Copier<'_> {
         }
         match lacks.first() {
             Some(lack) if !self.spec.skips_damaged => Err(BackupError::Invalid(format!(
-                "{lack}. Restore another point, or add SKIP DAMAGED"
+                "{lack}. Choose another restore point, or add SKIP DAMAGED"
             ))),
             _ => Ok(lacks),
         }
@@ -272,7 +272,7 @@ impl Copier<'_> {
             None => target.end = Some(end),
             Some(expected) if end < expected => {
                 return Err(BackupError::Unavailable(format!(
-                    "{} did not take all its records",
+                    "{} did not accept all its records",
                     target.name()
                 )));
             }

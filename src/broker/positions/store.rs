@@ -322,6 +322,6 @@ pub(crate) fn changed(answer: &[u8]) -> Result<(), PositionError> {
         Some(PositionVerdict::Changed) => Ok(()),
         Some(PositionVerdict::Moved) => Err(PositionError::Moved),
         Some(PositionVerdict::NoRoom) => Err(PositionError::NoRoom),
-        None => Err(ProposeError::Unknown("the range's answer cannot be read").into()),
+        None => Err(ProposeError::Unknown("the range's response cannot be read").into()),
     }
 }

@@ -90,7 +90,7 @@ impl Repairer {
             attempt = self.replace_up_to(&log, &held, offset).await?;
         }
         if attempt == Attempt::Replaced {
-            tracing::info!(%partition, %offset, "repaired a damaged segment from another copy");
+            tracing::info!(%partition, %offset, "repaired a damaged segment from another replica");
             self.metrics.repaired_segments.inc();
         }
         Ok(())
@@ -166,7 +166,7 @@ impl Repairer {
                 }
                 Ok(Part::Chunk(chunk)) if has_lost_times(&chunk) => without_times = without_times.or(Some(chunk)),
                 Ok(Part::Chunk(chunk)) => return Ok(chunk),
-                Ok(_) => refusals.push(format!("node {node}: an unexpected answer")),
+                Ok(_) => refusals.push(format!("node {node}: an unexpected response")),
                 Err(error) => {
                     refusals.push(format!("node {node}: {error}"));
                     absent.push(node);
@@ -180,11 +180,11 @@ impl Repairer {
         for node in absent {
             match self.forward.salvage(store, node, query, CHUNK_TIMEOUT).await {
                 Ok(chunk) => return Ok(chunk),
-                Err(error) => tracing::debug!(%node, %error, "can't read from a damaged folder"),
+                Err(error) => tracing::debug!(%node, %error, "can't read from a damaged data directory"),
             }
         }
         Err(io::Error::other(format!(
-            "no other copy has offset {}: {}",
+            "no other replica has offset {}: {}",
             query.from,
             refusals.join("; ")
         )))

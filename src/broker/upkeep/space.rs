@@ -63,7 +63,10 @@ impl SpaceWatch {
                 && topics.insert(kept.topic.id)
             {
                 let topic = kept.topic.full_name();
-                tracing::warn!(topic, "the disk is full: deleting a dropped topic before it is saved");
+                tracing::warn!(
+                    topic,
+                    "the disk is full: deleting a dropped topic before the backup has saved it"
+                );
             }
         }
         if !topics.is_empty() {

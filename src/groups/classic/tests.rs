@@ -559,7 +559,7 @@ fn a_removed_member_is_reported_with_the_reason() {
     let mut rig = Rig::two(limits());
     rig.leave("b", None).unwrap();
     rig.advance(Millis::from(SESSION));
-    let reasons = [("b".to_owned(), "it left"), ("a".to_owned(), "its session ended")];
+    let reasons = [("b".to_owned(), "it left"), ("a".to_owned(), "its session timed out")];
     assert_eq!(removed(&rig), reasons);
 
     let mut rig = Rig::two(limits());

@@ -38,7 +38,7 @@ async fn a_store_with_users_answers_signed_in_clients() {
     }
     let (status, body) = answer(node.address, &post(&" ".repeat(MAX_BODY), "")).await;
     assert_eq!(
-        (status, body.contains("sign in first")),
+        (status, body.contains("authentication required")),
         (401, true),
         "heard by who sends much"
     );

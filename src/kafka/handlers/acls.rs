@@ -153,7 +153,8 @@ fn check_creation<'s>(
         .and_then(|name| state.user(name));
     let user = user.filter(|user| administers(access, user)).ok_or_else(|| {
         invalid_request(format!(
-            "`{principal:.200}` is none of your users: declare one with DEFINE USER, and name it as User:<name>"
+            "`{principal:.200}` is not a user that you manage: declare one with DEFINE USER, and name it as \
+             User:<name>"
         ))
     })?;
     let acl = Acl::of_creation(user, creation, state, &call.shared.names.for_scope(state, user.scope))

@@ -186,12 +186,12 @@ impl NamespaceReplicas<'_> {
         }
         let why = if requested <= *most {
             format!(
-                "replication factor {requested}: namespace {namespace} has {own}; \
-                 ALTER NAMESPACE {} REPLICATION FACTOR {requested} gives all its topics as many",
+                "replication factor {requested}: namespace {namespace} has {own}; ALTER NAMESPACE {} REPLICATION \
+                 FACTOR {requested} changes it for all topics of the namespace",
                 Identifier(namespace)
             )
         } else {
-            format!("replication factor {requested}: the members that hold data allow for {most}")
+            format!("replication factor {requested}: the members that hold data allow at most {most}")
         };
         Err(AdminError::new(ResponseError::InvalidReplicationFactor, why))
     }
@@ -211,7 +211,7 @@ fn counts(requested: &CreatableTopic, default: u32, replicas: &NamespaceReplicas
         -1 => default,
         n @ 1.. => check_partitions(n as usize)?,
         n => {
-            let why = format!("{n} partitions: at least 1, or -1 for the default");
+            let why = format!("{n} partitions: use at least 1, or -1 for the default");
             return Err(AdminError::new(ResponseError::InvalidPartitions, why));
         }
     };
@@ -219,7 +219,7 @@ fn counts(requested: &CreatableTopic, default: u32, replicas: &NamespaceReplicas
         -1 => {}
         n @ 1.. => replicas.check(n as usize)?,
         n => {
-            let why = format!("replication factor {n}: at least 1, or -1 for the namespace's");
+            let why = format!("replication factor {n}: use at least 1, or -1 for the namespace's default");
             return Err(AdminError::new(ResponseError::InvalidReplicationFactor, why));
         }
     }
@@ -241,13 +241,13 @@ fn assigned(
     let count = requested.assignments.len();
     let indexes = requested.assignments.iter().map(|a| a.partition_index);
     if !indexes.sorted().eq(0..count as i32) {
-        return wrong("partitions are numbered from 0 without gaps");
+        return wrong("partitions must be numbered from 0 without gaps");
     }
     let each = requested.assignments[0].broker_ids.len();
     for assignment in &requested.assignments {
         check_brokers(state, &assignment.broker_ids)?;
         if assignment.broker_ids.len() != each {
-            return wrong("all partitions have equally many replicas");
+            return wrong("all partitions must have the same number of replicas");
         }
     }
     replicas.check(each)?;
@@ -301,8 +301,8 @@ pub(crate) async fn delete_topics(call: &KafkaCall, request: DeleteTopicsRequest
 fn to_delete<'s>(access: &Access<'s>, requested: &DeleteTopicState) -> Result<&'s Arc<Topic>, AdminError> {
     let invalid = |why| Err(AdminError::new(ResponseError::InvalidRequest, why));
     let found = match (&requested.name, requested.topic_id.is_nil()) {
-        (Some(_), false) => return invalid("a topic is named or given by id, not both"),
-        (None, true) => return invalid("neither a name nor an id"),
+        (Some(_), false) => return invalid("give a topic by name or by id, not both"),
+        (None, true) => return invalid("the topic has neither a name nor an id"),
         (Some(name), true) => access.topic(Action::Delete, name),
         (None, false) => access.topic_by_id(Action::Delete, requested.topic_id),
     };

@@ -101,9 +101,11 @@ async fn elect(call: &KafkaCall, range: RangeId, election_type: i8) -> Result<()
     match (leader, preferred) {
         (None, _) if election_type == UNCLEAN => Err(AdminError::new(
             ResponseError::EligibleLeadersNotAvailable,
-            "a leader needs a majority of the copies; to go on without one, see `tessaridb unsafe-recover`",
+            "a leader needs a majority of the replicas; to continue without one, see `tessaridb unsafe-recover`",
         )),
-        (None, _) => Err(unavailable("the partition has no leader that could hand over".into())),
+        (None, _) => Err(unavailable(
+            "the partition has no leader that could transfer its leadership".into(),
+        )),
         (Some(leader), Some(preferred)) if leader != preferred && election_type == PREFERRED => {
             if !table.members().is_in_sync(range, preferred) {
                 return Err(unavailable(format!("{} is not in sync", state.member_name(preferred))));
@@ -113,7 +115,7 @@ async fn elect(call: &KafkaCall, range: RangeId, election_type: i8) -> Result<()
         }
         (Some(_), _) => Err(AdminError::new(
             ResponseError::ElectionNotNeeded,
-            "the partition needs no other leader",
+            "the partition needs no leader election",
         )),
     }
 }

@@ -124,7 +124,9 @@ pub(crate) fn illegal_state(call: &KafkaCall, admission: &Admission) -> Result<K
     let bytes = match call.api.key {
         ApiKey::SaslHandshake => call.encode(&SaslHandshakeResponse::default().with_error_code(code)),
         ApiKey::SaslAuthenticate => {
-            let why = StrBytes::from_static_str("no handshake preceded this request, or the connection is signed in");
+            let why = StrBytes::from_static_str(
+                "no SASL handshake preceded this request, or the connection is already authenticated",
+            );
             let response = SaslAuthenticateResponse::default();
             call.encode(&response.with_error_code(code).with_error_message(Some(why)))
         }

@@ -47,7 +47,7 @@ async fn give_up_in(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<Stri
         .find(|topic| topic.full_name() == what.topic);
     let topic = topic.with_context(|| format!("there is no topic {}", what.topic))?;
     let log = storage.logs.get(PartitionId::new(topic.id.0, what.partition));
-    let log = log.with_context(|| format!("the folder has no records of partition {}", what.partition))?;
+    let log = log.with_context(|| format!("the data directory has no records of partition {}", what.partition))?;
     let mut report = Vec::new();
     for gap in rewrite(&log, Offset(what.from)..Offset(what.to + 1), &mut report)? {
         let offsets = format!("offsets {} to {}", gap.start, gap.end - 1);
@@ -102,7 +102,7 @@ fn rewrite(
                 report.push(format!("gave up offsets {first} to {last}"));
             }
             if gaps.is_empty() {
-                report.push(format!("wrote the index with offset {at} again; no record is lost"));
+                report.push(format!("rebuilt the index with offset {at}; no record is lost"));
             }
             repair.commit()?;
             lost.extend(gaps);

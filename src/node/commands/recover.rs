@@ -137,8 +137,8 @@ impl Recovery<'_> {
             let voters = self.host.surviving_replica(range, marker.as_deref())?.voters;
             if let Some(other) = voters.iter().flatten().find(|voter| **voter != self.node) {
                 bail!(
-                    "{} also has a replica on {}, so this is not the last copy. Start this node on an empty folder, or \
-                     name the members that are lost for good with --lost. Nothing was changed",
+                    "{} also has a replica on {}, so this is not the last replica. Start this node on an empty data \
+                     directory, or name the members that are lost permanently with --lost. Nothing was changed",
                     title(range),
                     self.name(*other)
                 );
@@ -172,16 +172,16 @@ impl Recovery<'_> {
         let alone = alone(self.node, &ranges, lost).map_err(|(range, others)| {
             let others: Vec<String> = others.into_iter().map(|other| self.name(other)).collect();
             anyhow!(
-                "{} also has a replica on {}. Recover on the node with its latest entry, list the other nodes there with --lost, and give them \
-                 empty folders. Nothing was changed",
+                "{} also has a replica on {}. Recover on the node with its latest entry, list the other nodes there \
+                 with --lost, and give them empty data directories. Nothing was changed",
                 title(range),
                 others.join(" and "),
             )
         })?;
         for range in &ranges {
             let what = match (lost.is_empty(), alone.contains(&range.range)) {
-                (false, true) => "goes on with this node alone",
-                (false, false) if range.has_quorum_without(lost) => "is left as it is: a majority lives",
+                (false, true) => "continues with this node alone",
+                (false, false) if range.has_quorum_without(lost) => "is left as it is: a majority survives",
                 (false, false) => "is left as it is: this node has no vote",
                 (true, _) => "is held",
             };
@@ -200,7 +200,7 @@ impl Recovery<'_> {
         let here: BTreeSet<RangeId> = ranges.iter().map(|range| range.range).collect();
         for row in self.catalog.state().ranges().filter(|row| !here.contains(&row.id)) {
             let what = if follows_parent(state, row, &alone) {
-                "is being split off, and goes on with this node alone"
+                "is being split off, and continues with this node alone"
             } else {
                 "is not held by this node"
             };
@@ -222,7 +222,7 @@ impl Recovery<'_> {
             pending::set(self.meta, lost)?;
             writeln!(
                 report,
-                "this takes effect at the next start, unless a lost member still answers"
+                "this takes effect at the next start, unless a lost member still responds"
             )?;
         }
         Ok(report)
@@ -239,8 +239,9 @@ impl Recovery<'_> {
             .collect();
         ensure!(
             at_risk.is_empty(),
-            "only the lost members have a copy of {}, and the store would refuse their folders for good. If these \
-             folders can't return, add --give-up-only-copies. Nothing was changed",
+            "only the lost members have a replica of {}, and the store would refuse their data directories \
+             permanently. If these data directories can't be recovered, add --give-up-only-copies. Nothing was \
+             changed",
             at_risk.join(", ")
         );
         Ok(())

@@ -132,7 +132,7 @@ pub(in crate::node) async fn record_store(files: Arc<dyn FileSystem>, dir: PathB
         .await;
     let recorded = storage::threads::blocking(move || record(&*files, &dir, store));
     if let Err(error) = recorded.await.map_err(io::Error::other).flatten() {
-        tracing::error!(%error, "can't write the store's id to the node's folder");
+        tracing::error!(%error, "can't write the store's id to the node's data directory");
     }
 }
 

@@ -37,7 +37,9 @@ pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
                 ballast = blocking(move || allocate(&dir).ok()).await.unwrap_or_default();
             }
         } else if free < BALLAST_BYTES && logs.deletions() > served && ballast.take().is_some() {
-            tracing::info!("the disk has no space left: using the ballast to free the space of deleted records");
+            tracing::info!(
+                "the disk has no space left: using the reserved space (ballast) to free the space of deleted records"
+            );
         }
         sleep_until(next_tick(INTERVAL)).await;
     }

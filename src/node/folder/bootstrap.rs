@@ -55,7 +55,8 @@ pub(in crate::node) async fn settle(
         store = wait_for_store(waiting.membership.wanted()) => Some(store),
         store = claim => {
             reason.set(format!(
-                "store {store} has this node as a member, but the node's folder is empty. It waits to join the store"
+                "store {store} has this node as a member, but the node's data directory is empty. It waits to join \
+                 the store"
             ));
             Some(wait_for_store(waiting.membership.wanted()).await)
         }
@@ -97,13 +98,13 @@ fn obstacle(answers: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
                 let former = greeting.folder.former_ids().and_then(|ids| ids.store);
                 let store = greeting.store.or(former).unwrap_or_default();
                 return Some(format!(
-                    "{at} is a member of store {store}. This node has an empty folder and waits to join the store; INFO FOR NODE on a member says \
-                     what prevents it"
+                    "{at} is a member of store {store}. This node has an empty data directory and waits to join the \
+                     store; INFO FOR NODE on a member says what prevents it"
                 ));
             }
             Err(PeerError::Dropped(why)) => {
                 return Some(format!(
-                    "{at} refuses this node ({why}): start it with an empty folder, which gives it a new id"
+                    "{at} refuses this node ({why}): start it with an empty data directory, which gives it a new id"
                 ));
             }
             Err(error) => silent.push(format!("{at} ({error})")),
@@ -111,7 +112,8 @@ fn obstacle(answers: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
     }
     (!silent.is_empty()).then(|| {
         format!(
-            "this node has an empty folder. It waits for all members, to find out whether it belongs to a store: no answer from {}",
+            "this node has an empty data directory. It waits for all members, to find out whether it belongs to a \
+             store: no response from {}",
             silent.join(", ")
         )
     })
@@ -145,7 +147,7 @@ mod tests {
         assert_eq!(obstacle(&empty), None);
         for (answer, why) in [
             (greeting(Some(7), true), "c:1 is a member of store"),
-            (silent(), "no answer from c:1"),
+            (silent(), "no response from c:1"),
             (Err(PeerError::Dropped("dropped".into())), "gives it a new id"),
         ] {
             let [a, b] = [("a:1", greeting(None, false)), ("b:1", greeting(Some(7), false))];

@@ -97,7 +97,7 @@ fn check_folders(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         // A path below it tells that without a listing, and follows links.
         let below = files.open(&folder.join("absent"));
         if below.is_err_and(|error| error.kind() == io::ErrorKind::NotADirectory) {
-            return Err(damage(format!("{} is not a folder", folder.display())));
+            return Err(damage(format!("{} is not a directory", folder.display())));
         }
     }
     Ok(())
@@ -120,7 +120,7 @@ fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyh
 
 /// Marks an error of opening a folder whose files are damaged, missing or outdated.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("this node's folder is damaged")]
+#[error("this node's data directory is damaged")]
 pub struct Damaged;
 
 /// An error that [`mark_damage`] takes for damage.

@@ -48,19 +48,20 @@ pub(in crate::node) async fn rejoin(
     );
     tracing::error!("{waits}");
     reason.set(waits);
-    let logs = open_damaged(folder, settings)
-        .inspect_err(|error| tracing::warn!(%error, "the other members can't read records from the damaged folder"));
+    let logs = open_damaged(folder, settings).inspect_err(
+        |error| tracing::warn!(%error, "the other members can't read records from the damaged data directory"),
+    );
     let readable = logs.as_ref().map(Arc::downgrade).unwrap_or_default();
     let source = move |caller: Uuid, query| match readable.upgrade() {
         Some(logs) if former.store == Some(caller) => read_chunk(&logs, query),
-        _ => Err(io::Error::other("the folder has no records of this store")),
+        _ => Err(io::Error::other("the data directory has no records of this store")),
     };
     let id = NodeId::random();
     let waiting = port.serve_unjoined(id, FolderState::Damaged(former), |server| {
         serve_salvage(server, Arc::new(source))
     })?;
     let store = wait_for_store(waiting.membership.wanted()).await;
-    tracing::warn!(%store, node = %id, "emptying the damaged folder to join the store again");
+    tracing::warn!(%store, node = %id, "emptying the damaged data directory to join the store again");
     // Open files would keep their space.
     blocking(move || drop(logs)).await?;
     let Folder { files, dir, .. } = folder;

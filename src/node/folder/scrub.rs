@@ -55,7 +55,7 @@ impl FolderScrubber {
                 Ok(()) => None,
                 Err(error) if is_damage(&error) => Some(format!("{error:#}")),
                 Err(error) => {
-                    tracing::warn!(error = format!("{error:#}"), "can't verify the folder now");
+                    tracing::warn!(error = format!("{error:#}"), "can't verify the data directory now");
                     damage.borrow().clone()
                 }
             };
@@ -80,9 +80,9 @@ impl FolderScrubber {
             Err(error) if is_damage(&error) => error,
             verified => return verified,
         };
-        tracing::warn!(error = %damage.root_cause(), "the checkpoint is damaged: writing it again");
+        tracing::warn!(error = %damage.root_cause(), "the checkpoint is damaged: rewriting it");
         self.meta.rewrite().map_err(|error| {
-            tracing::warn!(%error, "can't write the checkpoint again");
+            tracing::warn!(%error, "can't rewrite the checkpoint");
             damage
         })
     }
@@ -150,7 +150,7 @@ impl FolderScrubber {
 
     fn log_rewrite(&self, name: &str, written: io::Result<()>) {
         let error = written.err().map(tracing::field::display);
-        tracing::warn!(file = %self.dir.join(name).display(), error, "the file is damaged: writing it again");
+        tracing::warn!(file = %self.dir.join(name).display(), error, "the file is damaged: rewriting it");
     }
 }
 

@@ -61,8 +61,8 @@ pub(in crate::node) async fn run(
     };
     ensure!(
         !is_joining && !has_other_members && !has_other_voters,
-        "this folder belongs to {}, a member of a store with several members. Start it with --cluster-address and the \
-         other cluster flags. {advice}",
+        "this data directory belongs to {}, a member of a store with several members. Start it with \
+         --cluster-address and the other cluster flags. {advice}",
         state.member_name(node)
     );
     Ok(())
@@ -96,7 +96,7 @@ async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyRea
             return Ok(addresses.into_iter().cloned().zip(answers).collect());
         }
         if started.elapsed() >= CATALOG_WAIT {
-            reason.set(format!("{NO_CATALOG} (no other member answers)"));
+            reason.set(format!("{NO_CATALOG} (no other member responds)"));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -67,7 +67,7 @@ async fn try_split(host: &RangeHost, broker: &Broker, parent: &RangeRow, split: 
     match timeout(SPLIT_TIMEOUT, steps).await {
         Ok(Ok(())) => tracing::info!(%range, %child, partitions = split.partitions.len(), "split a range"),
         Ok(Err(error)) => tracing::info!(%range, %child, %error, "a split is not complete yet, will retry"),
-        Err(_) => tracing::warn!(%range, %child, "a split takes long, will retry"),
+        Err(_) => tracing::warn!(%range, %child, "a split is taking a long time, will retry"),
     }
 }
 

@@ -181,7 +181,7 @@ fn failure(partitions: &[u32], answers: &[Result<Appended, AppendError>]) -> Opt
     let failed: BTreeSet<u32> = failed.map(|(partition, _)| *partition).collect();
     let all: BTreeSet<u32> = partitions.iter().copied().collect();
     Some(ErrorKind::OutcomeUnknown(format!(
-        "{} of {} partitions hold their messages, others failed: {error}",
+        "{} of {} partitions stored their messages, others failed: {error}",
         all.len() - failed.len(),
         all.len()
     )))
@@ -277,7 +277,8 @@ mod tests {
         assert_eq!(
             failure(&[0, 1, 1], &[stored(), refused(), refused()]),
             Some(ErrorKind::OutcomeUnknown(
-                "1 of 2 partitions hold their messages, others failed: the disk is full; nothing is stored until space is freed"
+                "1 of 2 partitions stored their messages, others failed: the disk is full; nothing is stored until \
+                 space is freed"
                     .to_owned()
             ))
         );

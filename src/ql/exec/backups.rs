@@ -218,7 +218,7 @@ pub(super) async fn info_backup(
         match timeout(MAX_WAIT, backup.contents(None).boxed()).await {
             Ok(Ok(contents)) => status.contents = contents,
             Ok(Err(error)) => status.why = Some(error.to_string()),
-            Err(_) => status.why = Some("the bucket does not answer".to_owned()),
+            Err(_) => status.why = Some("the bucket does not respond".to_owned()),
         }
     }
     let state = match schedule {

@@ -111,7 +111,7 @@ impl From<QueueError> for ErrorKind {
 impl From<AccessError> for ErrorKind {
     fn from(error: AccessError) -> Self {
         match error {
-            AccessError::NotLeader => Self::NoLeader("the partition's leader does not answer".to_owned()),
+            AccessError::NotLeader => Self::NoLeader("the partition's leader does not respond".to_owned()),
             error @ (AccessError::FencedEpoch | AccessError::UnknownEpoch) => Self::Unavailable(error.to_string()),
             AccessError::Read(error) => Self::Internal(error.to_string()),
         }

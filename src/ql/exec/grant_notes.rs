@@ -94,10 +94,10 @@ fn clause(grant: Grant) -> String {
 pub(super) fn permissions(user: &User, state: &CatalogState) -> Value {
     const READS: &str = "read all topics";
     const EDITS: &str = "write, declare, alter and drop topics";
-    const MANAGES_GROUPS: &str = "work in, move, configure and delete all groups";
+    const MANAGES_GROUPS: &str = "consume in, reset, configure and delete all groups";
     let by_role: &[&str] = match user.role {
         Role::None => &[],
-        Role::Viewer => &[READS, "work in the groups that no grant closes"],
+        Role::Viewer => &[READS, "consume in the groups that no grant closes"],
         Role::Editor => &[READS, EDITS, MANAGES_GROUPS],
         Role::Owner => &[READS, EDITS, MANAGES_GROUPS, "manage users and grants"],
     };

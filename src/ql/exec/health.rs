@@ -148,12 +148,12 @@ fn partition_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     if let Some(partitions) = counted(count(&leaderless), "partition") {
         let what = format!("{partitions} without a leader, which clients can't use");
-        let advice = "Start the unreachable members. If all copies of a topic are lost, declare it again.";
+        let advice = "Start the unreachable members. If all replicas of a topic are lost, declare it again.";
         problems.push(Problem::new(CRITICAL, "partitions", what, advice));
     }
     if let Some(partitions) = counted(count(&incomplete), "partition") {
-        let what = format!("{partitions} with a copy that is unreachable or behind");
-        let advice = "Do not stop another member until the copies are complete again.";
+        let what = format!("{partitions} with a replica that is unreachable or behind");
+        let advice = "Do not stop another member until the replicas are complete again.";
         problems.push(Problem::new(WARNING, "partitions", what, advice));
     }
     problems
@@ -175,7 +175,11 @@ async fn group_problems(broker: &Broker, groups: &GroupDirectory, rights: &Right
 }
 
 fn stopped_connector(GroupRow { name, lag, .. }: GroupRow) -> Problem {
-    let waiting = if lag == 1 { "message waits" } else { "messages wait" };
+    let waiting = if lag == 1 {
+        "message is waiting"
+    } else {
+        "messages are waiting"
+    };
     let what = format!("the connector {name} has stopped, and {lag} {waiting} for it");
     let advice = "Read the end of its log, then start it. If it is no longer needed, delete its group.";
     Problem::new(WARNING, &format!("group {name}"), what, advice)
@@ -195,7 +199,7 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
         let (name, lag) = (row.name, row.lag);
         let hours = Value::Duration(Duration::from_secs(age.as_secs() / 3600 * 3600));
         let what = format!("{name} has {lag} messages to read, the oldest for {hours}");
-        let advice = "INFO FOR GROUP shows whether its consumers run, and which partitions they don't read.";
+        let advice = "INFO FOR GROUP shows whether its consumers are running, and which partitions they don't read.";
         Problem::new(WARNING, &format!("group {name}"), what, advice)
     };
     late.into_iter().map(problem).collect()
@@ -210,13 +214,13 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     let why = |why: &Option<String>| why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
     match observed.as_ref().map(|observed| &observed.state) {
         Some(MemberState::Unreachable(reason)) => {
-            let advice =
-                "Look at its log, then start it. If it runs, check the links to it: firewalls, MTU and certificates.";
-            report(CRITICAL, format!("{name} does not answer{}", why(reason)), advice);
+            let advice = "Look at its log, then start it. If it is running, check the links to it: firewalls, MTU \
+                          and certificates.";
+            report(CRITICAL, format!("{name} does not respond{}", why(reason)), advice);
         }
         Some(MemberState::Joining(reason)) => {
             let what = format!("{name} has not joined the store{}", why(reason));
-            let advice = "Start it. If it runs, check its address, and the certificates between members.";
+            let advice = "Start it. If it is running, check its address, and the certificates between members.";
             report(WARNING, what, advice);
         }
         // Without a majority, no leader knows what the member lacks. The store's problem says what to do.
@@ -260,14 +264,15 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
 fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let diverged = members.diverged.iter().map(|(node, range)| {
         let name = state.member_name(*node);
-        let what = format!("{name} has another state of range {range} than the other members");
+        let what = format!("{name} has a different state of range {range} than the other members");
         let advice =
-            "Keep a copy of its folder, and report this. If the other members agree, start it with an empty folder.";
+            "Keep a copy of its data directory, and report this. If the other members agree, start it with an empty \
+             data directory.";
         Problem::new(CRITICAL, &format!("member {name}"), what, advice)
     });
     let moved = members.moved.iter().map(|(node, at)| {
         let name = state.member_name(*node);
-        let what = format!("{name} answers at {at}, and not at its declared address");
+        let what = format!("{name} responds at {at}, and not at its declared address");
         let advice = "Declare the new address with ALTER REPLICA .. AT.";
         Problem::new(WARNING, &format!("member {name}"), what, advice)
     });
@@ -287,17 +292,19 @@ fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str
     }
     if load.damaged_segments > 0 {
         let what = format!("{name} has damaged segments: {}", load.damaged_segments);
-        let advice = "A member repairs them from other copies. If they remain, its log names the files and the reason. Check its disk.";
+        let advice = "A member repairs them from other replicas. If they remain, its log names the files and the \
+                      reason. Check its disk.";
         report(CRITICAL, what, advice);
     }
     if !load.damaged_folder.is_empty() {
         let what = format!("{name} could not start from its files: {}", load.damaged_folder);
-        let advice = "A member replaces its folder as soon as the others have all its data. Do not stop a node that has the last copy: first copy its topics with a Kafka client.";
+        let advice = "A member replaces its data directory as soon as the others have all its data. Do not stop a \
+                      node that has the last replica: first copy its topics with a Kafka client.";
         report(CRITICAL, what, advice);
     }
     if load.disk_slow {
         let what = format!("the disk of {name} hangs, or is very slow");
-        let advice = "Check the disk, and what else uses it. Members with sound disks take over its leaderships.";
+        let advice = "Check the disk, and what else uses it. Members with healthy disks take over its leaderships.";
         report(CRITICAL, what, advice);
     }
     if load.catalog_lags {
@@ -307,7 +314,7 @@ fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str
     }
     if let Some(Ok(expiry)) = load.certificate_expiry.map(jiff::Timestamp::from_second) {
         let what = |tense| format!("a certificate of {name} {tense} at {expiry}");
-        let advice = "Replace its files. The node reads them again by itself.";
+        let advice = "Replace its files. The node reloads them automatically.";
         match expiry.as_second() - jiff::Timestamp::now().as_second() {
             ..=0 => report(CRITICAL, what("expired"), advice),
             left if left <= EXPIRY_WARNING_TIME.as_secs() as i64 => report(WARNING, what("expires"), advice),
@@ -322,7 +329,8 @@ fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str
     }
     if load.clock_off {
         let what = format!("the clock of {name} differs from those of the other members");
-        let advice = "Set it, and check the time synchronisation. Until then, the other clocks count.";
+        let advice = "Correct the clock, and check the time synchronisation. Until then, the clocks of the other \
+                      members are used.";
         report(WARNING, what, advice);
     }
 }
@@ -360,7 +368,7 @@ mod tests {
     fn a_member_that_others_miss_is_a_problem() {
         let member = two();
         for (state, found) in [
-            (MemberState::Unreachable(None), Some((CRITICAL, "two does not answer"))),
+            (MemberState::Unreachable(None), Some((CRITICAL, "two does not respond"))),
             (
                 MemberState::Joining(Some("no route".into())),
                 Some((WARNING, "two has not joined the store: no route")),

@@ -25,7 +25,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// # Errors
 /// The outcome is unknown after 30 s: without a majority there may never be a result.
 pub async fn with_commit_timeout<T>(answer: impl Future<Output = T>) -> Result<T, ErrorKind> {
-    let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members answered in {COMMIT_TIMEOUT:?}"));
+    let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members responded in {COMMIT_TIMEOUT:?}"));
     timeout(COMMIT_TIMEOUT, answer).await.map_err(|_| why())
 }
 

@@ -30,7 +30,7 @@ pub(super) enum QueuePlan {
 pub fn check_group_name(name: &str) -> Result<(), ErrorKind> {
     if group_of_reader(name).is_some() {
         return Err(ErrorKind::InvalidValue(
-            "a name with kafka: stands for a consumer group of Kafka; choose another".to_owned(),
+            "a name with kafka: is reserved for Kafka consumer groups; choose another".to_owned(),
         ));
     }
     Ok(())

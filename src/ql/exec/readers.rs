@@ -111,7 +111,7 @@ pub(super) fn find_reader(name: &str, topic: &Topic, rights: &Rights<'_>) -> Res
         None => (Scope::Database(topic.database), name.to_owned()),
     };
     if reader.is_empty() || reader.len() > MAX_READER_NAME {
-        let message = format!("a reader's name has 1 to {MAX_READER_NAME} bytes");
+        let message = format!("a reader's name must have 1 to {MAX_READER_NAME} bytes");
         return Err(ErrorKind::InvalidValue(message));
     }
     Ok((home, reader))

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
 fn too_many() -> ErrorKind {
-    ErrorKind::Unavailable("too many READs wait for messages; try again later".to_owned())
+    ErrorKind::Unavailable("too many READs are waiting for messages; try again later".to_owned())
 }
 
 impl ScriptRun<'_> {

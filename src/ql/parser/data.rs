@@ -116,8 +116,8 @@ impl Parser<'_> {
             || self.clause(&mut read.limit, "LIMIT", |parser| parser.count(0, MAX_INT))?
         {}
         if self.eat("FOLLOW")? {
-            let message = "only the shell knows FOLLOW; elsewhere, repeat READ with WAIT 10s and with the field `next` of the \
-                           last answer as AFTER [..]";
+            let message = "only the shell supports FOLLOW; elsewhere, repeat READ with WAIT 10s and with the field \
+                           `next` of the last response as AFTER [..]";
             return Err(self.invalid(message));
         }
         Ok(Statement::Read(read))
@@ -174,7 +174,7 @@ impl Parser<'_> {
     fn wait(&mut self) -> Result<Duration, Error> {
         match self.duration()? {
             duration if duration <= MAX_WAIT => Ok(duration),
-            _ => Err(self.invalid("WAIT is 30s at most")),
+            _ => Err(self.invalid("WAIT may be at most 30s")),
         }
     }
 

@@ -220,7 +220,7 @@ pub(super) fn whole_number<N: TryFrom<u64>>(found: &(Value, Span), min: u64, max
     within.and_then(|number| N::try_from(number).ok()).ok_or_else(|| {
         let message = match max {
             MAX_INT => format!("{number} is less than {min}"),
-            _ => format!("{number} is not from {min} to {max}"),
+            _ => format!("{number} is not between {min} and {max}"),
         };
         ErrorKind::InvalidValue(message).at(*span)
     })

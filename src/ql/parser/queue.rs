@@ -84,7 +84,7 @@ impl Parser<'_> {
         self.expect("AT")?;
         let positions = self.list(Self::position)?;
         if positions.len() > MAX_RECORDS {
-            return Err(self.invalid(format!("a statement may have {MAX_RECORDS} positions at most")));
+            return Err(self.invalid(format!("a statement may have at most {MAX_RECORDS} positions")));
         }
         Ok(QueueStatement {
             group,

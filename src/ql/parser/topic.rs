@@ -30,7 +30,7 @@ impl Parser<'_> {
             (spec.partitions, spec.by) = (count, by);
         }
         if compact.is_none() && !spec.cleanup.is_default() {
-            let message = "the topic has settings of compaction, but is not compacted; add COMPACT";
+            let message = "the topic has compaction settings, but is not compacted; add COMPACT";
             return Err(self.invalid(message));
         }
         let has_retention = spec.retain_ms.or(spec.retain_bytes).is_some();
@@ -149,7 +149,7 @@ impl Parser<'_> {
             other => return Err(wrong("a number from 0 to 1", &other)),
         };
         if !(0.0..=1.0).contains(&ratio) {
-            return Err(ErrorKind::InvalidValue(format!("{ratio} is not from 0 to 1")).at(span));
+            return Err(ErrorKind::InvalidValue(format!("{ratio} is not between 0 and 1")).at(span));
         }
         Ok(ratio)
     }

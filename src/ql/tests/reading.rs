@@ -244,7 +244,7 @@ fn refusals_say_what_and_where() {
         ),
         (
             "DROP TOPIC `a b`",
-            "\"a b\" is not a name: 1 to 200 letters, digits, _ and - (for users also . and @) (at 11..16)",
+            "\"a b\" is not a valid name: use 1 to 200 letters, digits, _ and - (for users also . and @) (at 11..16)",
         ),
         ("DROP TOPIC `a\n`", "the name has no closing backtick (at 11..13)"),
         ("DROP TOPIC 'a'", "expected a name, found a string (at 11..14)"),
@@ -263,7 +263,7 @@ fn refusals_say_what_and_where() {
         ),
         (
             "DEFINE TOPIC t PARTITIONS 0 BY f",
-            "0 is not from 1 to 100000 (at 26..27)",
+            "0 is not between 1 and 100000 (at 26..27)",
         ),
         (
             "DEFINE TOPIC t RETAIN 7 days",
@@ -276,7 +276,7 @@ fn refusals_say_what_and_where() {
             "CREATE t = { a: 'x\\y' }",
             "the escapes of a string are \\n \\t \\r \\0 \\\\ \\' \\\" (at 18..20)",
         ),
-        ("CREATE t = { a: 'x", "the string has no end (at 16..18)"),
+        ("CREATE t = { a: 'x", "the string has no closing quote (at 16..18)"),
         (
             "CREATE t = { a: 1. }",
             "a fraction needs a digit after the dot (at 16..18)",
@@ -308,7 +308,7 @@ fn refusals_say_what_and_where() {
         ),
         (
             "BEGIN; READ FROM t; COMMIT",
-            "only USE and declarations may stand between BEGIN and COMMIT (at 7..18)",
+            "only USE and declarations are allowed between BEGIN and COMMIT (at 7..18)",
         ),
         (
             "INSERT INTO t (a, b) VALUES (1)",
@@ -343,11 +343,11 @@ fn refusals_say_what_and_where() {
             "READ FROM t SINCE 'today'",
             "expected a datetime or a duration, found a string (at 18..25)",
         ),
-        ("READ FROM t WAIT 31s", "WAIT is 30s at most (at 17..20)"),
+        ("READ FROM t WAIT 31s", "WAIT may be at most 30s (at 17..20)"),
         (
             "READ FROM t FOLLOW",
-            "only the shell knows FOLLOW; elsewhere, repeat READ with WAIT 10s and with the field `next` of the last \
-             answer as AFTER [..] (at 12..18)",
+            "only the shell supports FOLLOW; elsewhere, repeat READ with WAIT 10s and with the field `next` of the \
+             last response as AFTER [..] (at 12..18)",
         ),
         (
             "PRODUCE INTO t { kee: 1 }",
@@ -355,7 +355,7 @@ fn refusals_say_what_and_where() {
         ),
         (
             "PRODUCE INTO t { partition: -1 }",
-            "-1 is not from 0 to 2147483647 (at 15..32)",
+            "-1 is not between 0 and 2147483647 (at 15..32)",
         ),
         ("COMMIT", "there is no BEGIN before this (at 0..6)"),
         ("BEGIN; BEGIN; COMMIT", "BEGIN can't be nested (at 7..12)"),
@@ -515,13 +515,13 @@ fn parameters_share_the_script_limits() {
     let refused = |sources: [(String, String); 2]| parse_parameters(sources).unwrap_err().to_string();
     let error = refused(pair(MAX_VALUES / 2 + 1));
     assert!(
-        error.starts_with("the parameter $b: a script may hold 1000000 values"),
+        error.starts_with("the parameter $b: a script may hold at most 1000000 values"),
         "{error}"
     );
     let long = ["a", "b"].map(|name| (name.to_owned(), format!("'{}'", "x".repeat(MAX_SCRIPT / 2))));
     let error = refused(long);
     assert!(
-        error.starts_with("the parameter $b: a script may have 16777216 bytes"),
+        error.starts_with("the parameter $b: a script may have at most 16777216 bytes"),
         "{error}"
     );
     // The script's own values count in addition.

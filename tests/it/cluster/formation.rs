@@ -50,7 +50,7 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
     });
     let health = "INFO FOR HEALTH";
     cluster.wait_for("its loss is a problem", &[1, 2], health, |reported| {
-        reported.contains("m0 does not answer") && reported.contains("state: 'degraded'")
+        reported.contains("m0 does not respond") && reported.contains("state: 'degraded'")
     });
 
     cluster.nodes[0].restart();
@@ -59,7 +59,7 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
         info.voting() == 3 && info.members.iter().all(|member| member.load.is_some())
     });
     cluster.wait_for("it answers", &[0, 1, 2], health, |reported| {
-        !reported.contains("does not answer")
+        !reported.contains("does not respond")
     });
     cluster.wait_for("it leads its share again", &[0, 1, 2], topic, |reported| {
         Cluster::leaders(reported).contains(&node_id(0))
@@ -280,7 +280,7 @@ fn unsafe_recover_continues_from_one_of_three_members() {
     let (status, reported, error) = recover(&cluster.nodes[2], &["--lost", "m0", "--lost", &node_id(1)]);
     assert_eq!(status, Some(0), "{error}");
     assert!(
-        reported.contains("the catalog goes on with this node alone"),
+        reported.contains("the catalog continues with this node alone"),
         "{reported}"
     );
     assert!(!reported.contains("is left as it is"), "{reported}");

@@ -60,7 +60,7 @@ fn direct_clients_leave_the_first_member(loss: Loss) {
     network
         .cluster
         .wait_for("health names it", &[1, 2], "INFO FOR HEALTH", |health| {
-            health.contains("m0 does not answer")
+            health.contains("m0 does not respond")
         });
     finish(&format!("{loss:?}"), &network, clients);
 }
@@ -90,7 +90,7 @@ fn a_flapping_member_leads_again_only_after_its_hold_down() {
         network
             .cluster
             .wait_for("it is missed", &[1, 2], "INFO FOR HEALTH", |health| {
-                health.contains("m0 does not answer")
+                health.contains("m0 does not respond")
             });
         clients.pass(Duration::from_secs(2));
         clients.goes_on("a member is unplugged");

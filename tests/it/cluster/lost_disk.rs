@@ -92,7 +92,7 @@ fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
     cluster.nodes.iter_mut().for_each(Process::kill);
     cluster.nodes[0].wipe();
     cluster.nodes[0].begin();
-    cluster.nodes[0].until_refuses("no answer from");
+    cluster.nodes[0].until_refuses("no response from");
     cluster.nodes[1].begin();
     cluster.nodes[0].until_refuses("waits to join the store");
     cluster.nodes[2].begin();

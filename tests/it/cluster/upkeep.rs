@@ -39,7 +39,7 @@ fn members_find_each_other_after_all_addresses_changed() {
     cluster.anywhere(&ALL[..1], "CREATE shop.orders.kept = { id: 'before' }");
     let addresses = cluster.move_all();
     assert!(cluster.anywhere(&[1], "READ FROM shop.orders.kept").contains("before"));
-    let moved = format!("m1 answers at {}", addresses[1]);
+    let moved = format!("m1 responds at {}", addresses[1]);
     cluster.wait_for("the new address is named", &[0], "INFO FOR HEALTH", |health| {
         health.contains(&moved)
     });

@@ -45,7 +45,7 @@ fn stop_a_connector(node: &Process, registry: &RegistryServer) {
     });
     running.interrupt();
     assert_eq!(running.end().status, Some(0));
-    assert_eq!(group_problems(node), [""; 0], "nothing waits");
+    assert_eq!(group_problems(node), [""; 0], "no records are waiting");
     let published = connector.run("produce", &["--topic", "payments"], r#"{"value": {"cents": 500}}"#);
     assert_eq!(published.status, Some(0), "{}", published.errors);
 }
@@ -69,7 +69,7 @@ fn health_names_a_stopped_connector_while_records_wait() {
     });
     assert_eq!(
         problems,
-        ["the connector fraud has stopped, and 1 message waits for it"]
+        ["the connector fraud has stopped, and 1 message is waiting for it"]
     );
 }
 

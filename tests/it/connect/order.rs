@@ -153,7 +153,7 @@ fn move_partitions(broker: &Broker, settings: &str) {
         // 130: the cluster did not accept the last offsets in time.
         let (status, log) = (second.terminate().code(), second.log());
         assert!(matches!(status, Some(0 | 130)), "{log}");
-        second_drained &= status == Some(0) && !log.contains("cut off") && !log.contains("not committed");
+        second_drained &= status == Some(0) && !log.contains("interrupted") && !log.contains("not committed");
         first.wait("it has all partitions again", |state| partitions(state) == 6);
     }
     run.accepted(count.get());

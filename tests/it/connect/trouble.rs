@@ -316,7 +316,7 @@ fn refused_and_undecodable_records_become_unchanged_dead_letters() {
         found,
         expected.map(|(a, b, c)| (a.to_owned(), b.to_owned(), c.to_owned()))
     );
-    connector.wait("nothing waits", |state| state["partitions"][0]["lag"] == 0);
+    connector.wait("no records are waiting", |state| state["partitions"][0]["lag"] == 0);
 }
 
 #[test]

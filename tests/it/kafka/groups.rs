@@ -170,7 +170,7 @@ fn no_session_ends_while_the_coordinator_has_no_majority() {
         std::thread::sleep(Duration::from_millis(200));
     }
     others().for_each(|(_, node)| node.signal(libc::SIGCONT));
-    assert!(!cluster.nodes[leader].log().contains("its session ended"));
+    assert!(!cluster.nodes[leader].log().contains("its session timed out"));
 }
 
 #[test]

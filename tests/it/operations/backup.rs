@@ -170,7 +170,7 @@ fn a_wrong_retention_is_undone_by_an_earlier_point() {
     until("the records expire", || offsets(&node, "paid") == [3, 3]);
     save(&node);
     assert_fails(&node, &format!("RESTORE TOPIC paid AT {point}"), "another name with AS");
-    assert_fails(&node, "RESTORE TOPIC paid AT 1h AS old", "reaches back only to");
+    assert_fails(&node, "RESTORE TOPIC paid AT 1h AS old", "only goes back to");
     assert_fails(&node, "RESTORE TOPIC payed", "has no topic main.main.payed");
     node.script(&format!(
         "RESTORE TOPIC paid AT {point} AS earlier; RESTORE TOPIC paid AS later RETAIN NONE"

@@ -148,7 +148,7 @@ fn a_store_with_users_asks_for_a_password_and_does_not_show_it() {
     shell.enter("root");
     shell.see("Password for root: ");
     shell.enter("wrong");
-    shell.see("the name or the password is wrong");
+    shell.see("authentication failed: wrong user name or password");
     shell.see("Password for root: ");
     shell.enter(PASSWORD);
     shell.see("Connected to tessaridb");
@@ -174,7 +174,7 @@ fn the_shell_says_why_it_cannot_connect() {
     let nobody = free_port();
     for (port, flags, says) in [
         (plain.http, &["--tls-authority", &authority][..], "does not speak HTTPS"),
-        (nobody, &[], "nothing listens there"),
+        (nobody, &[], "nothing is listening there"),
         (plain.kafka, &[], "does not speak HTTP"),
         (plain.resp, &[], "does not speak HTTP"),
         (tls.http, &[], "add --tls-authority"),
@@ -221,5 +221,5 @@ fn status_is_one_screen_and_an_exit_status() {
     node.kill();
     let (code, out, error) = status();
     assert_eq!((code, out.as_str()), (Some(2), ""));
-    assert!(error.contains("nothing listens there"), "{error}");
+    assert!(error.contains("nothing is listening there"), "{error}");
 }

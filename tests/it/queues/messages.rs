@@ -96,7 +96,11 @@ fn a_group_ends_with_its_drop_and_with_its_topic() {
         node.script(&format!("{DEFINE} 1h"));
         assert_eq!(take(&node, ""), [(1, 1)]);
         assert_fails(&node, &format!("{DEFINE} 1h"), "already exists");
-        assert_fails(&node, "READ FROM jobs FOR CONSUMER 'g' AFTER 1", "takes no AFTER");
+        assert_fails(
+            &node,
+            "READ FROM jobs FOR CONSUMER 'g' AFTER 1",
+            "AFTER, SINCE, LAST and WHERE are not allowed",
+        );
         node.script("DROP GROUP 'g' ON TOPIC jobs");
     }
     assert_fails(&node, "ACK jobs FOR CONSUMER 'g' AT 1", "is not a group");

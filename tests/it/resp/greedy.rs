@@ -59,7 +59,7 @@ fn an_entry_that_is_too_large_is_refused_before_it_is_encoded() {
     assert_eq!(timeless(wire.ask(&["XADD", "t", "*", "a", "1"])), "T-1");
     // JSON needs six bytes for each of them.
     let nuls = "\0".repeat(60_000_000);
-    let refusal = "-ERR a message is larger than the 1048588 bytes the topic t takes";
+    let refusal = "-ERR a message is larger than the 1048588 bytes the topic t accepts";
     assert_eq!(wire.ask(&["XADD", "t", "*", "a", &nuls]), refusal);
     let peak = node.peak_memory_kib();
     assert!(peak < 300_000, "{peak} KiB at most");

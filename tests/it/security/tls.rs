@@ -197,7 +197,7 @@ fn a_mismatched_certificate_is_reported_once_and_the_former_one_stays() {
     let copy = |from: &str, to: &str| {
         std::fs::copy(certificates.path(from), certificates.path(to)).expect("copied");
     };
-    let reported = || node.log().matches("the former one stays in use").count();
+    let reported = || node.log().matches("the previous one stays in use").count();
     copy("other.key", "node.key");
     node.signal(libc::SIGHUP);
     until("a line in the log", || reported() == 1);
@@ -228,7 +228,7 @@ fn a_node_that_must_encrypt_does_not_start_in_the_clear() {
         (&["--tls-key", &key], "--tls-cert"),
         (
             &["--tls-cert", &pem, "--tls-key", &other],
-            "is not that of the certificate",
+            "does not match the certificate",
         ),
         (&["--tls-cert", &key, "--tls-key", &key], "no certificate"),
         (&["--tls-cert", "nothing", "--tls-key", &key], "nothing"),

@@ -81,7 +81,7 @@ fn the_first_owner_comes_from_the_environment_and_closes_the_store() {
     node.restart();
     assert_eq!(
         refused(&node, "root", ROOTS, "INFO FOR USERS;"),
-        "the name or the password is wrong"
+        "authentication failed: wrong user name or password"
     );
     done(&node, "root", ADAS, "INFO FOR USERS;");
 }
@@ -150,13 +150,13 @@ fn wrong_passwords_make_a_name_wait_also_after_a_crash() {
     for _ in 0..3 {
         assert_eq!(
             refused(&node, "ada", &guess(), "INFO FOR STORE;"),
-            "the name or the password is wrong"
+            "authentication failed: wrong user name or password"
         );
     }
     let waits = |node: &Process| {
         let mut answer = refused(node, "ada", &guess(), "INFO FOR STORE;");
         // If the delay is already over, the next one is longer.
-        while answer == "the name or the password is wrong" {
+        while answer == "authentication failed: wrong user name or password" {
             answer = refused(node, "ada", &guess(), "INFO FOR STORE;");
         }
         assert!(
@@ -168,7 +168,10 @@ fn wrong_passwords_make_a_name_wait_also_after_a_crash() {
     node.kill();
     node.restart();
     let fresh = refused(&node, "bob", &guess(), "INFO FOR STORE;");
-    assert_eq!(fresh, "the name or the password is wrong", "each name by itself");
+    assert_eq!(
+        fresh, "authentication failed: wrong user name or password",
+        "each name by itself"
+    );
     // At most a fourth attempt is checked, if the delay was over. A name without history would have three.
     let answers = [(); 2].map(|()| refused(&node, "ada", &guess(), "INFO FOR STORE;"));
     assert!(
@@ -207,10 +210,13 @@ fn local_access_needs_a_password_only_for_a_named_user() {
     );
     let (status, _, error) = as_ada(ADAS, "DEFINE NAMESPACE n;");
     assert_eq!(status, Some(1));
-    assert!(error.starts_with("this lies outside what ada may reach"), "{error}");
+    assert!(error.starts_with("this is outside the scope of user ada"), "{error}");
     let (status, _, error) = as_ada(WRONG, "INFO FOR STORE;");
     assert_eq!(status, Some(2), "{error}");
-    assert!(error.contains("the name or the password is wrong"), "{error}");
+    assert!(
+        error.contains("authentication failed: wrong user name or password"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use store::{Store, check, files, flip};
 
-const REJOINS: &str = "emptying the damaged folder to join the store again";
+const REJOINS: &str = "emptying the damaged data directory to join the store again";
 
 #[test]
 fn a_flipped_bit_in_one_checkpoint_deletes_nothing() {
@@ -47,7 +47,7 @@ fn a_member_that_lost_its_newest_log_file_does_not_help_to_cut_the_others() {
     store.nodes_mut()[2].begin();
     let waits = |node: &Process| {
         node.get("/ready")
-            .is_some_and(|(_, why)| why.contains("folder is damaged"))
+            .is_some_and(|(_, why)| why.contains("data directory is damaged"))
     };
     until("the damaged member waits", || waits(&store.nodes()[1]));
     assert_eq!(
@@ -135,7 +135,7 @@ fn a_follower_whose_last_write_is_damaged_gets_it_again() {
     flip_last_write(&folder);
     // It is not the last copy, so it must not forget the write.
     let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &folder);
-    assert!(status == Some(2) && error.contains("not the last copy"), "{error}");
+    assert!(status == Some(2) && error.contains("not the last replica"), "{error}");
     store.restart(follower);
     assert!(store.nodes()[follower].log().contains(REJOINS));
     store.assert_whole(follower);

@@ -71,9 +71,9 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
 
     std::fs::remove_file(&ballast).expect("the ballast");
     drop(file);
-    until("records are taken again", || send().error_code == 0);
+    until("records are accepted again", || send().error_code == 0);
     assert_eq!(node.metric("tessaridb_disk_full"), 0);
-    assert!(node.log().contains("records are taken"));
+    assert!(node.log().contains("records are accepted"));
 }
 
 /// Regression: it kept leading, filled its disk to the last byte, and then could not free anything.

@@ -132,7 +132,7 @@ impl CatalogState {
         }
         match self.lacking_role() {
             Some(role) if lacked.is_none() => Err(CatalogError::InvalidValue(format!(
-                "no member would be left that is {role}; let another join and give it the role first"
+                "no member would be left with the role {role}; add another member and give it the role first"
             ))),
             _ => Ok(reply),
         }
@@ -356,7 +356,7 @@ fn set_listener(member: &mut Member, name: String, at: Option<String>) -> Result
     member.listeners.insert(name, address);
     if member.listeners.len() > MAX_LISTENERS {
         return Err(CatalogError::InvalidValue(format!(
-            "a member has at most {MAX_LISTENERS} named listeners"
+            "a member may have at most {MAX_LISTENERS} named listeners"
         )));
     }
     Ok(())

@@ -209,7 +209,7 @@ impl CatalogState {
         let partitions = self.find_topic(queue.topic)?.partitions.len();
         if !(1..=MAX_GROUP_ID).contains(&queue.group.len()) {
             return Err(CatalogError::InvalidValue(format!(
-                "a group's name has 1 to {MAX_GROUP_ID} bytes"
+                "a group's name must have 1 to {MAX_GROUP_ID} bytes"
             )));
         }
         let overlaps = |other: &Arc<Queue>| {

@@ -180,9 +180,9 @@ fn check_partitions(requested: u32, least: u32) -> Result<(), CatalogError> {
     let why = if requested < least && least > 1 {
         format!("the count can only grow, and the topic has {}", least - 1)
     } else if requested < least {
-        "a topic has at least one".to_owned()
+        "a topic needs at least one".to_owned()
     } else if requested > MAX_PARTITIONS {
-        format!("a topic has at most {MAX_PARTITIONS}")
+        format!("a topic may have at most {MAX_PARTITIONS}")
     } else {
         return Ok(());
     };

@@ -108,7 +108,7 @@ impl Fetcher {
             () = self.down.until_down(node), if has_alternative => return Err(PeerError::Unreachable("it is down".into())),
             answer = timeout(ANSWER_TIMEOUT, client.fetch(request)) => answer,
         };
-        let answer = answer.map_err(|_| PeerError::Unreachable(format!("no answer in {ANSWER_TIMEOUT:?}")))??;
+        let answer = answer.map_err(|_| PeerError::Unreachable(format!("no response in {ANSWER_TIMEOUT:?}")))??;
         Ok(answer.into_inner().data)
     }
 

@@ -96,7 +96,7 @@ impl HeartbeatStreams {
             NumberedHeartbeat { number, request }
         });
 
-        let silent = |_| unreachable("no answer");
+        let silent = |_| unreachable("no response");
         let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
         let opened = timeout(IDLE_TIMEOUT, client.heartbeat_stream(heartbeats)).await;
         let mut answers = opened.map_err(silent)??.into_inner();

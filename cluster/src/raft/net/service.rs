@@ -57,7 +57,7 @@ fn disk_is_full() -> Status {
 }
 
 fn predates_split() -> Status {
-    Status::failed_precondition("a new copy needs a snapshot from after the range's last split")
+    Status::failed_precondition("a new replica needs a snapshot from after the range's last split")
 }
 
 fn command(entry: &Entry) -> Option<&Payload> {

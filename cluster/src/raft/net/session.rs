@@ -149,7 +149,7 @@ where
                 },
                 // The floor never changes once the range has stopped.
                 Ok(_) = floor.wait_for(|floor| *held < *floor) => {
-                    let why = "it lags further behind than the log reaches; it needs a snapshot";
+                    let why = "the log no longer has the entries that it lacks; it needs a snapshot";
                     // `Unreachable` would start the backoff, during which the follower falls behind again.
                     return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());
                 }
@@ -160,7 +160,7 @@ where
 }
 
 fn silent(time: Duration) -> RPCError<Types> {
-    unreachable(PeerError::Unreachable(format!("no answer for {time:?}")))
+    unreachable(PeerError::Unreachable(format!("no response for {time:?}")))
 }
 
 /// Bytes of the entries.

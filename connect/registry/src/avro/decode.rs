@@ -19,7 +19,7 @@ impl AvroSchema {
         let value = reader.datum(self.root).map_err(|fault| fault.to_string())?;
         match reader.rest.len() {
             0 => Ok(value),
-            left => Err(format!("{left} bytes are left behind the value")),
+            left => Err(format!("{left} bytes are left after the value")),
         }
     }
 }
@@ -51,7 +51,7 @@ impl<'a> Reader<'a> {
             SchemaNode::Boolean => match self.take(1)? {
                 [0] => false.into(),
                 [1] => true.into(),
-                other => return Err(format!("{:#04x} is no boolean", other[0]).into()),
+                other => return Err(format!("{:#04x} is not a boolean", other[0]).into()),
             },
             SchemaNode::Int(temporal) => integer(self.int()?.into(), *temporal),
             SchemaNode::Long(temporal) => integer(self.long()?, *temporal),
@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
             SchemaNode::Enum(symbols) => {
                 let index = self.int()?;
                 let symbol = usize::try_from(index).ok().and_then(|i| symbols.get(i));
-                let symbol = symbol.ok_or_else(|| format!("{index} is no symbol of the enum"))?;
+                let symbol = symbol.ok_or_else(|| format!("{index} is not a symbol of the enum"))?;
                 self.budget.take(symbol.len())?;
                 symbol.as_str().into()
             }
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
             SchemaNode::Union(branches) => {
                 let index = self.long()?;
                 let branch = usize::try_from(index).ok().and_then(|i| branches.get(i));
-                match branch.ok_or_else(|| format!("{index} is no branch of the union"))? {
+                match branch.ok_or_else(|| format!("{index} is not a branch of the union"))? {
                     (None, node) => self.value(*node)?,
                     (Some(name), node) => {
                         self.budget.take(name.len())?;
@@ -195,12 +195,12 @@ impl<'a> Reader<'a> {
     /// Bytes behind their length.
     fn bytes(&mut self) -> Result<&'a [u8], Fault> {
         let len = self.long()?;
-        self.take(usize::try_from(len).map_err(|_| format!("{len} is no length"))?)
+        self.take(usize::try_from(len).map_err(|_| format!("{len} is not a valid length"))?)
     }
 
     fn int(&mut self) -> Result<i32, Fault> {
         let long = self.long()?;
-        i32::try_from(long).map_err(|_| format!("{long} is no int").into())
+        i32::try_from(long).map_err(|_| format!("{long} is not a valid int").into())
     }
 
     fn long(&mut self) -> Result<i64, Fault> {
@@ -223,7 +223,7 @@ impl<'a> Reader<'a> {
 }
 
 fn cut_off(len: usize, left: usize) -> String {
-    format!("{len} bytes are announced, {left} are left")
+    format!("expected {len} bytes, but only {left} are left")
 }
 
 fn integer(number: i64, temporal: Option<Temporal>) -> Value {

@@ -91,7 +91,7 @@ impl Writer<'_> {
             SchemaNode::Enum(symbols) => {
                 let symbol = json::string(value)?;
                 let index = symbols.iter().position(|known| *known == symbol);
-                self.long(index.ok_or("the text is no symbol of the enum")? as i64);
+                self.long(index.ok_or("the text is not a symbol of the enum")? as i64);
             }
             SchemaNode::Array(node) => self.block(json::items(value)?.into_iter(), |w, item| w.value(*node, item))?,
             SchemaNode::Map(node) => self.block(json::members(value)?.into_iter(), |writer, (key, member)| {
@@ -181,7 +181,7 @@ impl Writer<'_> {
     fn content(&self, node: &SchemaNode, value: &RawValue) -> Result<Vec<u8>, Fault> {
         if self.notation == Notation::Default {
             let bytes: Result<_, _> = json::string(value)?.chars().map(u8::try_from).collect();
-            return bytes.map_err(|_| "the default is no bytes".into());
+            return bytes.map_err(|_| "the default is not a valid bytes value".into());
         }
         Ok(match node {
             SchemaNode::Decimal { scale, precision, .. } => decimal::unscaled(&digits(value), *scale, *precision)?,

@@ -140,7 +140,7 @@ impl Parser {
                 Ok(self.add("union", union))
             }
             Value::Object(object) => self.object(object, namespace),
-            other => Err(format!("{other} is no Avro schema")),
+            other => Err(format!("{other} is not an Avro schema")),
         }
     }
 
@@ -163,7 +163,9 @@ impl Parser {
             "record" | "error" => return self.record(object, namespace),
             "enum" => {
                 let symbols = list(object, "symbols")?.iter().map(|s| s.as_str().map(str::to_owned));
-                let symbols = symbols.collect::<Option<_>>().ok_or("an enum symbol that is no text")?;
+                let symbols = symbols
+                    .collect::<Option<_>>()
+                    .ok_or("an enum symbol that is not a string")?;
                 return self.define(object, namespace, SchemaNode::Enum(symbols));
             }
             "fixed" => {
@@ -197,7 +199,7 @@ impl Parser {
         let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
         let mut fields = Vec::new();
         for member in list(object, "fields")? {
-            let member = member.as_object().ok_or("a record field that is no object")?;
+            let member = member.as_object().ok_or("a record field that is not an object")?;
             fields.push(Field {
                 name: text(member, "name")?.to_owned(),
                 node: self.parse(field(member, "type")?, namespace)?,
@@ -270,12 +272,12 @@ fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Result<&'a Value, St
 fn text<'a>(object: &'a Map<String, Value>, name: &str) -> Result<&'a str, String> {
     field(object, name)?
         .as_str()
-        .ok_or_else(|| format!("{name:?} is no text"))
+        .ok_or_else(|| format!("{name:?} is not a string"))
 }
 
 fn list<'a>(object: &'a Map<String, Value>, name: &str) -> Result<&'a [Value], String> {
     match field(object, name)? {
         Value::Array(list) => Ok(list),
-        _ => Err(format!("{name:?} is no list")),
+        _ => Err(format!("{name:?} is not a list")),
     }
 }

@@ -24,7 +24,7 @@ struct Statement<'a> {
 
 impl Statement<'_> {
     fn invalid(&self) -> String {
-        format!("`{:.100}` is no valid statement", self.head.join(" "))
+        format!("`{:.100}` is not a valid statement", self.head.join(" "))
     }
 }
 

@@ -61,10 +61,10 @@ impl Unanswered {
         if (!hangs || self.events.len() == 1)
             && let Some(oldest) = self.events.pop_front()
         {
-            tracing::warn!("the command did not answer {} within {timeout:?}", oldest.id);
+            tracing::warn!("the command did not respond to {} within {timeout:?}", oldest.id);
             let _ = oldest
                 .reply
-                .send(Ok(Verdict::no_answer(format!("no answer within {timeout:?}"))));
+                .send(Ok(Verdict::no_answer(format!("no response within {timeout:?}"))));
         }
         hangs
     }

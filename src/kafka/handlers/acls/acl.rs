@@ -67,7 +67,7 @@ impl<'s> Acl<'s> {
             );
         }
         if creation.host.as_str() != ALL_HOSTS {
-            return Err("an ACL holds for all hosts: use the host *".into());
+            return Err("an ACL applies to all hosts: use the host *".into());
         }
         let kind = ResourceKind::from_repr(creation.resource_type).ok_or(
             "only topics, groups and the cluster have ACLs: there are no transactions and no delegation tokens",
@@ -76,7 +76,7 @@ impl<'s> Acl<'s> {
         let (name, pattern) = (creation.resource_name.clone(), creation.resource_pattern_type);
         let mut resource = match (kind, pattern, name.as_str()) {
             (ResourceKind::Store, LITERAL, CLUSTER_NAME) => Resource::named(kind, ""),
-            (ResourceKind::Store, ..) => return Err(format!("the cluster has the literal name {CLUSTER_NAME}")),
+            (ResourceKind::Store, ..) => return Err(format!("the cluster must have the literal name {CLUSTER_NAME}")),
             (_, _, "") => return Err("the name of the resource is empty".into()),
             (_, LITERAL, ALL_NAMES) => Resource::prefixed(kind, ""),
             (_, LITERAL, name) => Resource::named(kind, name),

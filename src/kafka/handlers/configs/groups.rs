@@ -19,7 +19,9 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 fn group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> Result<GroupAddress, AdminError> {
     let address = address(call, access, action, name)?;
     if address.group.is_empty() || address.group.len() > MAX_GROUP_ID {
-        return Err(invalid_request(format!("a group id has 1 to {MAX_GROUP_ID} bytes")));
+        return Err(invalid_request(format!(
+            "a group id must have 1 to {MAX_GROUP_ID} bytes"
+        )));
     }
     Ok(address)
 }
@@ -83,7 +85,8 @@ fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddre
         None => full_name(state, address.home, id),
     };
     Err(invalid_request(format!(
-        "each team has its own group {id}; name one in full, such as {}. Yours is {own}",
+        "the group {id} is ambiguous, because several databases or namespaces can have it; use a full name, such as \
+         {}. Yours is {own}",
         full_name(state, other, id)
     )))
 }

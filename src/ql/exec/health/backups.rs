@@ -40,8 +40,8 @@ pub(super) fn problems(status: &Status) -> Vec<Problem> {
         problems.push(Problem::new(WARNING, "backup", what, advice));
     }
     if status.restore.why.is_some() {
-        let what = "a restore repeats a step that has failed".to_owned();
-        let advice = "INFO FOR BACKUP says why. The restore goes on once that is mended, and CANCEL RESTORE ends it.";
+        let what = "a restore is retrying a step that has failed".to_owned();
+        let advice = "INFO FOR BACKUP says why. The restore continues once that is fixed, and CANCEL RESTORE ends it.";
         problems.push(Problem::new(WARNING, "backup", what, advice));
     }
     problems

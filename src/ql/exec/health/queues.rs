@@ -14,7 +14,7 @@ const OBSERVATION: Duration = Duration::from_millis(500);
 
 const TOPIC_ADVICE: &str = "Declare the dead-letter topic, or choose another one.";
 const WRITE_ADVICE: &str =
-    "If this lasts, check the dead-letter topic's leaders and the quota of its database. The log has the reason.";
+    "If this persists, check the dead-letter topic's leaders and the quota of its database. The log has the reason.";
 
 /// Queues whose leaders do not answer are left out.
 pub(super) async fn queue_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {

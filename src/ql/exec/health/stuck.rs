@@ -7,10 +7,12 @@ use std::time::Duration;
 /// Maximum number of operations in the answer. One cause can stop the moves of all ranges; those come last.
 const MAX_OPERATIONS: usize = 10;
 
-const COPY_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the copy. If no member can read some records, delete them or drop their topic.";
+const COPY_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the \
+                           replica. If no member can read some records, delete them or drop their topic.";
 const REPAIR_ADVICE: &str = "Start all members. The member's log says what it waits for.";
 const JOIN_ADVICE: &str = "INFO FOR NODE shows the reason. If the member is not needed, run DROP REPLICA.";
-const DRAIN_ADVICE: &str = "Check that moves run, that all partitions have leaders, and that other members have room.";
+const DRAIN_ADVICE: &str =
+    "Check that moves are not paused, that all partitions have leaders, and that other members have free disk space.";
 const SPLIT_ADVICE: &str = "Some of its partitions may not be served. Start its members, and check their disks.";
 
 pub(super) fn stuck_problems(members: &MemberStatus) -> Vec<Problem> {

@@ -54,7 +54,7 @@ async fn invalid_settings_of_compaction_are_refused() {
     let store = Store::with_topic().await;
     for (script, reason) in [
         ("DEFINE TOPIC t MIN LAG 1h", "add COMPACT"),
-        ("DEFINE TOPIC t COMPACT DIRTY RATIO 1.5", "not from 0 to 1"),
+        ("DEFINE TOPIC t COMPACT DIRTY RATIO 1.5", "not between 0 and 1"),
         ("DEFINE TOPIC t COMPACT SEGMENT 0s", "at least 1ms"),
         ("DEFINE TOPIC t COMPACT MIN LAG 2h MAX LAG 1h", "exceeds the maximum"),
         (

@@ -188,7 +188,7 @@ async fn unsupported_topic_statements_are_refused() {
     for (script, message) in [
         (
             "CREATE small = { a: 'too long' }",
-            "a message is larger than the 10 bytes the topic small takes",
+            "a message is larger than the 10 bytes the topic small accepts",
         ),
         (
             "CREATE plain:'id' = {}",

@@ -65,11 +65,11 @@ async fn invalid_names_and_non_empty_drops_are_refused() {
         ("DROP TOPIC nowhere", "the topic nowhere does not exist"),
         (
             "DROP NAMESPACE shop",
-            "the namespace shop still holds 1 database, first orders; drop what is inside first",
+            "the namespace shop still holds 1 database, first orders; drop its contents first",
         ),
         (
             "DROP DATABASE orders",
-            "the database orders still holds 2 topics, first orders; drop what is inside first",
+            "the database orders still holds 2 topics, first orders; drop its contents first",
         ),
         (
             "USE NAMESPACE shop; READ FROM orders",
@@ -147,7 +147,7 @@ async fn declarations_between_begin_and_commit_are_applied_together() {
         ),
         (
             "BEGIN; DEFINE TOPIC u; READ FROM t; COMMIT",
-            "only USE and declarations may stand between BEGIN and COMMIT",
+            "only USE and declarations are allowed between BEGIN and COMMIT",
         ),
         (
             "BEGIN; USE DATABASE nowhere; COMMIT",

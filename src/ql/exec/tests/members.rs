@@ -62,7 +62,10 @@ async fn invalid_member_declarations_are_refused() {
             "the node 000000000000000000000000000000aa was dropped and cannot come back",
         ),
         ("DEFINE REPLICA b AT '0.0.0.0:1'", "is not a usable address"),
-        ("DEFINE NODE ROLES NONE", "no member would be left that is coordinating"),
+        (
+            "DEFINE NODE ROLES NONE",
+            "no member would be left with the role coordinating",
+        ),
     ] {
         let refused = store.refusal(script).await;
         assert!(refused.contains(says), "{script}: {refused}");
@@ -79,7 +82,7 @@ async fn a_member_that_is_not_writable_takes_no_changes_but_of_roles() {
         "READ FROM orders FOR CONSUMER 'c'",
     ] {
         let refused = store.refusal(script).await;
-        assert!(refused.contains("does not take writes"), "{script}: {refused}");
+        assert!(refused.contains("does not accept writes"), "{script}: {refused}");
     }
     store.text("READ FROM orders; INFO FOR STORE").await;
     store
@@ -94,8 +97,8 @@ async fn a_member_that_is_not_writable_hashes_no_password() {
     let password = "x".repeat(auth::MAX_PASSWORD + 1);
     let script = format!("DEFINE USER root ROLE owner PASSWORD '{password}'");
     let refused = store.refusal(&script).await;
-    assert!(!refused.contains("does not take writes"), "{refused}");
+    assert!(!refused.contains("does not accept writes"), "{refused}");
     store.done("DEFINE NODE ROLES serving, coordinating").await;
     let refused = store.refusal(&script).await;
-    assert!(refused.contains("does not take writes"), "{refused}");
+    assert!(refused.contains("does not accept writes"), "{refused}");
 }

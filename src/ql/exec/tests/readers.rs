@@ -46,7 +46,7 @@ async fn a_group_with_the_longest_id_is_a_reader() {
     let read = |length| format!("READ FROM plain FOR CONSUMER 'kafka:{}'", "g".repeat(length));
     assert_eq!(store.text(&read(1024)).await, "");
     let refused = store.refusal(&read(1025)).await;
-    assert_eq!(refused, "a reader's name has 1 to 1030 bytes");
+    assert_eq!(refused, "a reader's name must have 1 to 1030 bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -262,7 +262,7 @@ async fn the_memory_of_waiting_reads_is_limited() {
         .try_take(Default::default(), MAX_WAITING_PARTITIONS - 2)
         .unwrap();
     let refused = store.refusal("READ FROM orders WAIT 30s").await;
-    assert_eq!(refused, "too many READs wait for messages; try again later");
+    assert_eq!(refused, "too many READs are waiting for messages; try again later");
     assert_eq!(store.read("").await.0.len(), 0);
     assert_eq!(store.read("PARTITION 0 WAIT 0s").await.0.len(), 0);
     drop(others);

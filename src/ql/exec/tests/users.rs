@@ -126,7 +126,7 @@ async fn info_shows_users_as_declared() {
     let bob = "{ grants: { 'shop.orders.orders': ['read'], 'shop.orders.plain': ['read'] }, name: 'bob', on: 'shop', role: 'viewer' }";
     let in_full = bob.replace(
         "name:",
-        "may: ['read all topics in shop', 'work in the groups that no grant closes in shop', \
+        "may: ['read all topics in shop', 'consume in the groups that no grant closes in shop', \
          'read ON shop.orders.orders', 'read ON shop.orders.plain'], name:",
     );
     let root = "{ name: 'root', role: 'owner' }";
@@ -437,7 +437,7 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
         ),
         (
             "DROP TOPIC orders; DROP TOPIC plain; DROP DATABASE orders",
-            "the database orders still holds 1 user, first ada; drop what is inside first",
+            "the database orders still holds 1 user, first ada; drop its contents first",
         ),
     ] {
         assert_eq!(
@@ -469,7 +469,7 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
     let refused = store
         .refused("root", &format!("ALTER USER ada SET PASSWORD '{long}'"))
         .await;
-    assert_eq!(refused.to_string(), "a password may have 4096 bytes at most");
+    assert_eq!(refused.to_string(), "a password may have at most 4096 bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -492,7 +492,7 @@ async fn users_are_declared_together_with_their_grants() {
         ),
         (
             "BEGIN; INFO FOR USERS; COMMIT",
-            "only USE and declarations may stand between BEGIN and COMMIT",
+            "only USE and declarations are allowed between BEGIN and COMMIT",
         ),
     ] {
         assert_eq!(

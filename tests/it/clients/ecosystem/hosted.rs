@@ -38,7 +38,7 @@ fn scenario(_members: usize) {
     }
     let refused = cluster.connector("OpenID Connect", "wrong", "").run("check", &[], "");
     assert!(
-        refused.status == Some(3) && refused.out.contains("answered 401"),
+        refused.status == Some(3) && refused.out.contains("responded with 401"),
         "{}",
         refused.out
     );

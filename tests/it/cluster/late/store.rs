@@ -138,7 +138,7 @@ impl Store {
         }
         self.cluster
             .wait_for("it is missed", &[other], "INFO FOR HEALTH", |health| {
-                health.contains(&format!("m{away} does not answer"))
+                health.contains(&format!("m{away} does not respond"))
             });
         if request.is_followed_by_close {
             for connection in &connections {

@@ -44,7 +44,7 @@ fn a_restore_does_not_change_the_settings_of_a_living_group() {
     assert_says(
         &node,
         &format!("RESTORE TOPIC {TOPIC} AT {point} AS copy"),
-        "g keeps its present settings",
+        "g keeps its current settings",
     );
     until_says(&node, "INFO FOR QUEUES", "deliveries: 4");
 }
@@ -62,7 +62,7 @@ fn the_answer_names_the_groups_and_queues_that_differ() {
         &[
             "the group @gone:g is not restored",
             "main.main.dead of q does not exist",
-            "the queue q on main.main.paid begins again",
+            "the queue q on main.main.paid restarts",
         ],
     );
 }
@@ -84,8 +84,8 @@ fn the_answer_names_the_declarations_that_the_new_store_keeps() {
     assert_names(
         &node.script_as("root", "2", "RESTORE STORE"),
         &[
-            "the namespace shop keeps its present DEFAULT RETAIN",
-            "the store keeps its present DEFAULT RETAIN",
+            "the namespace shop keeps its current DEFAULT RETAIN",
+            "the store keeps its current DEFAULT RETAIN",
             "the quota for the user ada keeps",
             "the user root keeps",
         ],

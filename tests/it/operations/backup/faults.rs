@@ -198,11 +198,11 @@ fn health_warns_while_a_restore_cannot_read_the_bucket() {
     let node = bucket.empty_node();
     std::thread::scope(|scope| {
         scope.spawn(|| node.ask("RESTORE STORE"));
-        until_says(&node, "INFO FOR HEALTH", "a restore repeats a step");
+        until_says(&node, "INFO FOR HEALTH", "a restore is retrying a step");
         fs::rename(aside, object).expect("an object");
         until_says(&node, "INFO FOR BACKUP", "state: 'done'");
     });
-    assert!(!node.script("INFO FOR HEALTH").contains("a restore repeats a step"));
+    assert!(!node.script("INFO FOR HEALTH").contains("a restore is retrying a step"));
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn a_topic_whose_only_copies_are_down_is_restored_on_the_other_members() {
     }
     cluster.anywhere(&[0], "ALTER STORE BACKUP; BACKUP STORE");
     cluster.nodes[2].wipe();
-    until_says(&cluster.nodes[0], "INFO FOR HEALTH", "m2 does not answer");
+    until_says(&cluster.nodes[0], "INFO FOR HEALTH", "m2 does not respond");
     cluster.verdict(0, "DROP TOPIC shop.orders.paid");
     cluster.verdict(0, "RESTORE TOPIC shop.orders.paid");
     for partition in 0..6 {

@@ -103,7 +103,7 @@ fn waiting_reads_take_no_probe_away() {
         let mut response = String::new();
         stream.read_to_string(&mut response).expect("a script is not evicted");
         // A later read may have taken the place of one that had not begun to wait.
-        let is_refused = response.contains("too many READs wait");
+        let is_refused = response.contains("too many READs are waiting");
         assert!(response.starts_with("HTTP/1.1 200") || is_refused, "{response}");
     }
 }

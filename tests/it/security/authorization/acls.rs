@@ -83,7 +83,7 @@ fn what_no_grant_can_express_is_refused_with_a_reason() {
         (good().with_permission_type(2), "DENY"),
         (good().with_host(text("10.0.0.1")), "all hosts"),
         (good().with_resource_type(5), "no transactions"),
-        (good().with_principal(text("User:*")), "none of your users"),
+        (good().with_principal(text("User:*")), "not a user that you manage"),
         (
             acl("app", Alter, Store, LITERAL, "kafka-cluster"),
             "alter can't be granted",

@@ -117,7 +117,7 @@ fn waiting_fetches_do_not_keep_the_memory_of_all_requests() {
         wire.send(ApiKey::Fetch, 12, &request);
     }
     until("some fetches are ended", || {
-        store.node.log().contains("others wait for the memory of its requests")
+        store.node.log().contains("are waiting for the memory of its requests")
     });
     assert_served(&mut other, "shop.db.t");
 }

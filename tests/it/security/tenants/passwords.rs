@@ -18,7 +18,7 @@ fn a_client_that_repeats_an_old_password_locks_out_no_other() {
         let why = Wire::connect(store.node.kafka)
             .sign_in("root", "outdated")
             .error_message;
-        assert!(why.is_some_and(|why| why.contains("is wrong")));
+        assert!(why.is_some_and(|why| why.contains("wrong user name or password")));
     }
     store.wire("root");
 }

@@ -128,7 +128,7 @@ fn an_empty_node_creates_no_store_beside_damaged_members() {
     for node in &mut store.nodes_mut()[..2] {
         fs::remove_file(node.data().join("wal.anchor")).expect("the anchor");
         node.begin();
-        node.until_refuses("folder is damaged");
+        node.until_refuses("data directory is damaged");
     }
     store.replace_disk(2);
     store.nodes()[2].until_refuses("waits to join the store");
@@ -239,7 +239,7 @@ fn a_recovered_store_founds_no_range_on_its_lost_members() {
     (0..3).for_each(|member| store.kill(member));
     recover(&store.nodes()[0], &["--lost", "m1,m2"]);
     store.restart(0);
-    store.until_says("INFO FOR HEALTH", "m2 does not answer");
+    store.until_says("INFO FOR HEALTH", "m2 does not respond");
     store.script("DEFINE TOPIC shop.orders.later");
     store.script(
         "DEFINE NAMESPACE pair REPLICATION FACTOR 2; USE NAMESPACE pair; DEFINE DATABASE d; DEFINE TOPIC pair.d.t",
@@ -262,6 +262,9 @@ fn a_member_with_the_only_copy_of_a_range_is_not_declared_lost_by_accident() {
     node.terminate();
     let (status, _, error) = run(&["unsafe-recover", ".", "--lost", "m2"], &node.data());
     assert_eq!(status, Some(2));
-    assert!(error.contains("only the lost members have a copy of range"), "{error}");
+    assert!(
+        error.contains("only the lost members have a replica of range"),
+        "{error}"
+    );
     recover(node, &["--lost", "m2", "--give-up-only-copies"]);
 }

@@ -232,7 +232,7 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
         );
         let outcome = match &damaged {
             Some((path, _)) if status == Some(1) => {
-                let refuses = report.contains("folder is damaged");
+                let refuses = report.contains("data directory is damaged");
                 if refuses {
                     store.refusal(0);
                 } else {
