@@ -1,6 +1,6 @@
 //! Rules for the source tree: [`layers`] has the allowed dependencies between modules, [`licenses`] those of all crates.
 //! [`ci`] checks that a script runs each test, and [`json_formats`] that stored JSON stays readable.
-//! [`ci`] checks that a script runs each test, and [`upgrade`] that the example of a format change still applies.
+//! [`upgrade`] checks that the example of a format change still applies.
 
 mod ci;
 mod json_formats;
