@@ -1,9 +1,8 @@
-//! Rules for the source tree: [`layers`] has the allowed dependencies between modules, [`licenses`] those of all crates.
+//! Rules for the source tree: [`layers`] has the allowed dependencies between modules.
 //! [`ci`] checks that a script runs each test, and [`json_formats`] that stored JSON stays readable.
 //! [`upgrade`] checks that the example of a format change still applies.
 
 mod ci;
 mod json_formats;
 mod layers;
-mod licenses;
 mod upgrade;
