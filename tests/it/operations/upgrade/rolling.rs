@@ -10,7 +10,8 @@ use super::{PASSWORD, bucket_url, define_root, file_checksums};
 use crate::support::acknowledged::Acknowledged;
 use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member};
 use crate::support::load::{Load, Stream};
-use harness::cluster::{Cluster, alone};
+use harness::cluster::{Cluster, ClusterFlags, alone};
+use harness::daemon::free_port;
 use harness::paths;
 use harness::process::Process;
 use harness::program::piped;
@@ -22,6 +23,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+const OLD_PROGRAM: &str = "TESSARIDB_OLD_PROGRAM";
+const EXAMPLE_PROGRAM: &str = "TESSARIDB_EXAMPLE_PROGRAM";
 const STREAM: Stream = Stream {
     topic: "shop.orders.events",
     partitions: 4,
@@ -97,6 +100,12 @@ fn is_reconnect(error: &KafkaError) -> bool {
     )
 }
 
+/// The old build and the new one.
+fn programs() -> [PathBuf; 2] {
+    [OLD_PROGRAM, EXAMPLE_PROGRAM]
+        .map(|name| std::env::var_os(name).map_or_else(|| paths::broker().into(), PathBuf::from))
+}
+
 fn store_version(node: &Process) -> Value {
     run(node, "INFO FOR NODE")["value"]["store_version"].take()
 }
@@ -149,9 +158,8 @@ fn assert_refuses_directory(program: &Path, node: &mut Process) {
 #[ignore = "slow"]
 fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
     let _alone = alone();
-    let [old, example] =
-        ["TESSARIDB_OLD_PROGRAM", "TESSARIDB_EXAMPLE_PROGRAM"].map(|name| std::env::var_os(name).map(PathBuf::from));
-    let [old, new] = [&old, &example].map(|program| program.as_deref().unwrap_or_else(|| paths::broker()));
+    let [old, new] = &programs();
+    let is_example = std::env::var_os(EXAMPLE_PROGRAM).is_some();
     let bucket = tempfile::tempdir().expect("a temporary directory");
     let mut cluster = Cluster::form_with_program(3, old, &["--bucket", &bucket_url(bucket.path())]);
     cluster.define_topic("events", STREAM.partitions);
@@ -177,7 +185,7 @@ fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
             run(member, "BACKUP STORE");
             assert_eq!(store_version(member), old_version);
             assert!(
-                example.is_none() || created.is_null(),
+                !is_example || created.is_null(),
                 "the new field must wait for the store version"
             );
         });
@@ -195,7 +203,7 @@ fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
         cluster.nodes.iter().all(|node| store_version(node) == new_version)
     });
     let created = creation_time(&cluster.nodes[0], "released");
-    if example.is_some() {
+    if is_example {
         assert_ne!(new_version, old_version);
         assert!(created.is_number(), "the new field is in use");
     }
@@ -216,4 +224,26 @@ fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
         acknowledged.check(&node.bootstrap(), STREAM.topic, STREAM.partitions as i32);
         assert_eq!(creation_time(node, "released"), created);
     }
+}
+
+/// Before it joins, the node has a store of its own, which has the new version.
+#[test]
+#[ignore = "slow"]
+fn a_new_node_that_joins_a_held_store_can_go_back_to_the_old_build() {
+    let _alone = alone();
+    let [old, new] = programs();
+    let mut cluster = Cluster::stopped(vec![free_port(), free_port()], ClusterFlags::IdAndMembers, &[]);
+    cluster.nodes[0].set_program(&old);
+    cluster.nodes[1].set_program(&new);
+    cluster.start_all();
+    cluster.anywhere(&[0], "ALTER STORE HOLD VERSION");
+    for number in 0..2 {
+        cluster.anywhere(&[0], &cluster.row(number));
+    }
+    cluster.until_members("all vote", &[0, 1], |info| info.voting() == 2);
+    cluster.define_topic("events", 1);
+    cluster.anywhere(&[1], "CREATE shop.orders.events = { id: 'kept' }");
+
+    cluster.roll_to(&old, |_| {});
+    assert!(cluster.anywhere(&[1], "READ FROM shop.orders.events").contains("kept"));
 }
