@@ -62,6 +62,13 @@ fn pack(directory: &Path, release: &Path, name: &str) {
     fs::write(release.join(format!("{name}.tar.gz")), archive).expect("a file");
 }
 
+fn has_extent_file(node: &Process) -> bool {
+    let files = node.data().join("wal/extents").read_dir().expect("a directory");
+    files
+        .flatten()
+        .any(|file| file.path().extension().is_some_and(|extension| extension == "data"))
+}
+
 /// Writes the single node and its bucket. Returns the time of an early restore point.
 fn write_node(release: &Path) -> String {
     let scratch = tempfile::tempdir().expect("a temporary directory");
@@ -78,10 +85,7 @@ fn write_node(release: &Path) -> String {
     define_root(&node);
     write(&node, "files", "");
     until("the write-ahead log has released a segment with extents", || {
-        let files = node.data().join("wal/extents").read_dir().expect("a directory");
-        files
-            .flatten()
-            .any(|file| file.path().extension().is_some_and(|extension| extension == "data"))
+        has_extent_file(&node)
     });
     write(&node, "store", "");
     let point = transcript::run(&node, "BACKUP STORE")["value"]["point"].take();
@@ -109,6 +113,7 @@ fn write_node(release: &Path) -> String {
     let checkpoint = String::from_utf8_lossy(&checkpoint);
     assert!(checkpoint.contains(CHECKPOINTED));
     assert!(!checkpoint.contains(LOGGED), "a request has caused a checkpoint");
+    assert!(has_extent_file(&node), "all extents were relocated");
     pack(&node.data(), release, "node");
     pack(&bucket, release, "bucket");
     point.as_str().expect("a time").to_owned()

@@ -48,7 +48,6 @@ pub fn send(node: &Process, user: &str, words: &[&str]) -> Outcome {
         ["join-classic", id, topic] => join_classic(wire, id, topic),
         ["classic-members", id] => classic_members(wire, id),
         ["join-consumer", id, topic] => join_consumer(wire, id, topic),
-        ["share-take", topic] => Ok(json!(ShareWorker::join(connection, &[topic]).take(topic))),
         ["share-reject-first", topic] => {
             let mut worker = ShareWorker::join(connection, &[topic]);
             assert!(worker.take(topic) > 0);
