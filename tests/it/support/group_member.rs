@@ -126,6 +126,12 @@ pub struct Member {
 impl Member {
     /// Joins the group as `member`, with additional client settings.
     pub fn start(ledger: &Arc<Ledger>, member: usize, settings: &[(&str, &str)]) -> Self {
+        Self::start_batched(ledger, member, settings, 1)
+    }
+
+    /// Like [`Self::start`], but reads up to `max_records` before it commits. It keeps up with a steady load even if
+    /// commits are slow.
+    pub fn start_batched(ledger: &Arc<Ledger>, member: usize, settings: &[(&str, &str)], max_records: usize) -> Self {
         let mut config = ClientConfig::new();
         config
             .set("bootstrap.servers", &ledger.bootstrap)
@@ -150,17 +156,7 @@ impl Member {
         let (stopped, ledger) = (stop.clone(), ledger.clone());
         let thread = std::thread::spawn(move || {
             while !stopped.load(SeqCst) {
-                let message = match consumer.poll(Duration::from_millis(50)) {
-                    Some(Ok(message)) => message,
-                    Some(Err(error)) => {
-                        ledger.client_errors.lock().unwrap().push(error);
-                        continue;
-                    }
-                    None => continue,
-                };
-                let record = (message.partition(), message.offset());
-                ledger.note(record);
-                commit(&consumer, &message, &ledger);
+                read_and_commit(&consumer, &ledger, max_records);
             }
             leave(consumer, member, &ledger);
         });
@@ -174,6 +170,25 @@ impl Member {
     pub fn stop(mut self) {
         self.stop.store(true, SeqCst);
         self.thread.take().unwrap().join().unwrap();
+    }
+}
+
+/// Reads the records that have arrived, and commits the last one of each partition.
+fn read_and_commit(consumer: &BaseConsumer<Events>, ledger: &Ledger, max_records: usize) {
+    let mut last = HashMap::new();
+    for _ in 0..max_records {
+        let wait_ms = if last.is_empty() { 50 } else { 0 };
+        match consumer.poll(Duration::from_millis(wait_ms)) {
+            Some(Ok(message)) => {
+                ledger.note((message.partition(), message.offset()));
+                last.insert(message.partition(), message);
+            }
+            Some(Err(error)) => ledger.client_errors.lock().unwrap().push(error),
+            None => break,
+        }
+    }
+    for message in last.values() {
+        commit(consumer, message, ledger);
     }
 }
 

@@ -37,7 +37,7 @@ const CREDENTIALS: &[(&str, &str)] = &[
     ("sasl.password", PASSWORD),
 ];
 
-/// Idempotent producers, and a consumer group of each protocol that commits every record.
+/// Idempotent producers, and a consumer group of each protocol that commits what it has read.
 struct Clients {
     acknowledged: Acknowledged,
     load: Load,
@@ -52,7 +52,7 @@ impl Clients {
         let groups = [("group.protocol", "classic"), CONSUMER_PROTOCOL].map(|protocol| {
             let ledger = Ledger::new(&bootstrap, STREAM.topic);
             let settings = [CREDENTIALS, &[protocol, ("group.id", protocol.1)]].concat();
-            let member = Member::start(&ledger, 0, &settings);
+            let member = Member::start_batched(&ledger, 0, &settings, 500);
             (ledger, member)
         });
         Self {
