@@ -4,7 +4,7 @@ use harness::wait::{TIMEOUT, until};
 use rdkafka::ClientConfig;
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -26,6 +26,8 @@ pub struct Ledger {
     wrong: Mutex<Vec<String>>,
     /// The errors that polls and commits have returned. The members go on after them.
     pub client_errors: Mutex<Vec<KafkaError>>,
+    /// The text of each authentication error. A poll returns only the code.
+    pub authentication_errors: Mutex<Vec<String>>,
 }
 
 impl Ledger {
@@ -83,7 +85,14 @@ struct Events {
     rebalances: Arc<AtomicUsize>,
 }
 
-impl ClientContext for Events {}
+impl ClientContext for Events {
+    fn error(&self, error: KafkaError, reason: &str) {
+        if error == KafkaError::Global(RDKafkaErrorCode::Authentication) {
+            let mut errors = self.ledger.authentication_errors.lock().unwrap();
+            errors.push(reason.to_owned());
+        }
+    }
+}
 
 impl ConsumerContext for Events {
     fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 const OLD_PROGRAM: &str = "TESSARIDB_OLD_PROGRAM";
 const EXAMPLE_PROGRAM: &str = "TESSARIDB_EXAMPLE_PROGRAM";
+const CLOSED_IN_HANDSHAKE: &str = "handshake failed: Local: Broker transport failure";
 const STREAM: Stream = Stream {
     topic: "shop.orders.events",
     partitions: 4,
@@ -84,7 +85,12 @@ impl Clients {
             ledger.check();
             let mut errors = ledger.client_errors.lock().unwrap().clone();
             errors.retain(|error| !is_reconnect(error));
-            assert_eq!(errors, []);
+            // librdkafka reports a connection that closes during the SASL handshake as an authentication error.
+            let reasons = ledger.authentication_errors.lock().unwrap().clone();
+            if !reasons.is_empty() && reasons.iter().all(|reason| reason.contains(CLOSED_IN_HANDSHAKE)) {
+                errors.retain(|error| *error != KafkaError::MessageConsumption(RDKafkaErrorCode::Authentication));
+            }
+            assert_eq!(errors, [], "{reasons:?}");
         }
         eprintln!("{sent} records were written and read");
         self.acknowledged
