@@ -6,7 +6,7 @@
 use harness::cluster::Cluster;
 use harness::install;
 use harness::process::Process;
-use harness::wait::{TIMEOUT, until};
+use harness::wait::{TIMEOUT, until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
@@ -42,7 +42,10 @@ fn metadata(at: &Process) -> MetadataResponse {
     // A member without a majority does not list all topics.
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName(TOPIC.into())));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    Wire::connect(at.kafka).call(ApiKey::Metadata, 12, &request)
+    // A member closes its connections when it loses its majority, or continues after a pause.
+    until_some("the member responds", || {
+        Wire::connect(at.kafka).ask(ApiKey::Metadata, 12, &request)
+    })
 }
 
 fn brokers(at: &Process) -> Vec<i32> {
