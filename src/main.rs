@@ -18,6 +18,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const VERSION: &str = build_version::version!();
 
+/// These modules log a change of leader or a clean stop as an error. Real failures are logged by Raft's core, or by the
+/// caller that gets them. A filter in `--log` that names one of the modules replaces its entry.
+const QUIET_MODULES: &str = "openraft::raft=off,openraft::core::heartbeat=off";
+
 /// Exit status if the configuration is invalid or the process can't start.
 const REFUSED: u8 = 2;
 /// Exit status of a member that was dropped from its store. A service manager should not restart it.
@@ -173,6 +177,7 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
     } else {
         "warn,openraft=error"
     };
+    let filter = format!("{QUIET_MODULES},{filter}");
     let filter = EnvFilter::try_new(filter).map_err(|e| anyhow!("--log {}: {e}", config.log))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

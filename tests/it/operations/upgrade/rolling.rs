@@ -214,6 +214,13 @@ fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
         assert!(created.is_number(), "the new field is in use");
     }
 
+    let logs = cluster.logs();
+    let errors = Vec::from_iter(logs.lines().filter(|line| line.contains(" ERROR ")));
+    assert!(
+        old != new || errors.is_empty(),
+        "a restart is not an error: {errors:#?}"
+    );
+
     let last = &mut cluster.nodes[2];
     assert!(last.terminate().success());
     if new_version != old_version {
