@@ -137,6 +137,18 @@ mod tests {
     }
 
     #[test]
+    fn all_commands_take_the_ca_from_the_same_variable() {
+        let command = Config::command();
+        let arguments = command.get_subcommands().flat_map(|task| task.get_arguments());
+        let mut variables: Vec<_> = arguments
+            .filter(|argument| argument.get_id() == "tls_authority")
+            .map(|argument| argument.get_env())
+            .collect();
+        variables.dedup();
+        assert_eq!(variables, [Some("TESSARIDB_TLS_AUTHORITY".as_ref())]);
+    }
+
+    #[test]
     fn a_script_overrides_the_variables_of_a_node() {
         let script = read(&NODE, &["-e", "INFO FOR STORE"]).unwrap();
         assert!(!script.is_node());

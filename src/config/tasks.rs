@@ -111,7 +111,7 @@ pub struct Ready {
     pub at: String,
 
     /// Use TLS, and trust this CA certificate (PEM file).
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_AUTHORITY")]
     pub tls_authority: Option<PathBuf>,
 
     /// Also require that the member has caught up with the others. Wait for this before you stop the next member.
