@@ -3,8 +3,7 @@
 //! If a record does not fit into that topic, its dead letter is a reference: it names the record, and has its digest.
 
 use crate::config::{ConfigError, ConnectorConfig};
-use crate::engine::EngineError;
-use crate::inspector::ClusterInspector;
+use crate::inspector::{ClusterInspector, Operation};
 use crate::produce::{FittingPublisher, OutgoingRecord, PublishError};
 use crate::record::{Failures, Record};
 use bytes::Bytes;
@@ -72,20 +71,29 @@ pub fn restore(letter: &mut Record) -> Option<DeadLetterOrigin> {
 
 /// Fails if the topic is compacted. Blocks.
 ///
-/// A user who may only write cannot read the topic's settings, so a failed query is only logged.
+/// A user who may only write cannot read the topic's settings, and gets a reminder in the log.
 pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(), ConfigError> {
-    let found = cluster.settings(RD_KAFKA_RESOURCE_TOPIC, &[topic]).unwrap_or_else(|e| {
-        let (EngineError::Denied(reason) | EngineError::Client(reason) | EngineError::Uncommitted(reason)) = e;
-        tracing::info!("make sure that the dead-letter topic is not compacted; its settings cannot be read: {reason}");
-        Default::default()
-    });
-    match found.get(topic).and_then(|settings| settings.get("cleanup.policy")) {
+    match cleanup_policy(cluster, topic) {
         Some(policy) if policy.contains("compact") => Err(ConfigError(format!(
             "deliver.dead_letter {topic:?} is compacted, so it would keep only the last dead letter of each key: \
              set its cleanup.policy to delete, or name another topic"
         ))),
-        _ => Ok(()),
+        Some(_) => Ok(()),
+        None => {
+            tracing::info!("cannot read the settings of {topic}: make sure that it exists, and is not compacted");
+            Ok(())
+        }
     }
+}
+
+/// Checks the permission first, because a refused request would appear in the cluster's audit log.
+fn cleanup_policy(cluster: &ClusterInspector, topic: &str) -> Option<String> {
+    let described = cluster.topics(&[topic]).ok()?.remove(topic)?;
+    if !described.access.lacking(&[Operation::DescribeConfigs]).is_empty() {
+        return None;
+    }
+    let settings = cluster.settings(RD_KAFKA_RESOURCE_TOPIC, &[topic]).ok()?;
+    settings.get(topic)?.get("cleanup.policy").cloned()
 }
 
 /// Where a record failed. Headers and metrics have its name in lower case.
