@@ -204,9 +204,12 @@ fn read_and_commit(consumer: &BaseConsumer<Events>, ledger: &Ledger, max_records
 /// Commits. Retries during rebalances and restarts.
 fn commit(consumer: &BaseConsumer<Events>, message: &BorrowedMessage<'_>, ledger: &Ledger) {
     let start = Instant::now();
+    let mut errors = Vec::new();
     while let Err(error) = consumer.commit_message(message, CommitMode::Sync) {
+        errors.push(error.rdkafka_error_code());
+        errors.dedup();
         if start.elapsed() > TIMEOUT {
-            let late = format!("{}/{} not committed: {error}", message.partition(), message.offset());
+            let late = format!("{}/{} not committed: {errors:?}", message.partition(), message.offset());
             return ledger.wrong.lock().unwrap().push(late);
         }
         ledger.client_errors.lock().unwrap().push(error);
