@@ -306,7 +306,7 @@ impl LocalStore {
                 DiskState::Slow => Some("the disk hangs, or is very slow".to_owned()),
             };
             match (&members.no_majority, disk) {
-                _ if !*serving.borrow() => Err("the node is stopping".to_owned()),
+                _ if !*serving.borrow() => Err("the node is starting or stopping".to_owned()),
                 (Some(missing), _) => Err(format!("no majority, so nothing can be stored: {missing}")),
                 (None, Some(disk)) if members.steps_back => Err(disk),
                 _ if broker.catalog().lags() => Err("the catalog lags behind that of the other members".to_owned()),

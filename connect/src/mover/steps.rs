@@ -22,12 +22,14 @@ impl Mover {
             return Ok(());
         }
         let mut previous = u64::MAX;
+        let mut total = 0;
         loop {
             let start = Instant::now();
             let (offsets, survey) = repeat(|| {
                 let mut survey = self.survey()?;
                 Ok((self.round(&mut survey)?, survey))
             })?;
+            total += offsets;
             let round = format!("copied {offsets} offsets in {:.1} s", start.elapsed().as_secs_f64());
             if offsets > 0 && offsets < previous {
                 tracing::info!("a round has {round}");
@@ -51,7 +53,8 @@ impl Mover {
             repeat(|| self.warn_of_expired(&survey, &self.reader(&survey)?))?;
             let topics = counted(survey.pending().count(), "hidden topic");
             return self.done(format!(
-                "the store has {topics}, and the last round {round}. Next: stop the clients, and run `move finish`"
+                "copied {total} offsets, and the store has {topics}. The last round {round}. Next: stop the clients, \
+                 and run `move finish`"
             ));
         }
     }

@@ -59,7 +59,8 @@ fn role_allows(user: &User, grant: &Grant) -> bool {
 fn closing(grants: &[Grant]) -> Option<String> {
     let grant = grants.iter().find(|grant| grant.closes_groups())?;
     Some(format!(
-        "Viewers now need a grant of their own on {}, also for such queues on the topics that this user reads.",
+        "Viewers now need a grant of their own on {}. That includes queues with a matching name on the topics \
+         that this user reads.",
         target(grant.resource.clone())
     ))
 }

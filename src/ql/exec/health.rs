@@ -226,7 +226,10 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
         // Without a majority, no leader knows what the member lacks. The store's problem says what to do.
         Some(MemberState::CatchingUp(_)) if no_majority => {}
         Some(MemberState::CatchingUp(bytes)) => {
-            let what = format!("{name} is catching up, with {} left", megabytes(*bytes));
+            let what = match *bytes {
+                0 => format!("{name} is catching up"),
+                bytes => format!("{name} is catching up, with {} left", megabytes(bytes)),
+            };
             report(WARNING, what, "Do not stop another member until it has finished.");
         }
         // An operator drains a member on purpose.
