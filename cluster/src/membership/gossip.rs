@@ -288,6 +288,15 @@ impl ClusterView {
         heard.chain(self.live.iter().copied()).collect()
     }
 
+    /// The members that have not started their ranges yet. Until then, a member sends an empty report.
+    pub fn starting(&self) -> BTreeSet<NodeId> {
+        let empty = self
+            .reports
+            .iter()
+            .filter(|(_, report)| report.supported_store_version == 0);
+        empty.map(|(node, _)| *node).collect()
+    }
+
     /// Whether the node reported that it is stopping.
     pub fn stopping(&self, node: NodeId) -> bool {
         self.reports.get(&node).is_some_and(|report| report.stopping)

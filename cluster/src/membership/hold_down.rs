@@ -3,10 +3,13 @@
 //! The cause does not matter: the member was cut off or frozen, its link or disk is too slow, or a transfer to it failed.
 //! It must stay connected for some time before it gets leaderships back, and each relapse doubles that time. A restart
 //! ends the hold-down, so a rolling restart does not wait for it.
+//!
+//! A member is also held down until it has started its ranges. After a quick restart, their leaders still count it as
+//! caught up, but a transfer to it would fail.
 
 use super::connectivity::are_connected;
 use super::gossip::ClusterView;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use tokio::time::Instant;
@@ -21,6 +24,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 60);
 pub(super) struct HoldDowns {
     expected: BTreeMap<RangeId, ExpectedLeader>,
     members: BTreeMap<NodeId, HoldDown>,
+    starting: BTreeSet<NodeId>,
 }
 
 /// A member that should go on leading a range: it leads as the preferred one, or it is the target of a transfer.
@@ -48,6 +52,7 @@ impl HoldDowns {
         me: NodeId,
         ranges: impl IntoIterator<Item = (RangeId, Option<NodeId>)>,
     ) {
+        self.starting = seen.starting();
         self.members.retain(|node, held| {
             if !seen.live.contains(node) || !are_connected(seen, me, *node) {
                 held.last_fault = Instant::now();
@@ -113,7 +118,7 @@ impl HoldDowns {
     /// Whether a member is held down.
     pub fn applies_to(&self, node: NodeId) -> bool {
         let held = self.members.get(&node);
-        held.is_some_and(|held| held.last_fault.elapsed() < held.period)
+        self.starting.contains(&node) || held.is_some_and(|held| held.last_fault.elapsed() < held.period)
     }
 }
 
@@ -147,6 +152,7 @@ mod tests {
             let report = |node| {
                 let mut report = StatusReport {
                     process: self.process,
+                    supported_store_version: 1,
                     ..StatusReport::default()
                 };
                 report.broken_links.cut_off.extend(self.is_cut.then_some(OTHER));
@@ -214,6 +220,16 @@ mod tests {
         assert_eq!(pair.remaining().await, 0, "the transfer is in progress");
         pair.elect(ME);
         assert_eq!(pair.remaining().await, 15);
+    }
+
+    #[test]
+    fn a_member_gets_no_leadership_until_it_has_started_its_ranges() {
+        let mut pair = Pair::default();
+        let seen = ClusterView::new([(OTHER, Arc::default())].into(), [OTHER].into());
+        pair.hold_downs.observe(&seen, ME, []);
+        assert!(pair.hold_downs.applies_to(OTHER));
+        pair.observe(ME);
+        assert!(!pair.hold_downs.applies_to(OTHER));
     }
 
     #[test]

@@ -18,7 +18,8 @@ pub struct Replica {
     pub heard: bool,
     /// Whether it is stopping or half cut off, or its disk is full or slow. It then must not get leadership or a vote.
     pub declines: bool,
-    /// Whether it has lost a leadership recently. It then gets one only if the leader must go and no other voter is ready.
+    /// Whether it has lost a leadership recently, or is restarting. It then gets one only if the leader must go and no
+    /// other voter is ready.
     pub is_held_down: bool,
     /// Whether it is banned and silent. It will never vote again.
     pub gone: bool,

@@ -414,7 +414,7 @@ impl Membership {
         for (range, progress) in &led {
             let mut replicas = replicas(me, *range, progress, &state, &seen);
             for (node, replica) in &mut replicas {
-                replica.is_held_down = work.hold_downs.applies_to(*node);
+                replica.is_held_down = work.hold_downs.applies_to(*node) || store.host.counts_as_down(*node);
             }
             let delays_transfer = work.changes.delays_transfer(*range);
             let mut start = |step: Step| {

@@ -21,11 +21,15 @@ impl DownMembers {
         self.members.lock().remove(&node);
     }
 
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.members.lock().contains(&node)
+    }
+
     /// Resolves at once if the member is down already.
     pub async fn until_down(&self, node: NodeId) {
         loop {
             let added = self.added.notified();
-            if self.members.lock().contains(&node) {
+            if self.contains(node) {
                 return;
             }
             added.await;

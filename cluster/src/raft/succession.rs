@@ -68,6 +68,11 @@ impl RangeHost {
         .await;
     }
 
+    /// Whether a member was last reported as down. A transfer of leadership to it would end in an election.
+    pub fn counts_as_down(&self, node: NodeId) -> bool {
+        self.inner.down.contains(node)
+    }
+
     /// Reports that a member that was silent has a lease again.
     pub fn member_is_up(&self, node: NodeId) {
         self.inner.down.remove(node);
