@@ -60,18 +60,22 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
             Step::Transfer(to) => host.transfer_leader(range, to).await,
         }
     };
+    let subject = match step {
+        Step::Transfer(_) => "leader",
+        _ => "replicas",
+    };
     match timeout(CHANGE_TIMEOUT, change).await {
-        Ok(Ok(())) => tracing::info!(%range, ?step, "changed the members of a range"),
+        Ok(Ok(())) => tracing::info!(%range, ?step, "changed the {subject} of a range"),
         // The new leader continues, or this one does once it can.
         Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}
         Ok(Err(error)) => {
-            tracing::warn!(%range, ?step, %error, "cannot change the members of a range");
+            tracing::warn!(%range, ?step, %error, "cannot change the {subject} of a range");
             if let Step::Transfer(_) = step {
                 failed_transfers.lock().insert(range, Instant::now());
             }
             tokio::time::sleep(REFUSAL_BACKOFF).await;
         }
-        Err(_) => tracing::warn!(%range, ?step, "changing the members of a range took too long"),
+        Err(_) => tracing::warn!(%range, ?step, "changing the {subject} of a range took too long"),
     }
 }
 
