@@ -176,12 +176,23 @@ impl ClassicGroup {
             // An administrator, or a consumer that assigns partitions manually.
             return Ok(());
         }
+        self.check_member(&claim.member_id, claim.instance.as_deref())?;
+        if self.has_missed_join_response(claim) {
+            return Err(GroupError::RebalanceInProgress);
+        }
         self.check_claim(claim)?;
         if self.state == GroupState::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }
         self.renew(&claim.member_id, now);
         Ok(())
+    }
+
+    /// Whether a member has yet to learn the current generation. A client closes its connection when the coordinator
+    /// moves, so it may miss the JoinGroup response and join again. Kafka refuses its commits meanwhile with
+    /// ILLEGAL_GENERATION, for which librdkafka gives up all partitions and their uncommitted progress.
+    fn has_missed_join_response(&self, claim: &MemberClaim) -> bool {
+        claim.generation == self.generation - 1 && !self.members[&claim.member_id].synced
     }
 
     /// LeaveGroup. Returns a result for each entry, in order.

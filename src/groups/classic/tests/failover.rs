@@ -44,6 +44,22 @@ fn members_keep_a_generation_whose_assignment_was_not_stored() {
 }
 
 #[test]
+fn a_member_that_missed_its_join_response_is_not_fenced() {
+    let mut rig = Rig::two(limits());
+    let previous = claim("b", None, rig.group.generation);
+    let commit = |rig: &mut Rig| rig.group.check_commit(&previous, rig.now);
+    rig.join(fresh("c"));
+    rig.join(known("a"));
+    rig.join(known("b"));
+    assert_eq!(commit(&mut rig), Err(GroupError::RebalanceInProgress));
+    rig.sync("a", &[("a", "a"), ("b", "b")]);
+    assert_eq!(commit(&mut rig), Err(GroupError::RebalanceInProgress));
+    rig.join(known("b"));
+    rig.sync("b", &[]);
+    assert_eq!(commit(&mut rig), Err(GroupError::IllegalGeneration));
+}
+
+#[test]
 fn a_member_that_has_left_does_not_return_with_a_failover() {
     let mut rig = Rig::two(limits());
     rig.leave("b", None).unwrap();
