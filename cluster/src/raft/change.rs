@@ -146,7 +146,8 @@ impl RangeHost {
 
     /// Transfers the leadership of a range to another voter and waits until this node no longer leads. Commands
     /// submitted meanwhile are refused (Rejected). Returns [`ChangeError::Unknown`] if this takes longer than an
-    /// election or the other process ends. This node then resigns and stands for election itself.
+    /// election or the other process ends. This node then resigns and stands for election itself. The same error
+    /// reports that this node has won the next election.
     pub async fn transfer_leader(&self, range: RangeId, to: NodeId) -> Result<(), ChangeError> {
         let me = self.inner.node;
         let local = self
@@ -166,10 +167,15 @@ impl RangeHost {
         }
         let _transfer = local.begin_transfer().await;
         local.raft().trigger().transfer_leader(to).await?;
-        let moved =
-            leadership.wait_for(|now| now.term > progress.term && now.leader.is_some_and(|leader| leader != me));
+        // Any new leader ends the transfer, even this node, because commands wait for that end.
+        let elected = leadership.wait_for(|now| now.term > progress.term && now.leader.is_some());
         tokio::select! {
-            moved = moved => return moved.map(drop).map_err(|_| ChangeError::Fatal("the node is stopping".into())),
+            biased;
+            elected = elected => return match elected {
+                Ok(now) if now.leader == Some(me) => Err(ChangeError::Unknown("this node was elected again")),
+                Ok(_) => Ok(()),
+                Err(_) => Err(ChangeError::Fatal("the node is stopping".into())),
+            },
             () = self.inner.down.until_down(to) => {}
             () = tokio::time::sleep(self.inner.log.config.lease) => {}
         }

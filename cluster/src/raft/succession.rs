@@ -132,6 +132,7 @@ impl RangeHost {
 #[cfg(test)]
 mod tests {
     use super::super::HostConfig;
+    use super::super::synthetic::elect_above;
     use super::super::tests::cluster::{RANGE, RaftCluster, Way, config, until};
     use super::*;
     use storage::machine::Payload;
@@ -255,6 +256,23 @@ mod tests {
         })
         .await;
         takes(&cluster, cluster.led().await.0).await;
+    }
+
+    /// Regression test: writes waited for the timeouts of the transfer, although the range had a leader.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_transfer_ends_when_its_leader_is_elected_again() {
+        let cluster = slow_cluster().await;
+        let (_, term) = cluster.led().await;
+        cluster.around(3, Way::Cut);
+        let (host, range) = (cluster.host(1), cluster.range(1));
+        let elect_again = async {
+            until("the transfer has begun", || range.transfer_end().is_some()).await;
+            assert!(elect_above(range.raft(), term + 1).await.unwrap());
+            until("the transfer has ended", || range.transfer_end().is_none()).await;
+        };
+        let (moved, ()) = tokio::join!(host.transfer_leader(RANGE, NodeId(3)), elect_again);
+        assert!(moved.is_err());
+        takes(&cluster, 1).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
