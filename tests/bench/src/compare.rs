@@ -36,7 +36,7 @@ pub struct Compare {
     /// What to measure. Ratios are those of the first to the others. Default: all, the baseline only if it is given.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub subjects: Vec<Kind>,
-    /// What to run. Default: the workloads that docs/reference/performance.md shows for this number of nodes.
+    /// What to run. Default: the main workloads for this number of nodes.
     #[arg(long, value_delimiter = ',', value_parser = workload_names())]
     pub workloads: Vec<String>,
     /// Nodes of each subject. Every node holds every partition.

@@ -1,7 +1,7 @@
 //! Connection floods, incomplete requests and decompression bombs: memory stays bounded, and well-behaved clients are
 //! served.
 //!
-//! Latencies are printed, not checked: `cargo test --test it abuse -- --include-ignored --nocapture` shows them (docs/reference/performance.md).
+//! Latencies are printed, not checked: `cargo test --test it abuse -- --include-ignored --nocapture` shows them.
 
 use crate::support::requests::{batch, create, produce_one};
 use harness::process::Process;
