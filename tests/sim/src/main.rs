@@ -179,8 +179,9 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
     }
     if requested.wants("more_seeds") {
         let three = (4..=9).map(|seed| job(seed, 3));
-        // Node 0 is isolated; sends no large packets; can't be called. And a random pattern among five.
-        let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5)]
+        // Node 0 is isolated; sends no large packets; can't be called. And two random patterns among five. In the
+        // second, leaderships return after a hold-down.
+        let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5), (30_196, 5)]
             .map(|(pattern, nodes)| job(plan::links::FIRST_SEED + pattern, nodes));
         well &= many([job(10, 5)].into_iter().chain(three).chain(links).collect())?.0;
     }

@@ -118,8 +118,13 @@ impl Clients {
                 .producers
                 .push(tokio::spawn(producer::run_plain(self.clone(), partition)));
         }
-        // An object has one writer. During an absence, `alter_around_absence` writes the retention.
-        let is_free = |object: &&admin::Object| **object != admin::Object::Retention || self.plan.absent.is_none();
+        let is_free = |object: &&admin::Object| match object {
+            // An object has one writer. During an absence, `alter_around_absence` writes the retention.
+            admin::Object::Retention => self.plan.absent.is_none(),
+            // The leaders are balanced anew when a topic comes or goes, but must stay put while links are broken.
+            admin::Object::Topic => self.plan.links.is_none(),
+            _ => true,
+        };
         for object in admin::Object::VARIANTS.iter().filter(is_free) {
             working.producers.push(tokio::spawn(admin::run(self.clone(), *object)));
         }

@@ -2,7 +2,8 @@
 //!
 //! * each member of a connected majority takes records for each partition that has most of its copies there;
 //! * no other member serves these partitions, and each knows that it must send its clients away;
-//! * the leaders of these partitions have settled.
+//! * the leaders of these partitions have settled. A leadership only returns to its preferred member, after the
+//!   hold-down.
 
 use super::pass;
 use crate::history::Violation;
@@ -10,6 +11,7 @@ use crate::node::id_of;
 use crate::plan::links::{LinkPattern, Loss};
 use crate::workload::Clients;
 use crate::world::World;
+use cluster::routes::Leader;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::task::JoinHandle;
@@ -69,9 +71,30 @@ pub fn befall(world: &mut World, pattern: &LinkPattern, clients: &Clients) -> Re
                 format!("node {node} still leads"),
             )?;
         }
-        leaders.push(majority.first().map(|node| terms(world, *node, &ranges)));
+        leaders.extend(majority.first().map(|node| leaders_at(world, *node, &ranges)));
     }
-    check(leaders[0] == leaders[1], format!("leaders move: {leaders:?}"))
+    let (Some(node), [before, after]) = (majority.first(), leaders.as_slice()) else {
+        return Ok(());
+    };
+    let catalog = world.open(*node).expect("no node ends").broker.catalog().view();
+    for range in &ranges {
+        let (before, after) = (before[range], after[range]);
+        let preferred = catalog.range(*range).and_then(|row| row.leader);
+        check(
+            has_settled(before, after, preferred),
+            format!("the leader of range {range} moves from {before:?} to {after:?}"),
+        )?;
+    }
+    Ok(())
+}
+
+/// Whether a leader has stayed, or has made one transfer to the preferred leader. Among five nodes, that one may have
+/// lost its leadership before its calls were relayed.
+fn has_settled(before: Option<Leader>, after: Option<Leader>, preferred: Option<NodeId>) -> bool {
+    before.zip(after).is_some_and(|(before, after)| {
+        let has_returned = before.node != after.node && Some(after.node) == preferred;
+        after.epoch == before.epoch + u64::from(has_returned)
+    })
 }
 
 /// The ranges that have most of their voters among these nodes.
@@ -102,11 +125,8 @@ fn write_through(
         .collect()
 }
 
-/// The term of each range's leader, as a node knows it.
-fn terms(world: &World, node: usize, ranges: &BTreeSet<RangeId>) -> BTreeMap<RangeId, Option<u64>> {
+/// The leader of each range, as a node knows it.
+fn leaders_at(world: &World, node: usize, ranges: &BTreeSet<RangeId>) -> BTreeMap<RangeId, Option<Leader>> {
     let table = world.open(node).expect("no node ends").broker.routes().table();
-    ranges
-        .iter()
-        .map(|range| (*range, table.range(*range).map(|leader| leader.epoch)))
-        .collect()
+    ranges.iter().map(|range| (*range, table.range(*range))).collect()
 }
