@@ -144,10 +144,11 @@ impl RangeHost {
         })
     }
 
-    /// Transfers the leadership of a range to another voter and waits until this node no longer leads. Commands
-    /// submitted meanwhile are refused (Rejected). Returns [`ChangeError::Unknown`] if this takes longer than an
-    /// election or the other process ends. This node then resigns and stands for election itself. The same error
-    /// reports that this node has won the next election.
+    /// Transfers the leadership of a range to another voter, and waits for the election. Commands submitted meanwhile
+    /// are refused (Rejected).
+    ///
+    /// Returns [`ChangeError::Unknown`] if this node is elected again, if the election takes too long, or if the other
+    /// process ends. In the last two cases, this node resigns and stands for election itself.
     pub async fn transfer_leader(&self, range: RangeId, to: NodeId) -> Result<(), ChangeError> {
         let me = self.inner.node;
         let local = self
@@ -166,6 +167,10 @@ impl RangeHost {
             return Err(ChangeError::Behind(to));
         }
         let _transfer = local.begin_transfer().await;
+        // There was an election while the commands drained. The wait below would take it for the end of the transfer.
+        if leadership.borrow().term > progress.term {
+            return Err(ChangeError::Busy);
+        }
         local.raft().trigger().transfer_leader(to).await?;
         // Any new leader ends the transfer, even this node, because commands wait for that end.
         let elected = leadership.wait_for(|now| now.term > progress.term && now.leader.is_some());

@@ -271,8 +271,8 @@ mod tests {
             until("the transfer has ended", || range.transfer_end().is_none()).await;
         };
         let (moved, ()) = tokio::join!(host.transfer_leader(RANGE, NodeId(3)), elect_again);
-        assert!(moved.is_err());
-        takes(&cluster, 1).await;
+        assert!(moved.unwrap_err().to_string().contains("elected again"));
+        takes(&cluster, cluster.led().await.0).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
