@@ -163,6 +163,7 @@ impl ClassicGroup {
     /// Heartbeat: renews the session.
     pub(crate) fn heartbeat(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
         self.check_claim(claim)?;
+        self.confirm_generation(claim);
         self.renew(&claim.member_id, now);
         match self.state {
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
@@ -176,11 +177,13 @@ impl ClassicGroup {
             // An administrator, or a consumer that assigns partitions manually.
             return Ok(());
         }
-        self.check_member(&claim.member_id, claim.instance.as_deref())?;
-        if self.has_missed_join_response(claim) {
-            return Err(GroupError::RebalanceInProgress);
+        match self.check_claim(claim) {
+            Err(GroupError::IllegalGeneration) if self.has_missed_join_response(claim) => {
+                return Err(GroupError::RebalanceInProgress);
+            }
+            checked => checked?,
         }
-        self.check_claim(claim)?;
+        self.confirm_generation(claim);
         if self.state == GroupState::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }
@@ -192,7 +195,16 @@ impl ClassicGroup {
     /// moves, so it may miss the JoinGroup response and join again. Kafka refuses its commits meanwhile with
     /// ILLEGAL_GENERATION, for which librdkafka gives up all partitions and their uncommitted progress.
     fn has_missed_join_response(&self, claim: &MemberClaim) -> bool {
-        claim.generation == self.generation - 1 && !self.members[&claim.member_id].synced
+        claim.generation == self.generation - 1 && self.members[&claim.member_id].may_lack_generation
+    }
+
+    /// Notes that a member knows the current generation, if it claims that one.
+    fn confirm_generation(&mut self, claim: &MemberClaim) {
+        if claim.generation == self.generation
+            && let Some(member) = self.members.get_mut(&claim.member_id)
+        {
+            member.may_lack_generation = false;
+        }
     }
 
     /// LeaveGroup. Returns a result for each entry, in order.

@@ -24,6 +24,8 @@ pub(crate) struct ClassicMember {
     pub(crate) syncing: Option<Ticket>,
     /// Whether it sent SyncGroup in this generation.
     pub(crate) synced: bool,
+    /// Whether its JoinGroup response may have been lost: it has not claimed this generation at this coordinator.
+    pub(crate) may_lack_generation: bool,
     /// Its first JoinGroup is still waiting. It can't send heartbeats yet, so its session may end meanwhile.
     pub(crate) new: bool,
     /// When its session ends.
@@ -44,6 +46,7 @@ impl ClassicMember {
             joining: Some(ticket),
             syncing: None,
             synced: false,
+            may_lack_generation: false,
             new: true,
             deadline: NEVER,
         }
@@ -62,6 +65,7 @@ impl ClassicMember {
             joining: None,
             syncing: None,
             synced: true,
+            may_lack_generation: true,
             new: false,
             deadline: now + Millis::from(row.session_timeout_ms),
             assignment: row.assignment,

@@ -110,10 +110,12 @@ impl ClassicGroup {
         self.wake = self.wake.min(self.sync_deadline);
         for id in self.ids_of(|_| true) {
             let answer = self.joined(&id);
+            let has_joined = self.members[&id].joining.is_some();
             self.answer_join(&id, answer);
             if let Some(member) = self.members.get_mut(&id) {
                 member.new = false;
                 member.synced = false;
+                member.may_lack_generation = has_joined;
                 member.epoch = None;
             }
             self.renew(&id, now);

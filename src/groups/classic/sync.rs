@@ -13,6 +13,7 @@ impl ClassicGroup {
         if let Err(refusal) = self.check_sync(&sync) {
             return self.refuse_sync(ticket, refusal);
         }
+        self.confirm_generation(&sync.claim);
         let id = &*sync.claim.member_id;
         let is_leader = self.is_leader(id);
         let Some(member) = self.members.get_mut(id) else {

@@ -54,8 +54,13 @@ fn a_member_that_missed_its_join_response_is_not_fenced() {
     assert_eq!(commit(&mut rig), Err(GroupError::RebalanceInProgress));
     rig.sync("a", &[("a", "a"), ("b", "b")]);
     assert_eq!(commit(&mut rig), Err(GroupError::RebalanceInProgress));
+    rig.fail_over();
+    assert_eq!(commit(&mut rig), Err(GroupError::RebalanceInProgress));
     rig.join(known("b"));
     rig.sync("b", &[]);
+    assert_eq!(commit(&mut rig), Err(GroupError::IllegalGeneration));
+    rig.fail_over();
+    assert_eq!(rig.heartbeat("b"), Ok(()));
     assert_eq!(commit(&mut rig), Err(GroupError::IllegalGeneration));
 }
 
