@@ -80,6 +80,8 @@ pub fn befall(world: &mut World, pattern: &LinkPattern, clients: &Clients) -> Re
     for range in &ranges {
         let (before, after) = (before[range], after[range]);
         let preferred = catalog.range(*range).and_then(|row| row.leader);
+        // Among three nodes, a connected leader always keeps a direct majority.
+        let preferred = preferred.filter(|_| clients.plan.nodes > 3);
         check(
             has_settled(before, after, preferred),
             format!("the leader of range {range} moves from {before:?} to {after:?}"),
