@@ -9,6 +9,7 @@ mod pace;
 mod positions;
 mod producer_bound;
 mod producers;
+mod released_rows;
 mod remote;
 mod stalled;
 

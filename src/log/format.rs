@@ -220,6 +220,12 @@ mod tests {
     }
 
     #[test]
+    fn the_name_of_an_unfinished_repair_or_compaction_is_read_in_its_released_form() {
+        let id = FileId::parse("7-3-00000000000000000042-50-1.draft").unwrap();
+        assert_eq!(id.kind, FileKind::Draft);
+    }
+
+    #[test]
     fn a_flipped_bit_is_noticed() {
         let entry = IndexEntry {
             offset: Offset(1),

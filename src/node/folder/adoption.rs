@@ -183,6 +183,17 @@ mod tests {
     }
 
     #[test]
+    fn the_file_is_read_in_its_released_form() {
+        let joining = "tessaridb-cluster joining 00000000000000000000000000000007 1ef400f9\n";
+        let joined = "tessaridb-cluster joined 00000000000000000000000000000007 08ff8514\n";
+        for (text, state) in [(joining, JOINING), (joined, JOINED)] {
+            let files = folder();
+            fs::replace(&files, Path::new("/d/cluster"), text.as_bytes()).unwrap();
+            assert_eq!(read(&files, Path::new("/d")).unwrap(), Some((state, STORE)));
+        }
+    }
+
+    #[test]
     fn a_log_on_another_disk_stays_there() {
         let (dir, other_disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::os::unix::fs::symlink(other_disk.path(), dir.path().join("wal")).unwrap();

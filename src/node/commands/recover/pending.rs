@@ -101,3 +101,19 @@ async fn ban_unless_running(store: &StoreHandles, lost: &BTreeSet<NodeId>) -> Re
     store.catalog.read_barrier().await?;
     Ok(None)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+    use std::sync::Arc;
+    use storage::fs::MemoryFs;
+
+    #[test]
+    fn the_row_of_lost_nodes_has_its_released_form() {
+        let meta = MetaStore::open(Arc::new(MemoryFs::new(1)), Path::new("/meta")).unwrap();
+        set(&meta, &[NodeId(7), NodeId(9)].into()).unwrap();
+        let released = [&[0_u8; 15][..], &[7], &[0; 15], &[9]].concat();
+        assert_eq!(meta.get("lost", b"lost").unwrap(), Some(released));
+    }
+}
