@@ -1,5 +1,8 @@
 //! What our clients of librdkafka share: how its objects are freed, and its log lines and errors shown.
 
+#[cfg(test)]
+mod lock_order_tests;
+
 use rdkafka::bindings::{self, rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR};
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;

@@ -110,7 +110,7 @@ fn what_the_build_reads_is_let_in_and_nothing_of_the_machine() {
     let manifest = text("Cargo.toml");
     let members = manifest.split_once("\nmembers = [").expect("members").1;
     let members = members.split(']').next().expect("an end").split('"').skip(1).step_by(2);
-    for needed in members.chain(["Cargo.toml", "Cargo.lock", "src", "proto"]) {
+    for needed in members.chain([".cargo", "Cargo.toml", "Cargo.lock", "src", "proto"]) {
         assert!(let_in.iter().any(|path| needed.starts_with(path)), "{needed}");
     }
     for copied in instructions().into_iter().filter(|(n, _)| n == "COPY").map(|(_, c)| c) {
