@@ -92,7 +92,7 @@ impl Table {
     /// A record is wrong, a key is lost, a deleted key is back, or the topic is not compacted.
     pub fn finish(self) -> anyhow::Result<()> {
         drop(self.stop);
-        let sent = self.producer.join().map_err(|_| anyhow!("the producer panicked"))??;
+        let sent = crate::work::join(self.producer)??;
         let (expected, deadline) = (newest(0..sent), Instant::now() + TIMEOUT);
         loop {
             let offsets = read(&self.config, sent, deadline + TIMEOUT)?;

@@ -30,6 +30,8 @@ const PACE: Duration = Duration::from_millis(20);
 const SIZE: usize = 300;
 /// Delivery timeout of a producer. It outlasts every fault.
 const DELIVERY: Duration = Duration::from_secs(300);
+/// A client that takes longer to stop hangs. A producer first waits for its deliveries.
+const STOP_TIMEOUT: Duration = DELIVERY.saturating_add(Duration::from_secs(60));
 /// Timeout of a request to a member, after which it is repeated.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -86,14 +88,21 @@ impl Workers {
     /// Stops the threads and waits for them.
     ///
     /// # Errors
-    /// A thread panicked.
+    /// A thread panicked or hangs.
     pub fn finish(mut self) -> anyhow::Result<()> {
         self.stop.store(true, Ordering::Relaxed);
-        for thread in std::mem::take(&mut self.threads) {
-            thread.join().map_err(|_| anyhow::anyhow!("a client panicked"))?;
-        }
-        Ok(())
+        self.threads.drain(..).try_for_each(join)
     }
+}
+
+/// Waits for the thread of a client that was told to stop. Fails if it panicked or hangs.
+pub(crate) fn join<T>(thread: JoinHandle<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while !thread.is_finished() {
+        anyhow::ensure!(Instant::now() < deadline, "a client did not stop in {STOP_TIMEOUT:?}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    thread.join().map_err(|_| anyhow::anyhow!("a client panicked"))
 }
 
 impl Drop for Workers {
