@@ -45,14 +45,16 @@ pub(crate) struct ExitOnPanic(pub &'static str);
 impl Drop for ExitOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            tracing::error!(
-                "{} failed, so the connector exits: start it again, and report this bug",
-                self.0
-            );
-            // SAFETY: the call has no preconditions. `exit` would clean up OpenSSL while other threads use it.
-            unsafe { libc::_exit(4) }
+            exit_at_once(&format!("{} failed", self.0));
         }
     }
+}
+
+/// Ends the process with status 4 because of a bug. Nothing is committed or closed.
+pub(crate) fn exit_at_once(reason: &str) -> ! {
+    tracing::error!("{reason}, so the connector exits: start it again, and report this bug");
+    // SAFETY: the call has no preconditions. `exit` would clean up OpenSSL while other threads use it.
+    unsafe { libc::_exit(4) }
 }
 
 /// Runs a background task with an [`ExitOnPanic`].

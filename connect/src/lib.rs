@@ -22,3 +22,4 @@ pub mod produce;
 pub mod record;
 pub mod redrive;
 pub mod scheduler;
+mod watchdog;

@@ -9,6 +9,8 @@ mod broker;
 mod connector;
 mod console;
 pub mod file;
+#[cfg(target_os = "linux")]
+mod hangs;
 mod letters;
 mod move_in;
 mod on_kafka;

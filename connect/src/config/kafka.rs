@@ -32,7 +32,7 @@ pub enum Purpose {
 }
 
 /// Properties that carry the connector's promises. A file that sets another value is refused.
-const FIXED_PROPERTIES: [(&str, &str); 6] = [
+const FIXED_PROPERTIES: [(&str, &str); 7] = [
     // Where the committed offset is no longer in the log. `source.from` says where a new group begins.
     ("auto.offset.reset", "earliest"),
     ("isolation.level", "read_committed"),
@@ -40,6 +40,8 @@ const FIXED_PROPERTIES: [(&str, &str); 6] = [
     ("enable.auto.offset.store", "false"),
     ("enable.idempotence", "true"),
     ("acks", "all"),
+    // Statistics are the watchdog's heartbeat, and start the check for topics that were created again.
+    ("statistics.interval.ms", "1000"),
 ];
 
 /// Properties whose value must come from a file or a variable.
@@ -174,8 +176,7 @@ impl KafkaProperties {
                     .set("queued.min.messages", "1000")
                     .set("queued.max.messages.kbytes", "1024")
                     // Counts compressed bytes, and librdkafka decompresses all that it fetches.
-                    .set("fetch.message.max.bytes", "131072")
-                    .set("statistics.interval.ms", "1000");
+                    .set("fetch.message.max.bytes", "131072");
                 // The group protocol of KIP-848 assigns on the cluster, and refuses the property.
                 if self.get("group.protocol") != Some("consumer") {
                     config.set("partition.assignment.strategy", "cooperative-sticky");

@@ -43,6 +43,8 @@ fn a_literal_password_is_refused() {
 fn properties_that_guarantees_depend_on_cannot_be_changed() {
     let text = SMALLEST.replace("group.id", "isolation.level = \"read_uncommitted\"\ngroup.id");
     assert!(refusal(&text).contains("always read_committed"));
+    let text = SMALLEST.replace("group.id", "statistics.interval.ms = 0\ngroup.id");
+    assert!(refusal(&text).contains("always 1000"));
     let text = SMALLEST.replace("group.id", "enable.idempotence = true\ngroup.id");
     ConnectorConfig::parse(&text, Path::new("t")).unwrap();
 }

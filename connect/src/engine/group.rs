@@ -5,11 +5,11 @@
 
 use super::driver::Signal;
 use crate::librdkafka::{self, error_message};
+use crate::watchdog::Watchdog;
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol};
 use rdkafka::error::{KafkaError, KafkaResult};
-use rdkafka::statistics::Statistics;
 use rdkafka::types::{RDKafkaErrorCode, RDKafkaRespErr};
 use rdkafka::{Offset, TopicPartitionList, bindings};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,6 +28,7 @@ pub(super) struct Callbacks {
     signals: Sender<Signal>,
     /// The driver is gone: rebalances are answered here, so that the consumer can close.
     closing: AtomicBool,
+    pub watchdog: Watchdog,
 }
 
 /// What a rebalance asks for. Partitions stay as they are until the driver answers it.
@@ -73,6 +74,7 @@ impl Callbacks {
         Self {
             signals,
             closing: AtomicBool::new(false),
+            watchdog: Watchdog::start("the Kafka consumer"),
         }
     }
 
@@ -99,8 +101,15 @@ impl ClientContext for Callbacks {
         });
     }
 
-    fn stats(&self, statistics: Statistics) {
-        self.signal(Signal::Statistics(Box::new(statistics)));
+    fn stats_raw(&self, json: &[u8]) {
+        self.watchdog.heartbeat();
+        // librdkafka does not escape its strings, such as `client.id`. The driver needs the signal even without figures.
+        let statistics = serde_json::from_slice(json).unwrap_or_else(|_| {
+            let reason = "the client's statistics are unreadable, so the lag may be unknown".into();
+            self.signal(Signal::Trouble { code: None, reason });
+            Box::default()
+        });
+        self.signal(Signal::Statistics(statistics));
     }
 }
 

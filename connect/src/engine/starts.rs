@@ -30,6 +30,8 @@ impl Starts {
             for number in 0..partitions_if_unread(consumer, topic)? {
                 open.add_partition_offset(topic, number, wanted)?;
             }
+            // The consumer is not polled meanwhile, and many topics take long.
+            consumer.context().watchdog.heartbeat();
         }
         // A time after the last record is answered by "end", which a second question turns into an offset.
         for _ in 0..2 {

@@ -5,6 +5,7 @@ use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use crate::librdkafka::{self, error_message, is_refused_sign_in};
+use crate::watchdog::Watchdog;
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rdkafka::Message;
@@ -190,7 +191,10 @@ fn connect(kafka: &KafkaProperties, batching: Batching) -> Result<Arc<Client>, K
             config.set("compression.level", "12").set("batch.num.messages", "1");
         }
     }
-    let client: Client = config.create_with_context(Callbacks::default())?;
+    let client: Client = config.create_with_context(Callbacks {
+        trouble: Mutex::default(),
+        watchdog: Watchdog::start("the Kafka producer"),
+    })?;
     Ok(kafka.share(client, |client| client.client().native_ptr()))
 }
 
@@ -205,10 +209,11 @@ fn headers(record: &OutgoingRecord) -> OwnedHeaders {
 }
 
 /// Receives librdkafka's callbacks, on the producer's own thread.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Callbacks {
     /// What the client reported last of its connections. It explains why records time out or are purged.
     trouble: Mutex<Option<(RDKafkaErrorCode, String)>>,
+    watchdog: Watchdog,
 }
 
 impl ClientContext for Callbacks {
@@ -224,6 +229,10 @@ impl ClientContext for Callbacks {
         {
             *self.trouble.lock() = Some((code, reason.to_owned()));
         }
+    }
+
+    fn stats_raw(&self, _: &[u8]) {
+        self.watchdog.heartbeat();
     }
 }
 

@@ -104,8 +104,12 @@ impl Connector {
         line.map_or(0.0, |value| value.parse().expect("a number"))
     }
 
+    pub fn pid(&self) -> u32 {
+        self.child.as_ref().expect("running").id()
+    }
+
     pub fn peak_memory_kib(&self) -> u64 {
-        peak_memory_kib(self.child.as_ref().expect("running").id())
+        peak_memory_kib(self.pid())
     }
 
     /// Waits until `/state` meets the condition.
@@ -118,9 +122,8 @@ impl Connector {
     }
 
     pub fn signal(&self, signal: i32) {
-        let child = self.child.as_ref().expect("running");
         // SAFETY: a signal to a child that has not been waited for.
-        unsafe { libc::kill(child.id() as i32, signal) };
+        unsafe { libc::kill(self.pid() as i32, signal) };
     }
 
     /// Sends SIGTERM and returns the exit status.

@@ -33,6 +33,11 @@ struct Reader {
 
 impl Reader {
     fn start(name: &'static str, partitions: i32) -> Self {
+        Self::start_with(name, partitions, "")
+    }
+
+    /// `properties` are further lines of `[kafka]`.
+    fn start_with(name: &'static str, partitions: i32, properties: &str) -> Self {
         let broker = Broker::start();
         let topic = broker.topic(name, partitions);
         let new_keys = Arc::new(Mutex::new(HashSet::new()));
@@ -44,7 +49,7 @@ impl Reader {
             Reply::Status(202)
         });
         let file = file(&topic, &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
-        let file = format!("topic.metadata.refresh.interval.ms = 5000\n{file}");
+        let file = format!("topic.metadata.refresh.interval.ms = 5000\n{properties}\n{file}");
         let connector = Connector::start(&broker, name, &file);
         until_some("a commit names the topic", || {
             broker.commits(name, &topic, 1).elements()[0]
@@ -89,6 +94,14 @@ impl Reader {
 fn old_and_new_partitions_of_a_recreated_topic_are_read_from_their_start() {
     let reader = Reader::start("grown", 1);
     reader.recreate_unseen(3);
+    reader.expect_all_new_records();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_recreated_topic_is_noticed_even_if_the_statistics_are_unreadable() {
+    let reader = Reader::start_with("quoted", 1, r#"client.id = 'the "first" one'"#);
+    reader.recreate_unseen(1);
     reader.expect_all_new_records();
 }
 
