@@ -11,6 +11,7 @@ pub(crate) use topics::OffsetKind;
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use crate::librdkafka::{Owned, text};
+use crate::watchdog::Watchdog;
 use parking_lot::Mutex;
 use rdkafka::bindings::*;
 use rdkafka::client::ClientContext;
@@ -28,7 +29,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection to the cluster that only asks. Its methods block.
 pub(crate) struct ClusterInspector {
-    client: Arc<ThreadedProducer<LastError>>,
+    client: Arc<ThreadedProducer<Callbacks>>,
 }
 
 /// The id that a topic gets when it is created (KIP-516).
@@ -81,7 +82,11 @@ impl ClusterInspector {
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
         let client: ThreadedProducer<_> = kafka
             .client(Purpose::Inspect)
-            .create_with_context(LastError::default())?;
+            .set("statistics.interval.ms", "1000")
+            .create_with_context(Callbacks {
+                last_error: Mutex::default(),
+                watchdog: Some(Watchdog::start("the Kafka admin client")),
+            })?;
         let client = kafka.share(client, |client| client.client().native_ptr());
         Ok(Self { client })
     }
@@ -94,7 +99,7 @@ impl ClusterInspector {
             let Err(e) = client.client().fetch_metadata(None, Duration::from_secs(1)) else {
                 return Ok(Self { client });
             };
-            let trouble = client.context().0.lock().clone();
+            let trouble = client.context().last_error.lock().clone();
             match trouble {
                 Some((code, reason)) if crate::librdkafka::is_refused_sign_in(code, &reason) => {
                     return Err(EngineError::Denied(reason));
@@ -255,11 +260,16 @@ unsafe fn access(
     }
 }
 
-/// Keeps what the client reported last of its connections.
+/// Receives librdkafka's callbacks.
 #[derive(Debug, Default)]
-struct LastError(Mutex<Option<(RDKafkaErrorCode, String)>>);
+struct Callbacks {
+    /// What the client reported last of its connections.
+    last_error: Mutex<Option<(RDKafkaErrorCode, String)>>,
+    /// Only a client that is always polled can have one.
+    watchdog: Option<Watchdog>,
+}
 
-impl ClientContext for LastError {
+impl ClientContext for Callbacks {
     // What matters of it is part of the findings.
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!("kafka client: {facility}: {message}");
@@ -269,12 +279,18 @@ impl ClientContext for LastError {
         let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
         // "All brokers are down" follows each reason, and hides it.
         if code != RDKafkaErrorCode::AllBrokersDown {
-            *self.0.lock() = Some((code, reason.to_owned()));
+            *self.last_error.lock() = Some((code, reason.to_owned()));
+        }
+    }
+
+    fn stats_raw(&self, _: &[u8]) {
+        if let Some(watchdog) = &self.watchdog {
+            watchdog.heartbeat();
         }
     }
 }
 
-impl ProducerContext for LastError {
+impl ProducerContext for Callbacks {
     type DeliveryOpaque = ();
 
     fn delivery(&self, _: &DeliveryResult<'_>, (): ()) {}

@@ -1,7 +1,7 @@
 //! The cluster's groups, with their members and positions.
 
 use super::request::{AdminRequest, check_code, check_option, list};
-use super::{ClusterInspector, LastError, QUERY_TIMEOUT};
+use super::{Callbacks, ClusterInspector, QUERY_TIMEOUT};
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use crate::librdkafka::{Owned, nullable_slice, text};
@@ -73,9 +73,9 @@ impl ClusterInspector {
 }
 
 /// Reads the members and positions of groups. It remembers their coordinators, so replace it after an error.
-pub(crate) struct GroupInspector(Arc<BaseConsumer<LastError>>);
+pub(crate) struct GroupInspector(Arc<BaseConsumer<Callbacks>>);
 
-impl ConsumerContext for LastError {}
+impl ConsumerContext for Callbacks {}
 
 impl GroupInspector {
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
@@ -84,7 +84,7 @@ impl GroupInspector {
             .client(Purpose::Inspect)
             .set("group.id", "tessaridb-connect")
             .set("enable.auto.commit", "false")
-            .create_with_context(LastError::default())?;
+            .create_with_context(Callbacks::default())?;
         Ok(Self(kafka.share(consumer, |consumer| consumer.client().native_ptr())))
     }
 

@@ -9,24 +9,25 @@ use std::time::Duration;
 /// Longer than the connector waits for a client that hangs.
 const SILENCE: Duration = Duration::from_secs(130);
 
-/// Stops the main thread of each librdkafka client, as a deadlock would, until the process exits.
-fn block_clients(connector: &Connector) {
-    for task in std::fs::read_dir(format!("/proc/{}/task", connector.pid())).unwrap() {
-        let task = task.unwrap();
-        if !std::fs::read_to_string(task.path().join("comm")).is_ok_and(|name| name == "rdk:main\n") {
-            continue;
-        }
-        let id: libc::pid_t = task.file_name().to_str().unwrap().parse().unwrap();
-        let (sender, stopped) = mpsc::channel();
-        // SAFETY: the calls use no memory, and concern a thread of our own child.
-        std::thread::spawn(move || unsafe {
-            let requests = [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT];
-            let _ = sender.send(requests.map(|request| libc::ptrace(request, id, 0usize, 0usize)));
-            // A process has ended only when the tracer has collected the status of its threads.
-            while libc::waitpid(id, null_mut(), libc::__WALL) == id {}
-        });
-        assert_eq!(stopped.recv(), Ok([0, 0]), "ptrace is not permitted");
-    }
+/// Stops the main thread of one librdkafka client, as a deadlock would, until the process exits. `index` counts the
+/// clients in the order of their creation.
+fn block_client(connector: &Connector, index: usize) {
+    let task = std::fs::read_dir(format!("/proc/{}/task", connector.pid()))
+        .unwrap()
+        .flatten()
+        .filter(|task| std::fs::read_to_string(task.path().join("comm")).is_ok_and(|name| name == "rdk:main\n"))
+        .nth(index)
+        .expect("the client");
+    let id: libc::pid_t = task.file_name().to_str().unwrap().parse().unwrap();
+    let (sender, stopped) = mpsc::channel();
+    // SAFETY: the calls use no memory, and concern a thread of our own child.
+    std::thread::spawn(move || unsafe {
+        let requests = [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT];
+        let _ = sender.send(requests.map(|request| libc::ptrace(request, id, 0usize, 0usize)));
+        // A process has ended only when the tracer has collected the status of its threads.
+        while libc::waitpid(id, null_mut(), libc::__WALL) == id {}
+    });
+    assert_eq!(stopped.recv(), Ok([0, 0]), "ptrace is not permitted");
 }
 
 #[test]
@@ -36,10 +37,15 @@ fn a_client_that_hangs_ends_the_connector() {
     let topic = broker.topic("orders", 1);
     let consume = format!("[source]\ntopics = [\"{topic}\"]\n[deliver]\nurl = \"{}\"", run.url);
     let produce = format!("[produce]\nlisten = \"127.0.0.1:0\"\ntopics = [\"{topic}\"]");
-    let connectors = [("consumer", consume), ("producer", produce)].map(|(client, file)| {
-        let connector = Connector::start(&broker, client, &file);
+    let cases = [
+        ("consumer", &consume, 0),
+        ("admin client", &consume, 1),
+        ("producer", &produce, 0),
+    ];
+    let connectors = cases.map(|(client, file, index)| {
+        let connector = Connector::start(&broker, client, file);
         connector.wait("it has started", |state| state["assigned"] == true);
-        block_clients(&connector);
+        block_client(&connector, index);
         (client, connector)
     });
 
