@@ -83,6 +83,7 @@ struct Environment {
     source: Arc<Source>,
     retry: Retry,
     observer: Arc<Observer>,
+    uses_consumer_protocol: bool,
     /// Reaches the driver from any thread.
     signals: mpsc::Sender<Signal>,
 }
@@ -117,6 +118,7 @@ impl RunningEngine {
             source: Arc::new(source.clone()),
             retry: retry.clone(),
             observer,
+            uses_consumer_protocol: kafka.uses_consumer_protocol(),
             signals: sender.clone(),
         };
         let consumer = kafka.share(group, |group| group.client().native_ptr());

@@ -104,6 +104,11 @@ impl KafkaProperties {
         }
     }
 
+    /// Whether the group uses the protocol of KIP-848, instead of the classic one.
+    pub(crate) fn uses_consumer_protocol(&self) -> bool {
+        self.get("group.protocol") == Some("consumer")
+    }
+
     /// Reads the secrets among the properties.
     pub(super) fn resolve(&mut self) -> Result<(), ConfigError> {
         let mut passed_on = self.given.clone();
@@ -178,7 +183,7 @@ impl KafkaProperties {
                     // Counts compressed bytes, and librdkafka decompresses all that it fetches.
                     .set("fetch.message.max.bytes", "131072");
                 // The group protocol of KIP-848 assigns on the cluster, and refuses the property.
-                if self.get("group.protocol") != Some("consumer") {
+                if !self.uses_consumer_protocol() {
                     config.set("partition.assignment.strategy", "cooperative-sticky");
                 }
                 &PRODUCER_ONLY

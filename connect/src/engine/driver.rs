@@ -153,7 +153,10 @@ impl Driver {
                 check_fatal(code, &reason)?;
                 self.observer.cluster_trouble(&reason);
             }
-            Signal::Statistics(statistics) => self.monitor.poll(partitions.take_statistics(&statistics)),
+            Signal::Statistics(statistics) => {
+                self.membership.take_statistics(&statistics, partitions);
+                self.monitor.poll(partitions.take_statistics(&statistics));
+            }
             Signal::EndOffset(assignment, end) => {
                 if let Some(partition) = partitions.get_mut(assignment) {
                     partition.end = Some(end);

@@ -8,7 +8,7 @@ use super::starts::Starts;
 use super::{EngineError, Environment};
 use crate::scheduler::Assignment;
 use rdkafka::consumer::Consumer;
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::{Offset, Statistics, TopicPartitionList};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ pub(super) struct Membership {
     environment: Environment,
     consumer: Arc<ConnectorConsumer>,
     subscribed: bool,
-    /// The group has answered which partitions are this process's, maybe none.
+    /// The group has answered which partitions are this process's, maybe none. Losing all partitions resets it.
     assigned: bool,
     stopping: bool,
     /// Rebalances that are not answered.
@@ -95,6 +95,18 @@ impl Membership {
 
     pub fn enqueue(&mut self, rebalance: Rebalance) {
         self.rebalances.push_back(rebalance);
+    }
+
+    /// With KIP-848, librdkafka does not report an empty assignment. So a member without partitions counts as assigned
+    /// while it is connected to the coordinator.
+    pub fn take_statistics(&mut self, statistics: &Statistics, partitions: &Partitions) {
+        let is_idle = self.subscribed && self.is_settled() && partitions.is_empty();
+        if self.environment.uses_consumer_protocol
+            && is_idle
+            && let Some(group) = &statistics.cgrp
+        {
+            self.assigned = group.state == "up";
+        }
     }
 
     /// Joins the group, or takes the next step of the oldest rebalance that is not answered.
@@ -173,6 +185,9 @@ impl Membership {
             self.warn_of_repeats("work on the lost partitions was interrupted");
         }
         pipeline.forget(&assignments);
+        if pipeline.partitions.is_empty() {
+            self.assigned = false;
+        }
         self.drain(assignments, Some(lost), pipeline);
     }
 

@@ -383,3 +383,38 @@ fn sighup_does_not_end_a_connector() {
     run.accepted(10);
     assert!(connector.terminate().success());
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_connector_whose_session_has_expired_is_not_ready() {
+    let (broker, run) = (Broker::own(), Run::start());
+    let (topic, dead) = (broker.topic("orders", 1), broker.topic("dead", 1));
+    let connector = Connector::start(&broker, "billing", &file(&topic, &run.url, &dead));
+    connector.wait("it has joined", |state| state["assigned"] == true);
+    broker.freeze();
+    until_some("it is not ready", || {
+        connector.ready().filter(|(status, _)| *status == 503)
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_connector_that_joins_or_rejoins_without_partitions_is_ready() {
+    let (broker, run) = (Broker::own(), Run::start());
+    let (topic, dead) = (broker.topic("orders", 1), broker.topic("dead", 1));
+    let has_the_partition = |state: &serde_json::Value| state["partitions"][0].is_object();
+    let stands_by = |state: &serde_json::Value| !has_the_partition(state) && state["assigned"] == true;
+    // With KIP-848, the broker's session timeout of 45 seconds applies.
+    for (group, protocol, session) in [("classic", "", 6), ("consumer", "group.protocol = 'consumer'", 45)] {
+        let file = format!("{protocol}\n{}", file(&topic, &run.url, &dead));
+        let first = Connector::start(&broker, group, &file);
+        first.wait("it has the partition", has_the_partition);
+        let second = Connector::start(&broker, group, &file);
+        second.wait("it stands by", stands_by);
+        first.signal(libc::SIGSTOP);
+        std::thread::sleep(Duration::from_secs(session));
+        second.wait("it has taken over", has_the_partition);
+        first.signal(libc::SIGCONT);
+        first.wait("it stands by", stands_by);
+    }
+}
