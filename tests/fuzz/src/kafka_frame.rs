@@ -53,6 +53,9 @@ fn judge(frame: &[u8]) {
         head.extend_from_slice(&body);
         let again = decode_frame(head.into())
             .unwrap_or_else(|error| panic!("{:?} v{version}, as written: {error}: {request:?}", api.key));
-        assert_eq!(again.request, request, "{:?} v{version}", api.key);
+        // A field that is NaN differs from itself, but prints the same.
+        if again.request != request {
+            assert_eq!(format!("{:?}", again.request), format!("{request:?}"), "v{version}");
+        }
     }
 }
