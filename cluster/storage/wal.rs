@@ -33,6 +33,7 @@ mod memory_log;
 mod queue;
 mod read;
 mod recover;
+mod reservation;
 mod schedule;
 mod segment;
 #[cfg(test)]
@@ -43,6 +44,7 @@ mod writer;
 pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
 pub use recover::{reset_anchor, salvage_extents};
+pub use reservation::SpaceReservation;
 pub use schedule::{Turn, WriteScheduler};
 pub use segment::Space;
 
@@ -348,6 +350,11 @@ impl Wal {
     /// The free space of the disk.
     pub fn space(&self) -> Space {
         self.shared.segments.space()
+    }
+
+    /// An empty reservation of disk space.
+    pub fn reserve_space(&self) -> SpaceReservation {
+        SpaceReservation::new(self.shared.segments.reserved.clone())
     }
 
     /// Whether the disk hangs, or takes very long for each write.

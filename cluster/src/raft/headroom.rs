@@ -9,14 +9,15 @@
 //!   Deletion   --------------------------------------------------|
 //! ```
 //!
-//! The free space alone is no safe limit. A command takes most of its space later, in a checkpoint, and the reports of
-//! other members lag. The budget bounds what is admitted meanwhile.
+//! A command takes most of its space later, in a checkpoint. An estimate of that space is reserved when the command is
+//! applied, and no longer counts as free. The free space is still no safe limit: a small command may cause a large
+//! write, and the reports of other members lag. The budget bounds what is admitted meanwhile.
 //!
 //! A deletion needs no free space, because the write-ahead log allocates its segments ahead.
 
 use parking_lot::Mutex;
 use std::time::Duration;
-use storage::machine::{SpaceNeed, SpaceUse};
+use storage::machine::{Payload, SpaceNeed, SpaceUse};
 use tokio::time::Instant;
 
 /// The headroom is this many budgets. Up to two are spent between checkpoints, and a byte takes three on the disk: one
@@ -25,6 +26,16 @@ const BUDGETS: u64 = 32;
 
 /// The shortest time in which the budget is refilled. It is far longer than the lag of a member's report.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
+
+/// The bytes to reserve for saving a command in a checkpoint. A byte takes two in the metadata store. Records do not go
+/// there.
+pub(super) fn checkpoint_space(command: &Payload) -> u64 {
+    if command.has_records() {
+        0
+    } else {
+        2 * command.size() as u64
+    }
+}
 
 /// Admits commands while a disk is full. All ranges of a node share it.
 pub(super) struct Headroom {

@@ -299,7 +299,8 @@ impl RangeHost {
         let (pace, wal) = (inner.fetch_pace.clone(), inner.log.wal.clone());
         let fetcher = Fetcher::new(id, inner.peers.clone(), inner.down.clone(), pace, wal, state.clone());
         let position = checkpoint.unwrap_or_default();
-        let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher);
+        let space = inner.log.wal.reserve_space();
+        let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher, space);
         let network = Network {
             range: id,
             peers: inner.peers.clone(),

@@ -1,6 +1,7 @@
 //! openraft's state machine on top of a range's [`Machine`].
 
 use super::checkpoint::{ReplicaState, Unsaved};
+use super::headroom::checkpoint_space;
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use storage::ids::NodeId;
 use storage::machine::{CheckpointJob, EntryPosition, LogIndex, Machine, Payload};
 use storage::planted;
-use storage::wal::GroupLog;
+use storage::wal::{GroupLog, SpaceReservation};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// `Machine::applied` is called at least once per this many entries.
@@ -85,6 +86,8 @@ pub(super) struct StateMachine {
     position: SnapshotMeta,
     state: Arc<ReplicaState>,
     fetcher: Fetcher,
+    /// The disk space for the next checkpoint.
+    space: SpaceReservation,
     /// Set when the machine panicked. It can't be used any more.
     broken: bool,
 }
@@ -97,6 +100,7 @@ impl StateMachine {
         group: GroupLog,
         state: Arc<ReplicaState>,
         fetcher: Fetcher,
+        space: SpaceReservation,
     ) -> Self {
         let mut this = Self {
             machine: Mutex::new(machine),
@@ -104,6 +108,7 @@ impl StateMachine {
             position: SnapshotMeta::default(),
             state,
             fetcher,
+            space,
             broken: false,
         };
         this.set_position(position);
@@ -248,6 +253,7 @@ impl RaftStateMachine<Types> for StateMachine {
             let (mut entry, responder) = item?;
             if let EntryPayload::Normal(command) = &mut entry.payload {
                 bytes += command.size() as u64;
+                self.space.grow(checkpoint_space(command));
                 if !commit_is_synced && self.machine.get_mut().deletes(command) {
                     // Applied in any case: the log may be waiting for the space that the command frees.
                     let _ = timeout(DISK_WAIT, self.sync_committed()).await;
@@ -279,6 +285,7 @@ impl RaftStateMachine<Types> for StateMachine {
         }
         Checkpointer {
             job: Mutex::new(Some(job)),
+            _space: self.space.take(),
             position: self.position.clone(),
             state: self.state.clone(),
         }
@@ -301,6 +308,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.note_split();
         self.take_digest();
         state.unsaved.send_replace(Unsaved::Nothing);
+        drop(self.space.take());
         tracing::info!(applied = ?meta.last_log_id, bytes = size, "a snapshot from another member was installed");
         self.catch_panic(|machine| machine.applied())
     }
@@ -340,6 +348,7 @@ async fn write(state: &ReplicaState, what: &str, job: io::Result<CheckpointJob>)
 /// One checkpoint: a job of the machine that runs while further entries are applied.
 pub(super) struct Checkpointer {
     job: Mutex<Option<io::Result<CheckpointJob>>>,
+    _space: SpaceReservation,
     position: SnapshotMeta,
     state: Arc<ReplicaState>,
 }

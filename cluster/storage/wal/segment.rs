@@ -26,7 +26,7 @@ const FILL_STEP: usize = 1 << 20;
 /// Free space for the log, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Free space available to this process.
+    /// Free space available to this process, less all [reservations](super::SpaceReservation).
     pub free: u64,
     /// Size of the disk.
     pub size: u64,
@@ -81,6 +81,8 @@ pub(super) struct Segments {
     full: AtomicBool,
     /// Free bytes at the last check.
     free: AtomicU64,
+    /// The bytes of all reservations.
+    pub reserved: Arc<AtomicU64>,
     /// Size of the disk at the last check.
     size: AtomicU64,
     last_check: Mutex<Instant>,
@@ -119,6 +121,7 @@ impl Segments {
             preparer: Mutex::new(None),
             full: AtomicBool::new(false),
             free: AtomicU64::new(u64::MAX),
+            reserved: Arc::default(),
             size: AtomicU64::new(u64::MAX),
             last_check: Mutex::new(Instant::now()),
             filled: Notify::new(),
@@ -269,12 +272,15 @@ impl Segments {
 
     fn refresh_free_space(&self) {
         *self.last_check.lock() = Instant::now();
+        // Read first, so that a write that ends meanwhile is counted at least once.
+        let reserved = self.reserved.load(Ordering::Relaxed);
         // The other folders may not exist yet.
         let others = self.config.other_dirs.iter();
         let others = others.filter_map(|dir| self.files.volume_space(dir).ok());
         let fullest = |own| others.fold(own, |a, b| std::cmp::min_by_key(a, b, |space| space.free));
         match self.files.volume_space(&self.dir).map(fullest) {
             Ok(VolumeSpace { free, size }) => {
+                let free = free.saturating_sub(reserved);
                 self.size.store(size, Ordering::Relaxed);
                 self.free.store(free, Ordering::Release);
                 self.set_full(free < self.config.headroom, format_args!("not {} MiB", free >> 20));

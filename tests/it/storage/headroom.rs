@@ -100,6 +100,25 @@ fn offset_commits_leave_the_space_to_drop_a_topic() {
 
 #[test]
 #[ignore = "needs user namespaces"]
+fn offsets_that_wait_for_a_checkpoint_count_as_used_space() {
+    // No checkpoint is due before the disk is full.
+    let arguments = ["--checkpoint-seconds=3600", "--checkpoint-bytes=1073741824"];
+    let node = Process::start_by(&on_a_disk(440), &arguments);
+    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders");
+    let mut wire = Wire::connect(node.kafka);
+    create(&mut wire, "t", PARTITIONS, &[]);
+    until("offsets are stored", || commit(&mut wire, "billing", 0) == 0);
+    let taken = (0..120)
+        .take_while(|n| commit(&mut wire, &format!("flood-{n}"), 4096) == 0)
+        .count();
+    // Each byte takes three, so 100 MiB would leave less than half of the headroom.
+    assert!((20..100).contains(&taken), "{taken} MiB of offsets were taken");
+    until("the reservation is released", || free(&node) > 160 * MIB);
+    until("consumers commit", || commit(&mut wire, "billing", 0) == 0);
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
 fn deletions_need_no_free_byte() {
     let node = single_node();
     let mut wire = prepare(&node);
@@ -146,6 +165,12 @@ fn a_leader_with_space_does_not_use_up_the_headroom_of_its_followers() {
         for member in full {
             fill(member, 200 * MIB);
             until("it leads nothing", || member.metric("tessaridb_ranges_led") == 0);
+        }
+        if full.len() == 2 {
+            // The followers must store what the leader admits before their reports reach it.
+            until("the leader refuses records", || {
+                produce_one(&mut wire, TOPIC, large(1)).0 != 0
+            });
         }
         until("the group has a coordinator", || commit(&mut wire, "billing", 0) == 0);
         flood(&mut wire);

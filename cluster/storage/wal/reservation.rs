@@ -1,0 +1,35 @@
+//! Disk space that is promised to later writes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Bytes that do not count as [free](super::Space::free) until this is dropped. Nothing is allocated on the disk.
+#[derive(Debug)]
+pub struct SpaceReservation {
+    bytes: u64,
+    /// The sum of all reservations on the disk.
+    total: Arc<AtomicU64>,
+}
+
+impl SpaceReservation {
+    pub(super) fn new(total: Arc<AtomicU64>) -> Self {
+        Self { bytes: 0, total }
+    }
+
+    /// Reserves further bytes, even if the disk does not have them.
+    pub fn grow(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        self.total.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Moves all bytes into a new reservation.
+    pub fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::new(self.total.clone()))
+    }
+}
+
+impl Drop for SpaceReservation {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
