@@ -27,6 +27,10 @@ const BUDGETS: u64 = 32;
 /// The shortest time in which the budget is refilled. It is far longer than the lag of a member's report.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
 
+/// A range takes a checkpoint once it has reserved this many bytes. Commands that overwrite each other reserve far more
+/// than they need, which must not keep the disk full.
+pub(super) const RESERVATION_LIMIT: u64 = 16 << 20;
+
 /// The bytes to reserve for saving a command in a checkpoint. A byte takes two in the metadata store. Records do not go
 /// there.
 pub(super) fn checkpoint_space(command: &Payload) -> u64 {

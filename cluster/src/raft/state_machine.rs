@@ -1,7 +1,7 @@
 //! openraft's state machine on top of a range's [`Machine`].
 
 use super::checkpoint::{ReplicaState, Unsaved};
-use super::headroom::checkpoint_space;
+use super::headroom::{RESERVATION_LIMIT, checkpoint_space};
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
 use bytes::Bytes;
@@ -197,7 +197,7 @@ impl StateMachine {
         if let Some(applied) = self.position.last_log_id {
             self.group.applied(applied.index + 1);
             self.note_split();
-            let is_due = self.machine.get_mut().needs_checkpoint();
+            let is_due = self.machine.get_mut().needs_checkpoint() || self.space.bytes() >= RESERVATION_LIMIT;
             self.state.applied(applied.index + 1, bytes, is_due);
         }
         for (responder, answer) in answers.drain(..) {

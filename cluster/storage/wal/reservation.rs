@@ -16,6 +16,11 @@ impl SpaceReservation {
         Self { bytes: 0, total }
     }
 
+    /// The size of this reservation.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Reserves further bytes, even if the disk does not have them.
     pub fn grow(&mut self, bytes: u64) {
         self.bytes += bytes;

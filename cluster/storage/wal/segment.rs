@@ -28,6 +28,8 @@ const FILL_STEP: usize = 1 << 20;
 pub struct Space {
     /// Free space available to this process, less all [reservations](super::SpaceReservation).
     pub free: u64,
+    /// Free space as the file system reports it.
+    pub unallocated: u64,
     /// Size of the disk.
     pub size: u64,
     /// If less is free, the disk counts as full.
@@ -81,6 +83,8 @@ pub(super) struct Segments {
     full: AtomicBool,
     /// Free bytes at the last check.
     free: AtomicU64,
+    /// The same, without subtracting reservations.
+    unallocated: AtomicU64,
     /// The bytes of all reservations.
     pub reserved: Arc<AtomicU64>,
     /// Size of the disk at the last check.
@@ -121,6 +125,7 @@ impl Segments {
             preparer: Mutex::new(None),
             full: AtomicBool::new(false),
             free: AtomicU64::new(u64::MAX),
+            unallocated: AtomicU64::new(u64::MAX),
             reserved: Arc::default(),
             size: AtomicU64::new(u64::MAX),
             last_check: Mutex::new(Instant::now()),
@@ -264,6 +269,7 @@ impl Segments {
         }
         Space {
             free: self.free.load(Ordering::Acquire),
+            unallocated: self.unallocated.load(Ordering::Relaxed),
             size: self.size.load(Ordering::Relaxed),
             headroom: self.config.headroom,
             full: self.full.load(Ordering::Acquire),
@@ -280,10 +286,18 @@ impl Segments {
         let fullest = |own| others.fold(own, |a, b| std::cmp::min_by_key(a, b, |space| space.free));
         match self.files.volume_space(&self.dir).map(fullest) {
             Ok(VolumeSpace { free, size }) => {
+                self.unallocated.store(free, Ordering::Relaxed);
                 let free = free.saturating_sub(reserved);
                 self.size.store(size, Ordering::Relaxed);
                 self.free.store(free, Ordering::Release);
-                self.set_full(free < self.config.headroom, format_args!("not {} MiB", free >> 20));
+                self.set_full(
+                    free < self.config.headroom,
+                    format_args!(
+                        "not {} MiB ({} MiB are reserved for checkpoints)",
+                        free >> 20,
+                        reserved >> 20
+                    ),
+                );
             }
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }

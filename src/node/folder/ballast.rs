@@ -28,7 +28,7 @@ pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
     // The deletions that had enough space.
     let mut served = 0;
     loop {
-        let free = wal.space().free;
+        let free = wal.space().unallocated;
         if free >= AMPLE_BYTES {
             served = logs.deletions();
             if ballast.is_none() {

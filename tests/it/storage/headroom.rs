@@ -98,16 +98,31 @@ fn offset_commits_leave_the_space_to_drop_a_topic() {
     until("space is freed", || free(&node) > before + 10 * MIB);
 }
 
-#[test]
-#[ignore = "needs user namespaces"]
-fn offsets_that_wait_for_a_checkpoint_count_as_used_space() {
-    // No checkpoint is due before the disk is full.
-    let arguments = ["--checkpoint-seconds=3600", "--checkpoint-bytes=1073741824"];
-    let node = Process::start_by(&on_a_disk(440), &arguments);
+/// A node whose settings cause no checkpoint during a test.
+fn node_with_rare_checkpoints(disk: &str) -> (Process, Wire) {
+    let node = Process::start_by(disk, &["--checkpoint-seconds=3600", "--checkpoint-bytes=1073741824"]);
     node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders");
     let mut wire = Wire::connect(node.kafka);
     create(&mut wire, "t", PARTITIONS, &[]);
     until("offsets are stored", || commit(&mut wire, "billing", 0) == 0);
+    (node, wire)
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn overwritten_offsets_do_not_keep_space_reserved() {
+    let (node, mut wire) = node_with_rare_checkpoints(&on_a_disk(750));
+    for _ in 0..120 {
+        assert_eq!(commit(&mut wire, "billing", 4096), 0);
+    }
+    // The log may keep the 120 MiB. A reservation for them would take another 240.
+    until("the reservations are released", || free(&node) > 450 * MIB);
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn offsets_that_wait_for_a_checkpoint_count_as_used_space() {
+    let (node, mut wire) = node_with_rare_checkpoints(&on_a_disk(440));
     let taken = (0..120)
         .take_while(|n| commit(&mut wire, &format!("flood-{n}"), 4096) == 0)
         .count();
