@@ -23,8 +23,11 @@ impl SpaceReservation {
 
     /// Reserves further bytes, even if the disk does not have them.
     pub fn grow(&mut self, bytes: u64) {
-        self.bytes += bytes;
-        self.total.fetch_add(bytes, Ordering::Relaxed);
+        // Most commands reserve nothing, and all ranges share the total.
+        if bytes > 0 {
+            self.bytes += bytes;
+            self.total.fetch_add(bytes, Ordering::Relaxed);
+        }
     }
 
     /// Moves all bytes into a new reservation.

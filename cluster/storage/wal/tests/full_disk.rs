@@ -84,3 +84,28 @@ fn no_space_is_seen_before_the_disk_is_full() {
     // Work admitted before still fits.
     append(&group, vec![entry(1, next, 5000)]).unwrap();
 }
+
+#[test]
+fn reserved_space_is_not_free_until_it_is_released() {
+    let files = MemoryFs::new(8);
+    let config = WalConfig {
+        headroom: 1 << 20,
+        ..small()
+    };
+    files.set_capacity(8 << 20);
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), config).unwrap();
+    let group = wal.group(RangeId(1));
+    let mut reservation = wal.reserve_space();
+    reservation.grow(8 << 20);
+    // Free space is measured when a segment is begun.
+    for n in 0..10 {
+        append(&group, vec![entry(1, n, 20_000)]).unwrap();
+    }
+    assert!(!wal.admits_records());
+    assert_eq!(wal.space().free, 0);
+    assert!(wal.space().unallocated > 4 << 20);
+    drop(reservation);
+    while !wal.admits_records() {
+        std::thread::yield_now();
+    }
+}
