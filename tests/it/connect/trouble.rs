@@ -405,14 +405,13 @@ fn a_connector_that_joins_or_rejoins_without_partitions_is_ready() {
     let has_the_partition = |state: &serde_json::Value| state["partitions"][0].is_object();
     let stands_by = |state: &serde_json::Value| !has_the_partition(state) && state["assigned"] == true;
     // With KIP-848, the broker's session timeout of 45 seconds applies.
-    for (group, protocol, session) in [("classic", "", 6), ("consumer", "group.protocol = 'consumer'", 45)] {
+    for (group, protocol) in [("classic", ""), ("consumer", "group.protocol = 'consumer'")] {
         let file = format!("{protocol}\n{}", file(&topic, &run.url, &dead));
         let first = Connector::start(&broker, group, &file);
         first.wait("it has the partition", has_the_partition);
         let second = Connector::start(&broker, group, &file);
         second.wait("it stands by", stands_by);
         first.signal(libc::SIGSTOP);
-        std::thread::sleep(Duration::from_secs(session));
         second.wait("it has taken over", has_the_partition);
         first.signal(libc::SIGCONT);
         first.wait("it stands by", stands_by);
