@@ -95,10 +95,26 @@ fn judge(sent: &[u8]) -> Result<i64, RecordBatchError> {
     }
     // The decoder of another client. It adds sequence and index without an overflow check.
     if header.base_sequence.checked_add(header.record_count).is_some() {
-        let decoded = RecordBatchDecoder::decode(&mut batch.clone()).expect("readable elsewhere");
+        let decoded =
+            RecordBatchDecoder::decode(&mut with_big_endian_versions(&batch, &header)).expect("readable elsewhere");
         assert_eq!(decoded.records.len(), header.record_count as usize);
     }
     Ok(validated.max_timestamp)
+}
+
+/// Like Kafka, the broker accepts little-endian versions in xerial's snappy header. The other decoder does not.
+fn with_big_endian_versions(batch: &Bytes, header: &BatchHeader) -> Bytes {
+    const MAGIC: &[u8] = b"\x82SNAPPY\0";
+    if header.compression() != Some(Compression::Snappy) || !batch[HEADER_LEN..].starts_with(MAGIC) {
+        return batch.clone();
+    }
+    let mut batch = batch.to_vec();
+    for version in batch[HEADER_LEN + MAGIC.len()..].chunks_mut(4).take(2) {
+        if version == 1u32.to_le_bytes() {
+            version.reverse();
+        }
+    }
+    seal(&batch, None).expect("sealed").into()
 }
 
 /// Number of readable records; `None` if any is not readable.
