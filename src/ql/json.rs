@@ -77,7 +77,7 @@ impl Document {
 
     /// Decodes a message; `None` if it is not JSON. Types that don't fit are ignored.
     pub fn decode(json: &[u8], types: Option<&[u8]>) -> Option<Value> {
-        let mut value = from_json(serde_json::from_slice(json).ok()?);
+        let mut value = from_json(json_tree::parse(json).ok()?);
         if let Some(kinds) = types.and_then(|types| serde_json::from_slice::<Kinds>(types).ok()) {
             for (kind, places) in &kinds {
                 for place in places {
@@ -317,6 +317,13 @@ mod tests {
         assert_eq!(back, Some(Value::Object(source)));
         let none = ByteFields::new(b"[");
         assert_eq!((none.value("a", "00"), none.name(&name)), (None, None));
+    }
+
+    #[test]
+    fn json_within_a_string_is_never_parsed() {
+        let source = object("{ '$serde_json::private::RawValue': '[1]' }");
+        let document = Document::encode(&source, &[], 1000).unwrap();
+        assert_eq!(Document::decode(&document.json, None), Some(Value::Object(source)));
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(super) struct ReadAnswer {
 impl ReadAnswer {
     /// `None` if this is no answer to a script.
     pub(super) fn from_json(answer: &str) -> Option<Self> {
-        let answer: Json = serde_json::from_str(answer).ok()?;
+        let answer = json_tree::parse(answer).ok()?;
         let (mut text, mut next) = (String::new(), None);
         for result in answer.get("results")?.as_array()? {
             if let Some(value) = result.get("value") {

@@ -62,7 +62,7 @@ struct NodeResponse {
 impl NodeResponse {
     /// The text in a field, if this is a JSON object with it.
     fn field(&self, name: &str) -> Option<String> {
-        let object: serde_json::Value = serde_json::from_str(&self.text).ok()?;
+        let object = json_tree::parse(&self.text).ok()?;
         Some(object.get(name)?.as_str()?.to_owned())
     }
 }

@@ -22,6 +22,7 @@ pub(crate) const VARIABLE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal
 pub fn decode(bytes: &[u8]) -> Result<Box<RawValue>, String> {
     #[derive(Deserialize)]
     struct Envelope<'a> {
+        #[serde(with = "json_tree")]
         schema: Value,
         #[serde(borrow)]
         payload: &'a RawValue,
@@ -110,7 +111,7 @@ impl Conversion {
             Self::Decimal(_) if text.parse::<f64>().is_ok() => to_raw_value(text),
             Self::Decimal(scale) => to_raw_value(&decimal(&json::string(value).ok()?, *scale)?),
             Self::VariableDecimal => {
-                let parts: Value = serde_json::from_str(text).ok()?;
+                let parts = json_tree::parse(text).ok()?;
                 to_raw_value(&decimal(parts["value"].as_str()?, parts["scale"].as_i64()?)?)
             }
             Self::Each(item) if text.starts_with('[') => {

@@ -1,5 +1,9 @@
 //! What the typed JSON of all schema types has in common: special numbers, bytes, times, and a limit on its size.
 
+mod lossy;
+
+pub use lossy::parse_lossy;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::SignedDuration;

@@ -35,7 +35,7 @@ impl JsonSchema {
         let names: Vec<&str> = references.iter().map(|(name, _)| *name).collect();
         let parse = |name: &str, text: &str| -> Result<Value, String> {
             let text = json::without_bom(text.as_bytes());
-            let mut schema = serde_json::from_slice(text).map_err(|e| format!("{name} is not valid JSON: {e}"))?;
+            let mut schema = json_tree::parse(text).map_err(|e| format!("{name} is not valid JSON: {e}"))?;
             bind_references(&mut schema, &names);
             // Another `$schema` would have to be fetched.
             if matches!(Draft::Draft7.detect(&schema), Draft::Unknown) {
@@ -79,20 +79,18 @@ impl JsonSchema {
         if self.conversion.is_some() {
             return Ok(convert(self.conversion.as_ref(), &value));
         }
-        // Some valid JSON has no tree to check, such as 1e999 or half of a surrogate pair.
-        if validate
-            && let Some(validator) = &self.validator
-            && let Ok(tree) = serde_json::from_str::<Value>(value.get())
-            && !validator.is_valid(&tree)
-        {
-            check(validator, &nulls::without_unset(validator, tree))?;
+        if validate && let Some(validator) = &self.validator {
+            let tree = json::parse_lossy(&value).map_err(|e| format!("not valid JSON: {e}"))?;
+            if !validator.is_valid(&tree) {
+                check(validator, &nulls::without_unset(validator, tree))?;
+            }
         }
         Ok(value)
     }
 
     /// Checks a value to publish. Other readers may be strict, so `null` does not count as absent.
     pub(crate) fn validate(&self, value: &RawValue) -> Result<(), String> {
-        let value = serde_json::from_str(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
+        let value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
         self.validator
             .as_ref()
             .map_or(Ok(()), |validator| check(validator, &value))
@@ -119,7 +117,7 @@ fn check(validator: &Validator, value: &Value) -> Result<(), String> {
     validator.validate(value).map_err(|e| describe(&e))
 }
 
-/// The text does not show the record's data, because it ends in logs.
+/// The text does not show the record's values, because it ends in logs.
 fn describe(error: &ValidationError<'_>) -> String {
     match error.instance_path().as_str() {
         "" => error.masked().to_string(),

@@ -1,7 +1,7 @@
 //! Whose fault a failed delivery is. Everything else follows from that: see `docs/connect/connect.md`.
 
 use reqwest::StatusCode;
-use serde::{Deserialize, Deserializer};
+use serde::Deserializer;
 use serde_json::Value;
 use std::time::{Duration, SystemTime};
 
@@ -116,7 +116,7 @@ impl Verdict {
 
 /// Reads `run` or `error` of an answer. Any JSON will do: these fields are only shown to people.
 pub(super) fn any_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(match Value::deserialize(deserializer)? {
+    Ok(match json_tree::deserialize(deserializer)? {
         Value::Null => None,
         Value::String(text) => Some(text),
         other => Some(other.to_string()),

@@ -209,6 +209,6 @@ fn error_text(status: StatusCode, body: &[u8]) -> String {
 }
 
 fn json_field(body: &[u8], name: &str) -> Option<String> {
-    let json: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let json = json_tree::parse(body).ok()?;
     json[name].as_str().map(str::to_owned)
 }

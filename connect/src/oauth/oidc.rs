@@ -8,7 +8,6 @@ use jiff::{SignedDuration, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, Url};
-use serde_json::Value;
 use std::path::Path;
 use tessaridb_registry::http_client;
 
@@ -69,7 +68,7 @@ impl OidcProvider {
 
 /// The token of an answer, and when it expires: by `expires_in` or by the claim `exp` of a JWT, whichever is earlier.
 fn parse(answer: &[u8], requested: Timestamp) -> Option<(String, Timestamp)> {
-    let answer: Value = serde_json::from_slice(answer).ok()?;
+    let answer = json_tree::parse(answer).ok()?;
     let token = answer["access_token"].as_str()?;
     let announced = || {
         requested
@@ -77,7 +76,7 @@ fn parse(answer: &[u8], requested: Timestamp) -> Option<(String, Timestamp)> {
             .ok()
     };
     let claimed = || {
-        let claims: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
+        let claims = json_tree::parse(URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
         Timestamp::from_second(claims["exp"].as_f64()? as i64).ok()
     };
     Some((token.to_owned(), announced().into_iter().chain(claimed()).min()?))

@@ -173,7 +173,27 @@ fn types_are_checked_beside_keywords_that_cannot_be() {
 #[test]
 fn valid_json_that_cannot_be_checked_arrives() {
     assert!(accepts(&compile("JSON", r##"{"$ref": "#/gone"}"##), json!(1)));
-    compile("JSON", "{}").decode(&payload(br#"[1e999, "\ud83d"]"#)).unwrap();
+}
+
+#[test]
+fn a_huge_number_or_an_unpaired_surrogate_does_not_turn_validation_off() {
+    let schema = json!({"required": ["id"], "properties": {"odd": {"minimum": 0, "maxLength": 1}}});
+    let schema = compile("JSON", &schema.to_string());
+    for odd in ["1e999", r#""\ud83d""#] {
+        let valid = format!(r#"{{"id": 1, "odd": {odd}}}"#);
+        assert_eq!(schema.decode(&payload(valid.as_bytes())).unwrap().json.get(), valid);
+        let without_id = format!(r#"{{"odd": {odd}}}"#);
+        schema.decode(&payload(without_id.as_bytes())).unwrap_err();
+    }
+    schema.decode(&payload(br#"{"id": 1, "odd": -1e999}"#)).unwrap_err();
+}
+
+#[test]
+fn json_within_a_string_does_not_satisfy_a_schema() {
+    let schema = compile("JSON", r#"{"required": ["id"]}"#);
+    let record = to_raw_value(&json!({"$serde_json::private::RawValue": r#"{"id": 1}"#})).unwrap();
+    schema.decode(&payload(record.get().as_bytes())).unwrap_err();
+    schema.encode(&record, None).unwrap_err();
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //! rest is a complete frame or only the part after the schema id.
 
 use std::sync::LazyLock;
-use tessaridb_registry::Part;
-use tessaridb_registry::{Frame, Schema, SchemaId, SchemaSource};
+use tessaridb_registry::json::parse_lossy;
+use tessaridb_registry::{Frame, Part, Schema, SchemaId, SchemaSource};
 
 macro_rules! data {
     ($name:literal) => {
@@ -87,9 +87,9 @@ fn frame_of(payload: &[u8]) -> Frame<'_> {
     }
 }
 
-/// Decoded data is JSON that others can parse.
+/// Decoded data is JSON that others can parse. A producer's JSON is passed on unchanged, even a number like `1e999`.
 fn decode(schema: &Schema, frame: &Frame<'_>) {
     if let Ok(decoded) = schema.decode(frame) {
-        serde_json::from_str::<serde_json::Value>(decoded.json.get()).expect("readable by others");
+        parse_lossy(&decoded.json).expect("readable by others");
     }
 }

@@ -82,7 +82,7 @@ impl AvroSchema {
 
 fn json(text: &str) -> Result<Value, String> {
     // A registry may answer a primitive type without its quotes.
-    match serde_json::from_slice(without_bom(text.as_bytes())) {
+    match json_tree::parse(without_bom(text.as_bytes())) {
         Err(_) if primitive(text.trim()).is_some() => Ok(text.trim().into()),
         parsed => parsed.map_err(|e| format!("not valid JSON: {e}")),
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 /// Appends the message that decodes to `value`.
 pub(super) fn encode(descriptor: &MessageDescriptor, value: &RawValue, out: &mut Vec<u8>) -> Result<(), String> {
-    let mut value = serde_json::from_str(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
+    let mut value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
     make_canonical(descriptor, &mut value)?;
     let message = DynamicMessage::deserialize(descriptor.clone(), value).map_err(|e| e.to_string())?;
     message.encode(out).map_err(|e| e.to_string())
