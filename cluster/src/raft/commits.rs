@@ -53,7 +53,7 @@ impl Range {
                     return false;
                 }
             }
-            learn_commit(self.raft().clone(), to_raft(committed)).await;
+            learn_commit(self.raft().clone(), to_raft(committed), None).await;
             std::future::pending().await
         };
         // `learn_commit` also waits until later entries are on the disk, so it may end after the entry is applied.

@@ -295,7 +295,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let (marker, size) = (encode_marker(meta), snapshot.len());
         let state = self.state.clone();
         let mut durable = state.durable.lock().await;
-        let fetch = self.fetcher.of(meta, durable.is_none());
+        let fetch = self.fetcher.of(meta, self.group.state().vote, durable.is_none());
         if state.stop.is_cancelled() {
             return Err(io::Error::other("the range is stopping"));
         }

@@ -94,19 +94,24 @@ pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Ty
 /// leader to report the commit to the only member that has them. A follower's readers also learn of commits before
 /// Raft does.
 ///
-/// Message: a heartbeat of the leader that this node follows.
+/// `sender` is the vote of a leader in whose term the entry was already committed, such as the snapshot's sender.
 ///
-/// Assumption: that leader could have sent the heartbeat. So it must be the leader that wrote the entry: a later one
-/// may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8).
+/// Message: a heartbeat of `sender` or of the leader that this node follows, whichever is later.
 ///
-/// Test: `a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit`.
-pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
+/// Assumption: that leader could have sent the heartbeat. So it must be `sender`, or the leader that wrote the entry.
+/// Another one may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8), or after
+/// `unsafe-recover`.
+///
+/// Tests: `a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit`,
+/// `a_snapshot_is_installed_although_only_a_former_leader_has_its_records`.
+pub(super) async fn learn_commit(raft: Raft, committed: LogId, sender: Option<Vote>) {
     let now = raft.metrics().borrow_watched().clone();
-    let leader = now.vote.leader_id;
-    let follows = now.vote.committed && leader.voted_for != now.id && leader.term == committed.leader_id.term;
-    if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
+    let vote = sender.filter(|sender| *sender > now.vote).unwrap_or(now.vote);
+    let has_entry = sender == Some(vote) || vote.leader_id.term == committed.leader_id.term;
+    let could_send = vote.committed && vote.leader_id.voted_for != now.id && has_entry;
+    if could_send && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
         // Fails if the range is stopping.
-        let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
+        let _ = raft.append_entries(commit_notice(vote, Some(committed))).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::super::checkpoint::ReplicaState;
 use super::super::down::DownMembers;
-use super::super::{LogId, SnapshotMeta};
+use super::super::{LogId, SnapshotMeta, Vote, vote};
 use super::{FetchPace, MAX_MESSAGE, convert};
 use crate::peer::proto::FetchRequest;
 use crate::peer::proto::raft_client::RaftClient;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::BulkFetcher;
 use storage::threads;
-use storage::wal::Wal;
+use storage::wal::{self, Wal};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
@@ -36,6 +36,8 @@ pub(in crate::raft) struct Fetcher {
     runtime: Handle,
     /// The last entry of the snapshot.
     committed: Option<LogId>,
+    /// The vote of the snapshot's sender, or of a later leader.
+    leader: Option<Vote>,
     /// Whether the records are for a move, and are fetched at its pace.
     is_move: bool,
     /// The first one gets the next request.
@@ -63,6 +65,7 @@ impl Fetcher {
             state,
             runtime: Handle::current(),
             committed: None,
+            leader: None,
             is_move: false,
             members: VecDeque::new(),
             failures: 0,
@@ -73,11 +76,14 @@ impl Fetcher {
     ///
     /// Only the first snapshot of a learner is a move. Later ones bring what was written meanwhile: at the pace of a
     /// move, a copy of a busy range would never catch up.
-    pub fn of(&self, snapshot: &SnapshotMeta, is_first: bool) -> Box<dyn BulkFetcher> {
+    pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
         let me = self.peers.as_ref().map(Peers::node);
         fetcher.is_move = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
         fetcher.committed = snapshot.last_log_id;
+        // Raft saves the sender's vote before it installs the snapshot.
+        let saved = saved_vote.filter(|saved| saved.committed);
+        fetcher.leader = saved.map(|saved| vote(saved.term, saved.node, true));
         fetcher.add(snapshot.last_membership.nodes().map(|(node, _)| *node));
         Box::new(fetcher)
     }
@@ -100,6 +106,7 @@ impl Fetcher {
             range: self.range.0,
             chunk,
             committed: convert::log_id_to(self.committed),
+            leader: self.leader.as_ref().map(convert::vote_to),
         };
         // A member that is down gets a request only after all others have failed: it may have the only copy.
         let has_alternative = self.failures + 1 < self.members.len();

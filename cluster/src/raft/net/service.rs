@@ -214,14 +214,16 @@ impl RaftRpc for Service {
             range,
             chunk,
             committed,
+            leader,
         } = request.into_inner();
         let missing = || Status::not_found(format!("this node has no data of range {range}"));
         // After a split, the records may be in another range.
         let bulk = self.host.bulk(RangeId(range)).or_else(|| self.host.any_bulk());
         let bulk = bulk.ok_or_else(missing)?;
         if let (Some(committed), Ok(raft)) = (convert::log_id_from(committed), replica(&self.host, range)) {
+            let leader = convert::vote_from(leader).ok();
             // Not awaited: the chunk may be here already, and the caller tries again if not.
-            tasks::spawn("learn-commit", learn_commit(raft, committed));
+            tasks::spawn("learn-commit", learn_commit(raft, committed, leader));
         }
         let _turn = self.turns.acquire().await.map_err(stopped)?;
         let read = storage::threads::blocking(move || bulk.read(&chunk));

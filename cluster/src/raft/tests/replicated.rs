@@ -156,6 +156,26 @@ async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_is_installed_although_only_a_former_leader_has_its_records() {
+    let mut cluster = with_third_behind_the_log().await;
+    cluster.write(1, 10).await;
+    let (former, _) = cluster.led().await;
+    let sender = 3 - former;
+    let applied = |id| cluster.history(id).seen.lock().len();
+    until("both know the commit", || applied(sender) == applied(former)).await;
+    // It forgets that the last entry is committed, and never hears from the next leader.
+    cluster.kill(former).await;
+    cluster.history(former).saved.lock().serves = true;
+    cluster.history(3).saved.lock().fetches = true;
+    cluster.start(3, Start::Restart).await;
+    until("member 3 fetches", || cluster.history(3).saved.lock().installed > 0).await;
+    cluster.kill(sender).await;
+    cluster.start(former, Start::Restart).await;
+    cluster.write(1, 10).await;
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_records_of_a_snapshot_are_not_requested_from_a_member_that_is_down() {
     let mut cluster = with_third_behind_the_log().await;
     cluster.history(2).saved.lock().serves = true;
