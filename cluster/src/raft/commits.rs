@@ -1,9 +1,10 @@
-//! Commit positions, by which a follower's readers learn how far their copy must be.
+//! Commit positions that members exchange outside Raft: for reads from followers, and for the records of snapshots.
 
-use super::synthetic::learn_commit;
+use super::synthetic::{learn_commit, skip_to_term};
 use super::{Range, Types, from_raft, to_raft};
 use openraft::RaftState;
 use openraft::async_runtime::watch::WatchReceiver;
+use std::io;
 use std::sync::atomic::Ordering::Acquire;
 use storage::machine::LogIndex;
 use storage::wal::LogId;
@@ -53,7 +54,7 @@ impl Range {
                     return false;
                 }
             }
-            learn_commit(self.raft().clone(), to_raft(committed), None).await;
+            learn_commit(self.raft().clone(), to_raft(committed)).await;
             std::future::pending().await
         };
         // `learn_commit` also waits until later entries are on the disk, so it may end after the entry is applied.
@@ -62,5 +63,28 @@ impl Range {
             is_applied = self.wait_applied(LogIndex(committed.index)) => is_applied,
             is_running = learn => is_running,
         }
+    }
+
+    /// Applies the log up to an entry that was committed in `term` or earlier, even if the range has no leader. Does
+    /// nothing if this copy lacks the entry.
+    ///
+    /// A member that installs a snapshot does not vote until it has fetched the records. If the snapshot's sender is
+    /// lost, no leader may be left to report the commit to the only member that has them.
+    ///
+    /// # Errors
+    /// The range has stopped, or an entry can't be read or applied.
+    pub(super) async fn apply_without_leader(&self, committed: LogId, term: u64) -> io::Result<()> {
+        let now = self.raft().metrics().borrow_watched().clone();
+        let lacks_entry = now.last_log_index < Some(committed.index) || self.is_installing();
+        if lacks_entry || self.has_applied(LogIndex(committed.index)) {
+            return Ok(());
+        }
+        if now.vote.leader_id.term < term {
+            skip_to_term(self.raft(), term).await.map_err(io::Error::other)?;
+        }
+        self.raft()
+            .with_state_machine(move |machine| Box::pin(machine.apply_ahead(committed, term)))
+            .await
+            .map_err(io::Error::other)?
     }
 }

@@ -494,6 +494,6 @@ async fn wait(
         Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
         Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown("leadership was lost")),
         Ok(Err(_)) => Err(ProposeError::Unknown("unexpected response from Raft")),
-        Err(_) => Err(ProposeError::Unknown("this node stopped writing")),
+        Err(_) => Err(ProposeError::Unknown("this node stopped writing or leading")),
     }
 }

@@ -5,22 +5,23 @@ use super::headroom::{RESERVATION_LIMIT, checkpoint_space};
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder, Snapshot};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::ids::NodeId;
 use storage::machine::{CheckpointJob, EntryPosition, LogIndex, Machine, Payload};
 use storage::planted;
-use storage::wal::{GroupLog, SpaceReservation};
+use storage::wal::{self, GroupLog, SpaceReservation};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// `Machine::applied` is called at least once per this many entries.
@@ -78,12 +79,22 @@ pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
     voters as u32 / 2 + 1
 }
 
+/// Who has reported that entries are committed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Requester {
+    Raft,
+    /// See [`StateMachine::apply_ahead`].
+    Peer,
+}
+
 /// A range's machine, and the position in the log up to which it has applied entries.
 pub(super) struct StateMachine {
     /// Accessed through `&mut` only, so the lock is never taken.
     machine: Mutex<Box<dyn Machine>>,
     group: GroupLog,
     position: SnapshotMeta,
+    /// The last entry that Raft has asked to apply. It is before `position` only after [`Self::apply_ahead`].
+    raft_applied: Option<LogId>,
     state: Arc<ReplicaState>,
     fetcher: Fetcher,
     /// The disk space for the next checkpoint.
@@ -106,6 +117,7 @@ impl StateMachine {
             machine: Mutex::new(machine),
             group,
             position: SnapshotMeta::default(),
+            raft_applied: position.last_log_id,
             state,
             fetcher,
             space,
@@ -148,6 +160,68 @@ impl StateMachine {
             Ok(())
         })
         .await
+    }
+
+    fn next_index(&self) -> u64 {
+        self.position.last_log_id.map_or(0, |last| last.index + 1)
+    }
+
+    /// Applies the log up to an entry that was committed in `term` or earlier, before Raft knows of that commit.
+    ///
+    /// Does nothing unless the log has the entry, and this node has reached `term`. A deposed leader of an earlier term
+    /// could still replace the entry (Raft paper, figure 8).
+    pub async fn apply_ahead(&mut self, committed: wal::LogId, term: u64) -> io::Result<()> {
+        let has_term = self.group.state().vote.is_some_and(|vote| vote.term >= term);
+        let has_entry = self.group.term(committed.index) == Some(committed.term);
+        if !has_term || !has_entry || committed.index < self.next_index() || self.state.stop.is_cancelled() {
+            return Ok(());
+        }
+        self.group.save_committed(Some(committed));
+        let mut log = store::LogStore::new(self.group.clone());
+        let entries = log.entries_stream(self.next_index()..=committed.index).await;
+        let entries = pin!(entries.map_ok(|entry| (entry, None)));
+        let applied = self.apply_entries(entries, Requester::Peer).await;
+        applied.inspect_err(|error| self.state.fail(&format!("range {}: {error}", self.group.id())))
+    }
+
+    async fn apply_entries<S>(&mut self, mut entries: S, requester: Requester) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin,
+    {
+        let (mut answers, mut run, mut bytes) = (Vec::new(), 0, 0);
+        let (mut deadline, mut commit_is_synced) = (None, false);
+        while let Some(item) = entries.next().await {
+            let (mut entry, responder) = item?;
+            if requester == Requester::Raft {
+                self.raft_applied = Some(entry.log_id);
+            }
+            if entry.log_id.index < self.next_index() {
+                // It was applied ahead of Raft. If its proposer still waits, the outcome is reported as unknown.
+                continue;
+            }
+            if let EntryPayload::Normal(command) = &mut entry.payload {
+                bytes += command.size() as u64;
+                self.space.grow(checkpoint_space(command));
+                if !commit_is_synced && self.machine.get_mut().deletes(command) {
+                    // Applied in any case: the log may be waiting for the space that the command frees.
+                    let _ = timeout(DISK_WAIT, self.sync_committed()).await;
+                    commit_is_synced = true;
+                }
+                if self.group.has_large_parts(command) {
+                    let deadline = *deadline.get_or_insert_with(|| Instant::now() + DISK_WAIT);
+                    let stored = timeout_at(deadline, self.group.locate(entry.log_id.index, command)).await;
+                    command.stored = stored.ok().flatten();
+                }
+            }
+            let answer = self.apply_entry(entry)?;
+            answers.extend(responder.map(|responder| (responder, answer)));
+            run += 1;
+            if run >= MAX_RUN_ENTRIES {
+                self.finish(bytes, &mut answers)?;
+                (run, bytes) = (0, 0);
+            }
+        }
+        self.finish(bytes, &mut answers)
     }
 
     /// Applies an entry and returns the proposer's answer.
@@ -194,12 +268,11 @@ impl StateMachine {
     /// write.
     fn finish(&mut self, bytes: u64, answers: &mut Vec<(ApplyResponder<Types>, Bytes)>) -> io::Result<()> {
         self.catch_panic(|machine| machine.applied())?;
-        if let Some(applied) = self.position.last_log_id {
-            self.group.applied(applied.index + 1);
-            self.note_split();
-            let is_due = self.machine.get_mut().needs_checkpoint() || self.space.bytes() >= RESERVATION_LIMIT;
-            self.state.applied(applied.index + 1, bytes, is_due);
-        }
+        let next = self.raft_applied.map_or(0, |applied| applied.index + 1);
+        self.group.applied(next);
+        self.note_split();
+        let is_due = self.machine.get_mut().needs_checkpoint() || self.space.bytes() >= RESERVATION_LIMIT;
+        self.state.applied(next, bytes, is_due);
         for (responder, answer) in answers.drain(..) {
             responder.send(answer);
         }
@@ -243,37 +316,11 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok((self.position.last_log_id, self.position.last_membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let (mut answers, mut run, mut bytes) = (Vec::new(), 0, 0);
-        let (mut deadline, mut commit_is_synced) = (None, false);
-        while let Some(item) = entries.next().await {
-            let (mut entry, responder) = item?;
-            if let EntryPayload::Normal(command) = &mut entry.payload {
-                bytes += command.size() as u64;
-                self.space.grow(checkpoint_space(command));
-                if !commit_is_synced && self.machine.get_mut().deletes(command) {
-                    // Applied in any case: the log may be waiting for the space that the command frees.
-                    let _ = timeout(DISK_WAIT, self.sync_committed()).await;
-                    commit_is_synced = true;
-                }
-                if self.group.has_large_parts(command) {
-                    let deadline = *deadline.get_or_insert_with(|| Instant::now() + DISK_WAIT);
-                    let stored = timeout_at(deadline, self.group.locate(entry.log_id.index, command)).await;
-                    command.stored = stored.ok().flatten();
-                }
-            }
-            let answer = self.apply_entry(entry)?;
-            answers.extend(responder.map(|responder| (responder, answer)));
-            run += 1;
-            if run >= MAX_RUN_ENTRIES {
-                self.finish(bytes, &mut answers)?;
-                (run, bytes) = (0, 0);
-            }
-        }
-        self.finish(bytes, &mut answers)
+        self.apply_entries(entries, Requester::Raft).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
@@ -287,6 +334,7 @@ impl RaftStateMachine<Types> for StateMachine {
             job: Mutex::new(Some(job)),
             _space: self.space.take(),
             position: self.position.clone(),
+            raft_applied: self.raft_applied,
             state: self.state.clone(),
         }
     }
@@ -305,6 +353,7 @@ impl RaftStateMachine<Types> for StateMachine {
         state.is_installing.store(false, Ordering::Relaxed);
         *durable = Some(meta.clone());
         self.set_position(meta.clone());
+        self.raft_applied = meta.last_log_id;
         self.note_split();
         self.take_digest();
         state.unsaved.send_replace(Unsaved::Nothing);
@@ -350,6 +399,7 @@ pub(super) struct Checkpointer {
     job: Mutex<Option<io::Result<CheckpointJob>>>,
     _space: SpaceReservation,
     position: SnapshotMeta,
+    raft_applied: Option<LogId>,
     state: Arc<ReplicaState>,
 }
 
@@ -367,8 +417,11 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
             write(&self.state, "a checkpoint", job).await?;
             *durable = Some(self.position.clone());
         }
+        // Raft must not learn of a checkpoint beyond its commit index: it would purge entries that it has yet to apply.
+        let mut meta = durable.clone().unwrap_or_default();
+        meta.last_log_id = meta.last_log_id.min(self.raft_applied);
         Ok(Snapshot {
-            meta: durable.clone().unwrap_or_default(),
+            meta,
             snapshot: Bytes::new(),
         })
     }

@@ -89,29 +89,22 @@ pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Ty
     Ok(raft.handle_transfer_leader(transfer).await?.is_ok())
 }
 
-/// Lets a follower apply its log up to an entry that another member knows to be committed. A member that installs a
-/// snapshot does not vote until it has fetched the records. If the snapshot's sender has ended, there may thus be no
-/// leader to report the commit to the only member that has them. A follower's readers also learn of commits before
-/// Raft does.
+/// Lets a follower apply its log up to an entry that its leader knows to be committed. A follower's readers learn of
+/// commits before Raft does.
 ///
-/// `sender` is the vote of a leader in whose term the entry was already committed, such as the snapshot's sender.
+/// Message: a heartbeat of the leader that this node follows.
 ///
-/// Message: a heartbeat of `sender` or of the leader that this node follows, whichever is later.
+/// Assumption: that leader could have sent the heartbeat. So it must be the leader that wrote the entry: a later one
+/// may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8).
 ///
-/// Assumption: that leader could have sent the heartbeat. So it must be `sender`, or the leader that wrote the entry.
-/// Another one may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8), or after
-/// `unsafe-recover`.
-///
-/// Tests: `a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit`,
-/// `a_snapshot_is_installed_although_only_a_former_leader_has_its_records`.
-pub(super) async fn learn_commit(raft: Raft, committed: LogId, sender: Option<Vote>) {
+/// Test: `a_follower_applies_a_commit_that_raft_has_not_reported`.
+pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
     let now = raft.metrics().borrow_watched().clone();
-    let vote = sender.filter(|sender| *sender > now.vote).unwrap_or(now.vote);
-    let has_entry = sender == Some(vote) || vote.leader_id.term == committed.leader_id.term;
-    let could_send = vote.committed && vote.leader_id.voted_for != now.id && has_entry;
-    if could_send && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
+    let leader = now.vote.leader_id;
+    let follows = now.vote.committed && leader.voted_for != now.id && leader.term == committed.leader_id.term;
+    if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
         // Fails if the range is stopping.
-        let _ = raft.append_entries(commit_notice(vote, Some(committed))).await;
+        let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
     }
 }
 
@@ -120,6 +113,9 @@ pub(super) async fn learn_commit(raft: Raft, committed: LogId, sender: Option<Vo
 ///
 /// Entries may still have been in flight when the leader switched to a snapshot. openraft 0.10.0-alpha.37 takes the end
 /// of an installed snapshot for the end of the log. It would not apply the entries behind it until more are written.
+///
+/// The heartbeat also protects entries that were applied ahead of Raft. On a conflict it truncates the log at the
+/// snapshot's index, whereas an installation would truncate it at Raft's commit index.
 ///
 /// Message: a heartbeat of the snapshot's sender.
 ///

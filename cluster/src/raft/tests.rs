@@ -1,6 +1,7 @@
 //! Ranges with one voter on files that crash.
 
 pub(crate) mod cluster;
+mod commits;
 mod journal;
 mod log_store;
 mod replicated;

@@ -83,11 +83,14 @@ impl GroupLog {
         self.shared.wake.notify_one();
     }
 
-    /// Saves the last committed entry. Written only with the next state, so a restart may bring back an earlier one.
+    /// Saves the last committed entry, unless a later one is saved. Written only with the next state, so a restart may
+    /// bring back an earlier one.
     pub fn save_committed(&self, committed: Option<LogId>) {
         let mut log = self.log.lock();
-        log.has_new_commit |= log.state.committed != committed;
-        log.state.committed = committed;
+        if log.state.committed.map(|known| known.index) < committed.map(|new| new.index) {
+            log.has_new_commit = true;
+            log.state.committed = committed;
+        }
     }
 
     /// Queues the state if the commit index has moved since the last call.

@@ -36,7 +36,7 @@ pub(in crate::raft) struct Fetcher {
     runtime: Handle,
     /// The last entry of the snapshot.
     committed: Option<LogId>,
-    /// The vote of the snapshot's sender, or of a later leader.
+    /// The vote of the snapshot's sender, or a later one.
     leader: Option<Vote>,
     /// Whether the records are for a move, and are fetched at its pace.
     is_move: bool,
@@ -82,8 +82,7 @@ impl Fetcher {
         fetcher.is_move = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
         fetcher.committed = snapshot.last_log_id;
         // Raft saves the sender's vote before it installs the snapshot.
-        let saved = saved_vote.filter(|saved| saved.committed);
-        fetcher.leader = saved.map(|saved| vote(saved.term, saved.node, true));
+        fetcher.leader = saved_vote.map(|saved| vote(saved.term, saved.node, saved.committed));
         fetcher.add(snapshot.last_membership.nodes().map(|(node, _)| *node));
         Box::new(fetcher)
     }

@@ -1,20 +1,21 @@
 //! The gRPC service through which peers reach this node's ranges.
 
 use super::super::host::RangeHost;
-use super::super::synthetic::{install_snapshot_from, learn_commit};
-use super::super::{Entry, Raft, Range, Types};
+use super::super::synthetic::install_snapshot_from;
+use super::super::{Entry, Raft, Range, Types, from_raft};
 use super::heartbeat_streams::MAX_HEARTBEATS;
 use super::{MAX_MESSAGE, convert};
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
 use crate::peer::{CallingNode, PeerServer, proto};
+use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use std::future::ready;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::RangeId;
-use storage::machine::Payload;
-use storage::tasks;
+use storage::machine::{BulkSource, Payload};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -25,6 +26,14 @@ struct Service {
     host: RangeHost,
     /// Limits the chunks read concurrently.
     turns: Semaphore,
+}
+
+impl Service {
+    async fn read_chunk(&self, bulk: Arc<dyn BulkSource>, chunk: Bytes) -> Result<Bytes, Status> {
+        let _turn = self.turns.acquire().await.map_err(stopped)?;
+        let read = storage::threads::blocking(move || bulk.read(&chunk));
+        read.await.map_err(stopped)?.map_err(stopped)
+    }
 }
 
 impl RangeHost {
@@ -220,15 +229,17 @@ impl RaftRpc for Service {
         // After a split, the records may be in another range.
         let bulk = self.host.bulk(RangeId(range)).or_else(|| self.host.any_bulk());
         let bulk = bulk.ok_or_else(missing)?;
-        if let (Some(committed), Ok(raft)) = (convert::log_id_from(committed), replica(&self.host, range)) {
-            let leader = convert::vote_from(leader).ok();
-            // Not awaited: the chunk may be here already, and the caller tries again if not.
-            tasks::spawn("learn-commit", learn_commit(raft, committed, leader));
+        let mut read = self.read_chunk(bulk.clone(), chunk.clone()).await;
+        if read.is_err()
+            && let (Some(committed), Ok(range)) = (convert::log_id_from(committed), running(&self.host, range))
+        {
+            // The records may be in entries that are not applied yet.
+            let term = convert::vote_from(leader)?.leader_id.term;
+            let applied = range.apply_without_leader(from_raft(committed), term).await;
+            applied.map_err(stopped)?;
+            read = self.read_chunk(bulk, chunk).await;
         }
-        let _turn = self.turns.acquire().await.map_err(stopped)?;
-        let read = storage::threads::blocking(move || bulk.read(&chunk));
-        let data = read.await.map_err(stopped)?.map_err(stopped)?;
-        Ok(Response::new(proto::FetchReply { data }))
+        Ok(Response::new(proto::FetchReply { data: read? }))
     }
 
     async fn transfer_leader(

@@ -3,6 +3,7 @@
 use super::MachineHistory;
 use super::cluster::{RANGE, RaftCluster, Way, config, numbers, until};
 use crate::peer::tests::Authority;
+use crate::raft::synthetic::skip_to_term;
 use crate::raft::{ChangeError, HostConfig, ProposeError, RangeHost, Start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -137,11 +138,11 @@ async fn a_new_copy_of_a_young_range_begins_from_a_snapshot() {
     assert!(cluster.history(2).saved.lock().installed > 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit() {
+/// The sender of a snapshot dies. The member with the records is in the sender's term plus `later_terms`.
+async fn lose_the_sender_of_a_snapshot(later_terms: u64) {
     let mut cluster = with_third_behind_the_log().await;
     cluster.write(1, 10).await;
-    let (sender, _) = cluster.led().await;
+    let (sender, term) = cluster.led().await;
     let other = 3 - sender;
     // It keeps the last entry, but forgets that the entry is committed.
     cluster.kill(other).await;
@@ -150,9 +151,24 @@ async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit()
     cluster.start(3, Start::Restart).await;
     until("member 3 fetches", || cluster.history(3).saved.lock().installed > 0).await;
     cluster.kill(sender).await;
+    cluster.around(other, Way::Cut);
     cluster.start(other, Start::Restart).await;
+    skip_to_term(cluster.range(other).raft(), term + later_terms)
+        .await
+        .unwrap();
+    cluster.around(other, Way::Open);
     cluster.write(1, 10).await;
     cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit() {
+    lose_the_sender_of_a_snapshot(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_is_installed_although_only_a_member_in_a_later_term_has_its_records() {
+    lose_the_sender_of_a_snapshot(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
