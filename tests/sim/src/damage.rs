@@ -142,14 +142,14 @@ impl Damage {
     }
 }
 
-/// Flips a bit of these bytes in the first file of large batches that has them.
-pub fn flip_in_extent(files: &MemoryFs, wanted: &[u8]) -> io::Result<()> {
+/// The first file of large batches that has these bytes, and their position in it.
+pub fn find_in_extents(files: &MemoryFs, wanted: &[u8]) -> io::Result<(PathBuf, u64)> {
     let dir = Path::new("/data/wal/extents");
     for entry in files.list(dir)? {
         let path = dir.join(entry.name);
         let content = fs::read(files, &path, u64::MAX)?;
         if let Some(at) = content.windows(wanted.len()).position(|bytes| bytes == wanted) {
-            return files.flip_bit(&path, at as u64 * 8);
+            return Ok((path, at as u64));
         }
     }
     Err(io::ErrorKind::NotFound.into())

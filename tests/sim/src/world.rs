@@ -320,10 +320,17 @@ impl World {
         }
     }
 
-    /// Damages the record with this value. The node restarts, because it has its newest batches in memory.
+    /// Whether the record with this value is in a file of large batches that the write-ahead log has released.
+    pub fn has_released(&self, node: usize, value: &str) -> bool {
+        damage::find_in_extents(&self.machines[node].files, value.as_bytes()).is_ok()
+    }
+
+    /// Damages the released record with this value. The node restarts, because it has its newest batches in memory.
     pub fn damage_record(&mut self, node: usize, value: &str) {
         self.kill(node, false, false);
-        damage::flip_in_extent(&self.machines[node].files, value.as_bytes()).expect("an extent has the record");
+        let files = &self.machines[node].files;
+        let (path, at) = damage::find_in_extents(files, value.as_bytes()).expect("an extent has the record");
+        files.flip_bit(&path, at * 8).expect("the file was just read");
         self.start(node);
     }
 

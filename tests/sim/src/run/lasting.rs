@@ -94,9 +94,11 @@ async fn write_backlog(operator: Operator) -> u64 {
 
 /// Returns the member that has the backlog.
 fn begin(world: &mut World, fault: LastingFault, clients: &Clients) -> Result<usize, Violation> {
+    let damaged = sequence::value((DAMAGED_BATCH * BATCH_RECORDS) as i64);
     if fault == LastingFault::UnreadableBatch {
         // Without a checkpoint, the restart would need the damaged batch.
         pass(world, clients, 2 * clients.plan.checkpoint)?;
+        wait_for_release(world, clients, &damaged)?;
     }
     let owner = (0..clients.plan.nodes)
         .find(|number| leads_backlog(world, *number))
@@ -105,9 +107,7 @@ fn begin(world: &mut World, fault: LastingFault, clients: &Clients) -> Result<us
         .history
         .note(format_args!("{fault:?}, with the backlog on node {owner}"));
     match fault {
-        LastingFault::UnreadableBatch => {
-            world.damage_record(owner, &sequence::value((DAMAGED_BATCH * BATCH_RECORDS) as i64))
-        }
+        LastingFault::UnreadableBatch => world.damage_record(owner, &damaged),
         LastingFault::NoLeader => world.kill(owner, false, false),
         LastingFault::RefusedMember => world.bucket.state().refused_node = Some(owner),
         LastingFault::RefusedManifests => world.bucket.state().refuses_manifests = true,
@@ -116,6 +116,21 @@ fn begin(world: &mut World, fault: LastingFault, clients: &Clients) -> Result<us
     }
     world.bucket.state().is_away = false;
     Ok(owner)
+}
+
+/// Waits until the write-ahead log has released a record of the backlog. Entries of other ranges may keep its segment
+/// after the checkpoint, and a node does not start with a damaged segment.
+fn wait_for_release(world: &mut World, clients: &Clients, value: &str) -> Result<(), Violation> {
+    for _ in 0..HEALING / LOOK_MS {
+        if (0..clients.plan.nodes).any(|number| leads_backlog(world, number) && world.has_released(number, value)) {
+            return Ok(());
+        }
+        pass(world, clients, LOOK_MS)?;
+    }
+    Err(Violation {
+        invariant: LIVENESS,
+        what: "the write-ahead log does not release the backlog".into(),
+    })
 }
 
 fn leads_backlog(world: &World, number: usize) -> bool {
