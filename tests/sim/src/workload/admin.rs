@@ -64,12 +64,14 @@ pub async fn run(clients: Clients, object: Object) {
     let endpoints = &clients.endpoints;
     let mut client = Client::new(&clients, format!("admin{object:?}"));
     let (mut previous, mut value) = (None, None);
+    let mut shared_end = 0;
     if object == Object::ShareOffset {
         let batch = producer::batch(BatchBuilder::new(), 0, 0..SHARED_RECORDS as u64);
         let request = producer::request(&client, &clients.administered, 1, batch);
-        client
-            .complete(&Route::leader(&clients.administered, 1), &request)
-            .await;
+        let route = Route::leader(&clients.administered, 1);
+        let response = client.complete(&route, &request).await;
+        // The producer is not idempotent, so an attempt without a response may have stored the batch too.
+        shared_end = response.responses[0].partition_responses[0].base_offset + SHARED_RECORDS;
     }
     for fresh in (FIRST_VALUE..).take_while(|_| !clients.is_over()) {
         let next = match object {
@@ -85,7 +87,7 @@ pub async fn run(clients: Clients, object: Object) {
         if object == Object::ShareOffset && value.is_some() {
             // The request first declares the queue at the end of the partition, and then moves it.
             let history = &endpoints.history;
-            history.record(|i| i.ledger.attempt(object.register(), SHARED_RECORDS, history.now()));
+            history.record(|i| i.ledger.attempt(object.register(), shared_end, history.now()));
         }
         let request = Box::pin(write(&mut client, object, value));
         clients.write(object.register(), value.unwrap_or(0), request).await;
