@@ -5,7 +5,7 @@
 //!   Catalog::view()           <-- lock-free, an immutable snapshot
 //! ```
 //!
-//! A proposal's answer arrives after the view that contains it is published on this node.
+//! A proposal's response arrives after the view that contains it is published on this node.
 
 mod accounts;
 mod backup;

@@ -11,7 +11,7 @@
 //! * Commands are proposed in the order of submission. All unanswered ones are in one place: the local range, or one
 //!   forwarding stream to one leader. If one command is refused, all commands behind it are refused, too. Only those
 //!   that the leader has proposed already can overtake it, see [`Range::submit`].
-//! * A command is sent over a connection once. If the connection breaks before the answer, the outcome is `Unknown`,
+//! * A command is sent over a connection once. If the connection breaks before the response, the outcome is `Unknown`,
 //!   and only the client may send the command again.
 //! * Only commands with a `Rejected` outcome are retried at another member, and only if no command was submitted behind
 //!   them ([`Forward::propose`]).
@@ -28,7 +28,7 @@ mod serve;
 #[cfg(test)]
 mod tests;
 
-pub use requests::{AnswerSender, AnswerStream, ForwardEndpoint, ForwardError, HandlerError};
+pub use requests::{ForwardEndpoint, ForwardError, HandlerError, ResponseSender, ResponseStream};
 pub use salvage::{SalvageSource, serve_salvage};
 
 use crate::lease::{Leases, Origin, Tenures};
@@ -224,7 +224,7 @@ impl Forward {
             let refused = ProposeError::NotLeader { range, leader: None };
             match remote {
                 Some((ticket, stream)) => match stream.submit(command, ticket).await {
-                    Ok(answer) => return Ok(answer),
+                    Ok(response) => return Ok(response),
                     // The stream ended before it took the command. The commands in it get their outcomes now.
                     Err(back) => {
                         command = back;
@@ -248,15 +248,15 @@ impl Forward {
         Ok(range.submit(command).await?.boxed())
     }
 
-    /// Like [`Forward::submit`], but waits for the answer. If another member has become the leader and the command was
-    /// surely not applied, it is tried again until `deadline`. Don't submit further commands of the same caller before
-    /// this returns.
+    /// Like [`Forward::submit`], but waits for the response. If another member has become the leader and the command
+    /// was surely not applied, it is tried again until `deadline`. Don't submit further commands of the same caller
+    /// before this returns.
     pub async fn propose(&self, range: RangeId, command: Payload, deadline: Instant) -> Result<Applied, ProposeError> {
         let mut changed = self.inner.parts.leaders.changed();
         loop {
             changed.borrow_and_update();
             let outcome = match self.submit(range, command.clone(), deadline).await {
-                Ok(answer) => answer.await,
+                Ok(response) => response.await,
                 Err(error) => Err(error),
             };
             match outcome {

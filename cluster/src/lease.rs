@@ -30,7 +30,7 @@ pub use origin::Origin;
 pub use tenure::{Tenure, Tenures};
 
 use crate::peer::proto::forward_client::ForwardClient;
-use crate::peer::proto::{self, RenewReply, RenewRequest};
+use crate::peer::proto::{self, RenewRequest, RenewResponse};
 use crate::peer::{Class, PeerError, Peers};
 use granted::GrantedLeases;
 use held::HeldLease;
@@ -51,7 +51,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 /// A stream is opened again after this many renewals without a reply.
-const MAX_UNANSWERED: usize = 12;
+const MAX_IN_FLIGHT: usize = 12;
 /// With a long lease, a member that returns must still get a new one soon.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -142,7 +142,7 @@ impl Leases {
     }
 
     /// Answers a renewal of another member.
-    pub(crate) fn grant(&self, to: NodeId, request: RenewRequest) -> RenewReply {
+    pub(crate) fn grant(&self, to: NodeId, request: RenewRequest) -> RenewResponse {
         let known = request.lease;
         let (lease, clock_ms) = self.granted.renew(to, request);
         if lease != known {
@@ -153,14 +153,15 @@ impl Leases {
             }
         }
         let run = self.run;
-        RenewReply { run, lease, clock_ms }
+        RenewResponse { run, lease, clock_ms }
     }
 
     fn held_from(&self, node: NodeId) -> Option<Arc<HeldLease>> {
         self.held.read().get(&node).cloned()
     }
 
-    /// Renews the leases from all members and watches all expiries, until it is dropped. `voters`: those of the catalog.
+    /// Renews the leases from all members and watches all expiries, until it is dropped. `voters`: those of the
+    /// catalog.
     pub(crate) async fn run(self: Arc<Self>, peers: Peers, voters: impl Fn() -> Vec<NodeId>) {
         let mut addresses = peers.addresses();
         // The task for a former member ends when its set is dropped.
@@ -237,31 +238,31 @@ impl Leases {
     /// A renewal does not wait for the reply to the last one, so a round trip may take most of the lease.
     async fn renew_on_stream(&self, peers: &Peers, node: NodeId, held: &HeldLease) -> Result<Infallible, PeerError> {
         let silent = || PeerError::Unreachable("no reply to the renewals".into());
-        let (renewals, outgoing) = mpsc::channel(MAX_UNANSWERED);
+        let (renewals, outgoing) = mpsc::channel(MAX_IN_FLIGHT);
         let mut client = ForwardClient::new(peers.channel(node, Class::Urgent)?);
         let opened = timeout(2 * self.duration, client.renew(ReceiverStream::new(outgoing))).await;
         let mut replies = opened.map_err(|_| silent())??.into_inner();
-        let mut unanswered = VecDeque::new();
+        let mut in_flight = VecDeque::new();
         let mut due = Instant::now();
-        while unanswered.len() < MAX_UNANSWERED {
+        while in_flight.len() < MAX_IN_FLIGHT {
             tokio::select! {
                 reply = replies.message() => {
-                    let (reply, (sequence, sent)) = reply?.zip(unanswered.pop_front()).ok_or_else(silent)?;
+                    let (reply, (sequence, sent)) = reply?.zip(in_flight.pop_front()).ok_or_else(silent)?;
                     self.accept(held, sequence, sent, reply);
                     continue;
                 }
                 () = sleep_until(due) => due = next_tick(renewal_interval(self.duration)),
-                () = held.until_hurried(), if unanswered.is_empty() => {}
+                () = held.until_hurried(), if in_flight.is_empty() => {}
             }
             let renewal = held.next_request(self.run);
-            unanswered.push_back((renewal.sequence, Instant::now()));
+            in_flight.push_back((renewal.sequence, Instant::now()));
             renewals.try_send(renewal).map_err(|_| silent())?;
         }
         Err(silent())
     }
 
     /// Takes the reply to a renewal. A tenure ends before the lease can be used, so its requests get no new tickets.
-    fn accept(&self, held: &HeldLease, sequence: u64, sent: Instant, reply: RenewReply) {
+    fn accept(&self, held: &HeldLease, sequence: u64, sent: Instant, reply: RenewResponse) {
         let was_expired = held.check_expiry().is_none();
         if held.shows_stopped_clock(reply) {
             self.keeper.lock().begin_next("its clock had stopped");

@@ -185,7 +185,7 @@ impl Routes {
     }
 
     /// Handles a sign that a member is alive.
-    pub fn member_answers(&self, node: NodeId) {
+    pub fn member_responds(&self, node: NodeId) {
         self.set_ended(node, false);
     }
 
@@ -313,7 +313,7 @@ mod tests {
         // The member had not ended; it was only unreachable.
         routes.member_is_down(NodeId(2));
         assert_eq!(leader(&routes, 1), None);
-        routes.member_answers(NodeId(2));
+        routes.member_responds(NodeId(2));
         assert_eq!(leader(&routes, 1), Some((2, 6, false)));
     }
 

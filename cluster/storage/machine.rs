@@ -137,7 +137,7 @@ pub struct NewerVersion(pub String);
 /// its arguments, never on a clock or randomness, so that all replicas compute the same state. After a restart, entries
 /// behind the last durable checkpoint are applied again to the state of that checkpoint.
 pub trait Machine: Send + 'static {
-    /// Applies one committed command and returns the proposer's answer. Never panics: invalid commands get an encoded
+    /// Applies one committed command and returns the proposer's response. Never panics: invalid commands get an encoded
     /// refusal.
     ///
     /// # Errors

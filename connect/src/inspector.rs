@@ -142,7 +142,7 @@ impl ClusterInspector {
                 unsafe { rd_kafka_DescribeTopics(client, topics.0, options, queue) }
             },
         )?;
-        // SAFETY: the event is the answer to the request above. All that is read from it belongs to it and lives as
+        // SAFETY: the event is the response to the request above. All that is read from it belongs to it and lives as
         // long.
         unsafe {
             let result = rd_kafka_event_DescribeTopics_result(event.0);

@@ -24,8 +24,8 @@ const MIN_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Time limit for a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest answer, in bytes.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+/// Largest response, in bytes.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The properties of `[kafka]`.
 type Properties = BTreeMap<String, Secret>;
@@ -206,17 +206,17 @@ async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenEr
     let unavailable =
         |e: reqwest::Error| TokenError::Unavailable(format!("{server}: {}", root_cause(&e.without_url())));
     let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(unavailable)?;
-    let answered = format!("{server} responded with {}", response.status());
+    let responded = format!("{server} responded with {}", response.status());
     match response.status().as_u16() {
         200 => {}
-        400 | 401 | 403 => return Err(TokenError::Refused(format!("{answered}: check the credentials"))),
-        _ => return Err(TokenError::Unavailable(answered)),
+        400 | 401 | 403 => return Err(TokenError::Refused(format!("{responded}: check the credentials"))),
+        _ => return Err(TokenError::Unavailable(responded)),
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(unavailable)? {
-        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
+        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
             return Err(TokenError::Unavailable(format!(
-                "{answered}, with more than {MAX_ANSWER_BYTES} bytes"
+                "{responded}, with more than {MAX_RESPONSE_BYTES} bytes"
             )));
         }
         body.extend_from_slice(&chunk);

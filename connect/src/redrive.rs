@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 /// Longest time between two looks at whether to stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Copies that wait for the cluster's answer.
+/// Copies that wait for the cluster's response.
 const MAX_IN_FLIGHT: usize = 1000;
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);

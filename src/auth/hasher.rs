@@ -158,7 +158,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn the_queue_is_bounded_and_a_dropped_client_is_answered_at_once() {
+    async fn the_queue_is_bounded_and_a_dropped_client_gets_a_response_at_once() {
         let hasher = hasher(2);
         let (ada, bob) = (client("ada"), client("bob"));
         let held = occupy(&hasher).await;

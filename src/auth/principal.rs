@@ -75,9 +75,9 @@ pub struct Caller {
     pub subject: Subject,
     /// The origin.
     pub origin: Origin,
-    /// Cancelled when the client disconnects. It does not get the answer then.
+    /// Cancelled when the client disconnects. It does not get the response then.
     pub disconnected: CancellationToken,
-    /// The memory of its answer. By default, it takes none of the shared memory.
+    /// The memory of its response. By default, it takes none of the shared memory.
     pub reservation: Arc<ResponseReservation>,
 }
 

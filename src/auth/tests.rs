@@ -276,13 +276,13 @@ async fn a_flood_does_not_delay_other_addresses() {
             .all(|(name, outcome)| name.starts_with("guess") && *outcome == Err(SignInError::Crowded))
     );
     drop(held);
-    let answers: Vec<_> = all.collect().await;
+    let responses: Vec<_> = all.collect().await;
     for good in ["ada", "bob", "eve"] {
-        let at = answers.iter().position(|(name, _)| name == good).unwrap();
-        assert!(answers[at].1.is_ok(), "{good}: {:?}", answers[at].1);
+        let at = responses.iter().position(|(name, _)| name == good).unwrap();
+        assert!(responses[at].1.is_ok(), "{good}: {:?}", responses[at].1);
         assert!(at < 12, "{good} came after {at} others");
     }
-    let refused = answers
+    let refused = responses
         .iter()
         .filter(|(_, outcome)| *outcome == Err(SignInError::Refused));
     assert_eq!(refused.count(), WAITING - 2, "the flood has its turns, too");

@@ -6,7 +6,8 @@
 //! | `--kafka-database` | also `<topic>` alone, in that database |
 //! | `--kafka-plain-names` | every name that Kafka allows, in that database or in the user's own. RESP also takes full names |
 //!
-//! Errors don't reveal whether a topic exists to a user who may not describe it: the answer is the same in both cases.
+//! Errors don't reveal whether a topic exists to a user who may not describe it: the response is the same in both
+//! cases.
 
 use crate::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, MAX_NAME, MAX_TOPIC_NAME, ObjectKind, Scope, Topic, check_name};

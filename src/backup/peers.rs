@@ -5,15 +5,15 @@ use crate::manifest::SavedReader;
 use crate::messages::Call;
 use crate::proto::backup_request::Kind;
 use crate::proto::{
-    BackupAnswer, BackupRequest, CloseRequest, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery,
+    BackupRequest, BackupResponse, CloseRequest, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery,
     SaveRequest, SpaceQuery, StartsRequest, StatusQuery, UploadRequest,
 };
 use crate::{Backup, upload};
 use broker::LedRange;
 use bytes::Bytes;
-use cluster::forward::{AnswerSender, ForwardEndpoint, HandlerError};
-use cluster::peer::proto::peer_answer::Part;
+use cluster::forward::{ForwardEndpoint, HandlerError, ResponseSender};
 use cluster::peer::proto::peer_request::Request;
+use cluster::peer::proto::peer_response::Part;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use prost::Message;
@@ -66,12 +66,12 @@ impl Backup {
 
     pub(crate) async fn ask<C: Call>(&self, node: NodeId, request: C) -> Result<C::Response> {
         let request = request.into_kind();
-        let answer = if node == self.broker.node() {
-            self.answer(request)
+        let response = if node == self.broker.node() {
+            self.respond(request)
         } else {
             self.ask_remote(node, request).boxed()
         };
-        C::Response::decode(answer.await?).map_err(BackupError::unavailable)
+        C::Response::decode(response.await?).map_err(BackupError::unavailable)
     }
 
     async fn ask_remote(&self, node: NodeId, request: Kind) -> Result<Bytes> {
@@ -79,18 +79,18 @@ impl Backup {
         let request = Request::Backup(BackupRequest { kind: Some(request) }.encode_to_vec().into());
         let sent = self.broker.forward().request_stream(node, request, REQUEST_TIMEOUT);
         let mut parts = within(SILENCE_TIMEOUT, &member, sent).await?;
-        let mut answer = Bytes::new();
+        let mut response = Bytes::new();
         while let Some(Part::Backup(part)) = within(SILENCE_TIMEOUT, &member, parts.next()).await? {
-            answer = part;
+            response = part;
         }
-        if answer.is_empty() {
+        if response.is_empty() {
             return Err(BackupError::Unavailable(format!("{member} did not respond")));
         }
-        let answer = BackupAnswer::decode(answer).map_err(BackupError::unavailable)?;
-        match answer.result {
+        let response = BackupResponse::decode(response).map_err(BackupError::unavailable)?;
+        match response.result {
             Some(result) => Ok(result),
-            None if answer.is_retriable => Err(BackupError::Unavailable(answer.error)),
-            None => Err(BackupError::Invalid(answer.error)),
+            None if response.is_retriable => Err(BackupError::Unavailable(response.error)),
+            None => Err(BackupError::Invalid(response.error)),
         }
     }
 
@@ -104,29 +104,29 @@ impl Backup {
                     let backup = backup.ok_or_else(|| HandlerError("this node is stopping".into()))?;
                     let request = decode(request)
                         .ok_or_else(|| HandlerError("the request was sent by a newer version".into()))?;
-                    backup.answer_remote(request, sender).await;
+                    backup.serve_remote(request, sender).await;
                     Ok(())
                 }
             });
     }
 
-    async fn answer_remote(&self, request: Kind, sender: AnswerSender) {
-        let mut work = self.answer(request);
+    async fn serve_remote(&self, request: Kind, sender: ResponseSender) {
+        let mut work = self.respond(request);
         let result = loop {
             match timeout(KEEP_ALIVE, &mut work).await {
                 Ok(result) => break result,
                 Err(_) => sender.send(Part::Backup(Bytes::new())).await,
             }
         };
-        let answer = BackupAnswer {
+        let response = BackupResponse {
             is_retriable: matches!(result, Err(BackupError::Unavailable(_))),
             error: result.as_ref().err().map(BackupError::to_string).unwrap_or_default(),
             result: result.ok(),
         };
-        sender.send(Part::Backup(answer.encode_to_vec().into())).await;
+        sender.send(Part::Backup(response.encode_to_vec().into())).await;
     }
 
-    fn answer(&self, request: Kind) -> BoxFuture<'_, Result<Bytes>> {
+    fn respond(&self, request: Kind) -> BoxFuture<'_, Result<Bytes>> {
         Box::pin(async move {
             Ok(match request {
                 Kind::Starts(request) => StartsRequest::respond(upload::read_starts(self, request).await),

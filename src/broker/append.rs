@@ -1,6 +1,6 @@
 //! Append: groups the batches of a call by range and submits one command per range, in call order.
 
-use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
+use super::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use super::ranges::{Ranges, not_leader};
 use super::{AppendBatch, AppendError, Appended, StorageUse};
 use arc_swap::ArcSwap;
@@ -25,14 +25,14 @@ const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 /// ones are forgotten early. They take some 15 MB on each member.
 const MAX_PRODUCERS: u32 = 100_000;
 
-type Answer = Result<Appended, AppendError>;
+type AppendResult = Result<Appended, AppendError>;
 
 /// The appends of clients through this node since its start, whichever member stores them.
 #[derive(Debug, Default)]
 pub struct AppendTotals {
     /// Number of appends.
     pub appends: AtomicU64,
-    /// The time from an append to its answer, in microseconds.
+    /// The time from an append to its response, in microseconds.
     pub micros: AtomicU64,
 }
 
@@ -41,19 +41,19 @@ struct RangeAppend {
     range: RangeId,
     append: Append,
     parts: Vec<Bytes>,
-    slots: Vec<AnswerSlot>,
+    slots: Vec<ResultSlot>,
 }
 
-/// Where the answer for a batch goes.
+/// Where the response for a batch goes.
 #[derive(Clone, Copy)]
-struct AnswerSlot {
+struct ResultSlot {
     index: u32,
     log_append_time: bool,
 }
 
 impl RangeAppend {
     fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_copies: u32, owner: Option<TopicOwner>) {
-        self.slots.push(AnswerSlot {
+        self.slots.push(ResultSlot {
             index,
             log_append_time: batch.log_append_time,
         });
@@ -99,54 +99,54 @@ impl Appender {
         }
     }
 
-    /// Submits batches. Returns a future with one answer per batch, in the order given. It resolves once the batches
+    /// Submits batches. Returns a future with one response per batch, in the order given. It resolves once the batches
     /// are durable on a majority of the range's members and applied.
     ///
     /// When this returns, the batches are ordered before those of the caller's next call. It waits while a range has
     /// too many bytes in flight, and briefly for a range that is starting. If a range applies nothing for a while, its
     /// batches are refused ([`ProposeError::Stalled`]).
     ///
-    /// Dropping the future gives up the batches that are still on their way to a leader. The others are applied, and the
-    /// range still counts their bytes.
-    pub async fn append(&self, batches: Vec<AppendBatch>) -> impl Future<Output = Vec<Answer>> + Send + use<> {
+    /// Dropping the future gives up the batches that are still on their way to a leader. The others are applied, and
+    /// the range still counts their bytes.
+    pub async fn append(&self, batches: Vec<AppendBatch>) -> impl Future<Output = Vec<AppendResult>> + Send + use<> {
         let timer = Timer::new(self.metrics.append_seconds.clone());
         self.clock.confirmed().await;
         let count = batches.len();
         let (begun, totals) = (Instant::now(), self.totals.clone());
         let bytes = batches.iter().map(|b| b.bytes.len()).sum();
         let in_flight = InProgress::new(&self.metrics.append_in_flight_bytes, bytes);
-        let mut answers: Vec<Option<Answer>> = vec![None; count];
+        let mut results: Vec<Option<AppendResult>> = vec![None; count];
         let mut pending = SmallVec::<[_; 2]>::new();
-        for group in self.group(batches, &mut answers) {
+        for group in self.group(batches, &mut results) {
             let command = Payload::new(RangeCommand::Append(group.append).encode(), group.parts);
             match self.ranges.submit(group.range, command).await {
-                Ok(answer) => pending.push((group.range, group.slots, answer)),
-                Err(error) => refuse(&mut answers, &group.slots, &error),
+                Ok(response) => pending.push((group.range, group.slots, response)),
+                Err(error) => refuse(&mut results, &group.slots, &error),
             }
         }
         async move {
-            for (range, slots, answer) in pending {
-                match answer.await {
-                    Ok(answer) => read_answers(range, &answer, &slots, &mut answers),
-                    Err(error) => refuse(&mut answers, &slots, &error),
+            for (range, slots, response) in pending {
+                match response.await {
+                    Ok(response) => read_results(range, &response, &slots, &mut results),
+                    Err(error) => refuse(&mut results, &slots, &error),
                 }
             }
             drop((in_flight, timer));
-            let unanswered = || Err(ProposeError::Unknown("the range's response cannot be read").into());
-            let answers: Vec<Answer> = answers.into_iter().map(|a| a.unwrap_or_else(unanswered)).collect();
-            if answers.iter().all(Result::is_ok) {
+            let unreadable = || Err(ProposeError::Unknown("the range's response cannot be read").into());
+            let results: Vec<AppendResult> = results.into_iter().map(|a| a.unwrap_or_else(unreadable)).collect();
+            if results.iter().all(Result::is_ok) {
                 totals.appends.fetch_add(1, Relaxed);
                 totals.micros.fetch_add(begun.elapsed().as_micros() as u64, Relaxed);
             }
-            answers
+            results
         }
     }
 
-    /// Batches beyond a storage quota get their answer instead of a group.
-    fn group(&self, batches: Vec<AppendBatch>, answers: &mut [Option<Answer>]) -> SmallVec<[RangeAppend; 2]> {
+    /// Batches beyond a storage quota get their response instead of a group.
+    fn group(&self, batches: Vec<AppendBatch>, results: &mut [Option<AppendResult>]) -> SmallVec<[RangeAppend; 2]> {
         let append_ms = self.clock.now_ms();
-        // If the members' clocks disagree, the stamp may be far ahead. A producer that is forgotten too early could store
-        // its retries twice.
+        // If the members' clocks disagree, the stamp may be far ahead. A producer that is forgotten too early could
+        // store its retries twice.
         let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
         let count = batches.len();
         let mut groups = SmallVec::<[RangeAppend; 2]>::new();
@@ -155,7 +155,7 @@ impl Appender {
         for (index, batch) in batches.into_iter().enumerate() {
             let topic = catalog.topic_by_id(batch.partition.topic);
             if topic.is_some_and(|topic| storage.refuses(topic, &catalog)) {
-                answers[index] = Some(Err(AppendError::StorageQuota));
+                results[index] = Some(Err(AppendError::StorageQuota));
                 continue;
             }
             // A split may have changed the range since the caller looked up the topic.
@@ -189,16 +189,16 @@ impl Appender {
     }
 }
 
-fn refuse(answers: &mut [Option<Answer>], slots: &[AnswerSlot], error: &ProposeError) {
+fn refuse(results: &mut [Option<AppendResult>], slots: &[ResultSlot], error: &ProposeError) {
     for slot in slots {
-        answers[slot.index as usize] = Some(Err(error.clone().into()));
+        results[slot.index as usize] = Some(Err(error.clone().into()));
     }
 }
 
 /// Leaves answers that can't be read empty.
-fn read_answers(range: RangeId, answer: &[u8], slots: &[AnswerSlot], answers: &mut [Option<Answer>]) {
-    for (slot, verdict) in slots.iter().zip(RangeAnswer::decode(answer).verdicts) {
-        answers[slot.index as usize] = Some(match verdict {
+fn read_results(range: RangeId, response: &[u8], slots: &[ResultSlot], results: &mut [Option<AppendResult>]) {
+    for (slot, verdict) in slots.iter().zip(RangeResponse::decode(response).verdicts) {
+        results[slot.index as usize] = Some(match verdict {
             BatchVerdict::Stored {
                 base_offset,
                 append_ms,

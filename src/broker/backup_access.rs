@@ -1,6 +1,6 @@
 //! What the backup needs of the broker: logs and readers as their leader has them, and a way to put them back.
 
-use super::command::{RangeAnswer, RangeCommand, RestoreBatches};
+use super::command::{RangeCommand, RangeResponse, RestoreBatches};
 use super::positions::store::changed;
 use super::ranges::{LocalRange, Ranges, not_leader};
 use super::{Position, PositionError, ReaderChange, StoredReader, encode_clock};
@@ -178,16 +178,16 @@ impl BackupAccess {
             ..command
         });
         let parts: Vec<_> = batches.into_iter().flat_map(|batch| [batch.head, batch.rest]).collect();
-        let answer = self.ranges.submit(range, Payload::new(command.encode(), parts)).await?;
+        let response = self.ranges.submit(range, Payload::new(command.encode(), parts)).await?;
         Ok(async move {
-            RangeAnswer::decode(&answer.await?)
+            RangeResponse::decode(&response.await?)
                 .restored_end
                 .ok_or_else(|| not_leader(range, None))
         })
     }
 
-    /// Gives a reader its first positions in restored partitions, even if its account has no room. Does nothing if it has
-    /// one of them, so a late repeat can't undo a commit.
+    /// Gives a reader its first positions in restored partitions, even if its account has no room. Does nothing if it
+    /// has one of them, so a late repeat can't undo a commit.
     ///
     /// # Errors
     /// As for any command, or the database was dropped.

@@ -1,4 +1,4 @@
-//! A data range's commands and their answers. `proto/tessaridb/peer/v1/ranges.proto` has their encoding.
+//! A data range's commands and their responses. `proto/tessaridb/peer/v1/ranges.proto` has their encoding.
 
 use super::ReaderChange;
 use crate::queues::WindowCommand;
@@ -323,9 +323,9 @@ impl From<proto::BatchVerdict> for BatchVerdict {
     }
 }
 
-/// The answer to a command. Only the field for its kind is set, and none if the command was not understood.
+/// The response to a command. Only the field for its kind is set, and none if the command was not understood.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct RangeAnswer {
+pub(super) struct RangeResponse {
     /// The outcome for each batch.
     pub verdicts: Vec<BatchVerdict>,
     /// The log start of each trimmed partition, `None` for one that was dropped or has moved.
@@ -335,9 +335,9 @@ pub(super) struct RangeAnswer {
     pub restored_end: Option<Offset>,
 }
 
-impl RangeAnswer {
+impl RangeResponse {
     pub(super) fn encode(self) -> Bytes {
-        let message = proto::RangeAnswer {
+        let message = proto::RangeResponse {
             verdicts: self.verdicts.into_iter().map(Into::into).collect(),
             log_starts: self.log_starts.into_iter().map(or_absent).collect(),
             positions: self.positions.map(Into::into),
@@ -346,9 +346,9 @@ impl RangeAnswer {
         message.encode_to_vec().into()
     }
 
-    /// An answer that can't be read is empty.
-    pub(super) fn decode(answer: &[u8]) -> Self {
-        let message = proto::RangeAnswer::decode(answer).unwrap_or_default();
+    /// A response that can't be read is empty.
+    pub(super) fn decode(response: &[u8]) -> Self {
+        let message = proto::RangeResponse::decode(response).unwrap_or_default();
         Self {
             positions: message.positions.and_then(|verdict| verdict.try_into().ok()),
             verdicts: message.verdicts.into_iter().map(Into::into).collect(),

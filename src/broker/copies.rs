@@ -23,8 +23,8 @@ use crate::ranges::{LocalRange, Ranges};
 use crate::reads::wakeups::Wakeups;
 use cluster::forward::Forward;
 use cluster::peer::proto::commit_query::Purpose;
-use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
+use cluster::peer::proto::peer_response::Part;
 use cluster::peer::proto::{CommitQuery, RangeCommit};
 use futures::future::join_all;
 use leases::{Deletions, ReadLease};
@@ -46,7 +46,7 @@ pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
 /// A copy that has lagged serves no reads for at least this long, so that a slow disk delays few of them.
 const LAG_PAUSE: Duration = Duration::from_millis(250);
 /// A leader that does not name its commits within this time counts as lost.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a follower knows about its copy of a range. It ends with the copy.
 #[derive(Default)]
@@ -131,14 +131,14 @@ impl Copies {
         let (sent, expiry) = (Instant::now(), self.forward.leases().expiry(leader));
         match self
             .forward
-            .request(leader, Request::Commits(query), ANSWER_TIMEOUT)
+            .request(leader, Request::Commits(query), RESPONSE_TIMEOUT)
             .await
         {
-            Ok(Part::Commits(answer)) => return answer.commits,
+            Ok(Part::Commits(response)) => return response.commits,
             Ok(_) => tracing::warn!(%leader, "another member's response can't be read"),
             Err(error) => tracing::debug!(%leader, %error, "a request for commits failed"),
         }
-        if expiry.is_cancelled() || sent.elapsed() >= ANSWER_TIMEOUT {
+        if expiry.is_cancelled() || sent.elapsed() >= RESPONSE_TIMEOUT {
             self.remote.note_silent(leader);
         }
         Vec::new()

@@ -13,7 +13,7 @@ use super::BrokerParts;
 use super::copies::READ_LEASE;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
-use cluster::peer::proto::{self, peer_answer::Part, peer_request::Request};
+use cluster::peer::proto::{self, peer_request::Request, peer_response::Part};
 use cluster::routes::Routes;
 use futures::future::join_all;
 use std::collections::BTreeSet;

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The state depends on the commands alone. Replaying an entry after a restart gives the same result, because the logs
-//! are truncated to the applied index at which producer tables, positions and tombstones were saved. Only a log that was
-//! fetched from another member may be ahead of that index. Appends that it has already are not repeated.
+//! are truncated to the applied index at which producer tables, positions and tombstones were saved. Only a log that
+//! was fetched from another member may be ahead of that index. Appends that it has already are not repeated.
 
 mod append;
 mod install;
@@ -21,7 +21,7 @@ mod windows;
 
 use super::backup_access::ReaderJournal;
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
-use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
+use super::command::{PositionVerdict, RangeCommand, RangeResponse};
 use super::positions::Positions;
 use super::producers::ProducerTable;
 use super::snapshot::{BatchSource, CHUNK_BYTES};
@@ -282,16 +282,16 @@ impl PartitionMachine {
 
 impl Machine for PartitionMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
-        let mut answer = RangeAnswer::default();
+        let mut response = RangeResponse::default();
         let decoded = RangeCommand::decode(&command.head);
         if let Some(decoded) = &decoded {
             self.parts.meta.version().require(decoded.store_version());
         }
         match decoded {
-            Some(RangeCommand::Append(append)) => answer.verdicts = self.append(at, &append, &command),
-            Some(RangeCommand::TrimLogStart(trims)) => answer.log_starts = self.trim(&trims),
+            Some(RangeCommand::Append(append)) => response.verdicts = self.append(at, &append, &command),
+            Some(RangeCommand::TrimLogStart(trims)) => response.log_starts = self.trim(&trims),
             Some(RangeCommand::ChangePositions { term: Some(term), .. }) if term != at.term => {
-                answer.positions = Some(PositionVerdict::Moved);
+                response.positions = Some(PositionVerdict::Moved);
             }
             Some(RangeCommand::ChangePositions {
                 database,
@@ -302,7 +302,7 @@ impl Machine for PartitionMachine {
             }) => {
                 let (dropped, mut positions) = (self.view.dropped.lock(), self.view.positions.lock());
                 let is_dropped = |topic| dropped.contains(&topic) || self.view.is_closed(topic);
-                answer.positions = Some(positions.change(database, &reader, changes, max_bytes, is_dropped));
+                response.positions = Some(positions.change(database, &reader, changes, max_bytes, is_dropped));
                 self.view.journal.lock().note(database, reader);
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
@@ -313,12 +313,14 @@ impl Machine for PartitionMachine {
                 partitions,
             }) => self.split_off(at, child, voters, partitions),
             Some(RangeCommand::ReleaseChild(child)) => self.release_child(at, child),
-            Some(RangeCommand::Restore(restore)) => answer.restored_end = self.restore_batches(at, &restore, &command),
+            Some(RangeCommand::Restore(restore)) => {
+                response.restored_end = self.restore_batches(at, &restore, &command)
+            }
             Some(RangeCommand::Window(command)) => return Ok(self.change_window(at, &command)),
             None if RangeCommand::is_newer(&command.head) => return Err(NewerVersion("a range's command".into())),
             None => tracing::error!(range = %self.range, index = at.index.0, "malformed command in the log, skipped"),
         }
-        Ok(answer.encode())
+        Ok(response.encode())
     }
 
     fn deletes(&self, command: &Payload) -> bool {

@@ -1,5 +1,5 @@
-//! Queues: workers take single records of a partition, and acknowledge each one. Kafka's share groups, TessariQL's message
-//! groups and Redis's consumer groups all use this module.
+//! Queues: workers take single records of a partition, and acknowledge each one. Kafka's share groups, TessariQL's
+//! message groups and Redis's consumer groups all use this module.
 //!
 //! ```text
 //!   protocol server --> Queues --(to the partition's leader)--> QueueLeader --> Planner: window + log --> offsets
@@ -7,8 +7,8 @@
 //!                                            the range's log: WindowCommand --> Window::apply, on every copy
 //! ```
 //!
-//! The catalog declares a queue. Its *window* in a partition has the next new offset and the unfinished records. Windows are
-//! part of the range's state, so they follow their partitions through checkpoints, snapshots and splits.
+//! The catalog declares a queue. Its *window* in a partition has the next new offset and the unfinished records.
+//! Windows are part of the range's state, so they follow their partitions through checkpoints, snapshots and splits.
 
 mod candidates;
 mod command;
@@ -35,7 +35,7 @@ pub use proto::{
     Acknowledgement, Acknowledgements, AcquireLimits, Acquired, Claim, FoundRecords, InspectedWindow, Inspection,
     KnownWorker, OffsetRun, QueuePartition, RecordState, Records, Reset, Span, WindowSummary, Worker,
 };
-pub(crate) use proto::{PartitionResponse, WindowCommand};
+pub(crate) use proto::{QueuePartitionResponse, WindowCommand};
 pub use status::QueueStatus;
 pub(crate) use table::WindowTable;
 pub use waiting::Turn;
@@ -64,7 +64,7 @@ pub const MAX_WORKER_NAME: usize = 255;
 /// A longer wait ends early.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// The answer for one partition.
+/// The response for one partition.
 pub type QueueResult<T> = Result<T, QueueError>;
 
 /// Why a request failed in a partition.
@@ -104,8 +104,8 @@ impl From<ProposeError> for QueueError {
     }
 }
 
-/// Uses queues, whichever members lead their partitions. No method waits for an election. Answers are in the order of the
-/// partitions, and each succeeds or fails by itself. A change is durable before its method returns.
+/// Uses queues, whichever members lead their partitions. No method waits for an election. Answers are in the order of
+/// the partitions, and each succeeds or fails by itself. A change is durable before its method returns.
 pub struct Queues {
     leader: QueueLeader,
     copies: Arc<Copies>,
@@ -140,12 +140,12 @@ impl Queues {
         let stop = machines.stop.clone();
         parts.forward.open(ForwardEndpoint::Queues, move |request, sender| {
             let queues = weak.upgrade();
-            let answer = stop
+            let response = stop
                 .clone()
-                .run_until_cancelled_owned(async move { Box::pin(queues?.answer_member(request)).await });
+                .run_until_cancelled_owned(async move { Box::pin(queues?.serve_member(request)).await });
             async move {
                 let refusal = || HandlerError("this node is stopping, or can't read the request".into());
-                sender.send(answer.await.flatten().ok_or_else(refusal)?).await;
+                sender.send(response.await.flatten().ok_or_else(refusal)?).await;
                 Ok(())
             }
         });
@@ -157,15 +157,15 @@ impl Queues {
         self.leader.run().await;
     }
 
-    /// Gives records to a worker: first those that are available again, then new ones. Does not wait for any. The locks are
-    /// durable before this returns. If the answer is dropped, the records stay held.
+    /// Gives records to a worker: first those that are available again, then new ones. Does not wait for any. The locks
+    /// are durable before this returns. If the response is dropped, the records stay held.
     pub async fn acquire(
         &self,
         worker: &Worker,
         targets: &[QueuePartition],
         mut limits: AcquireLimits,
     ) -> Vec<QueueResult<Acquired>> {
-        let mut answers = vec![Ok(Acquired::default()); targets.len()];
+        let mut responses = vec![Ok(Acquired::default()); targets.len()];
         for part in self.by_leader(targets) {
             if limits.is_reached() {
                 break;
@@ -174,12 +174,12 @@ impl Queues {
                 worker: worker.clone(),
                 limits,
             };
-            for (place, answer) in self.send(part, request).await {
-                answer.iter().for_each(|answer| limits.subtract(answer));
-                answers[place] = answer;
+            for (place, response) in self.send(part, request).await {
+                response.iter().for_each(|response| limits.subtract(response));
+                responses[place] = response;
             }
         }
-        answers
+        responses
     }
 
     /// Acknowledges the records of any worker. Returns how many it has changed.
@@ -197,7 +197,7 @@ impl Queues {
         results.into_iter().map(|result| Ok(result?.count)).collect()
     }
 
-    /// Returns records that were acquired, but did not fit into the worker's answer. If this fails, they stay held.
+    /// Returns records that were acquired, but did not fit into the worker's response. If this fails, they stay held.
     pub async fn give_back(&self, worker: &Worker, target: QueuePartition, offsets: Vec<Range<i64>>) {
         if offsets.is_empty() {
             return;

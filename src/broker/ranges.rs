@@ -1,7 +1,7 @@
 //! The ranges on this node, and how requests wait for a range that is not ready.
 
 use super::BrokerParts;
-use super::command::{RangeAnswer, RangeCommand};
+use super::command::{RangeCommand, RangeResponse};
 use super::copies::{CopyState, GrantedReadLeases};
 use super::machine::RangeView;
 use arc_swap::ArcSwap;
@@ -270,13 +270,13 @@ impl Ranges {
         command: Payload,
     ) -> Result<impl Future<Output = Result<Bytes, ProposeError>> + Send + use<>, ProposeError> {
         let deadline = Instant::now() + self.wait;
-        let answer = self.forward.submit(id, command, deadline).await?;
-        Ok(answer.map_ok(|applied| applied.answer))
+        let response = self.forward.submit(id, command, deadline).await?;
+        Ok(response.map_ok(|applied| applied.response))
     }
 
-    /// Submits a command and waits for the answer. Retries if leadership has moved to another member.
+    /// Submits a command and waits for the response. Retries if leadership has moved to another member.
     pub(super) async fn propose(&self, id: RangeId, command: RangeCommand) -> Result<Bytes, ProposeError> {
-        Ok(self.propose_at(id, command).await?.answer)
+        Ok(self.propose_at(id, command).await?.response)
     }
 
     /// The same, with the command's index.
@@ -287,22 +287,23 @@ impl Ranges {
             .await
     }
 
-    /// Proposes a deletion, which is safe to repeat. A range that can't commit must not hold up deletions in the others.
+    /// Proposes a deletion, which is safe to repeat. A range that can't commit must not hold up deletions in the
+    /// others.
     async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
-        let answer = timeout(self.wait + DELETE_TIMEOUT, self.propose_at(id, command)).await;
-        answer.unwrap_or(Err(ProposeError::Unknown("no majority of the range responded in time")))
+        let response = timeout(self.wait + DELETE_TIMEOUT, self.propose_at(id, command)).await;
+        response.unwrap_or(Err(ProposeError::Unknown("no majority of the range responded in time")))
     }
 
-    /// Raises log starts in a range. Returns the command's index and each partition's log start, `None` for one that the
-    /// range no longer has.
+    /// Raises log starts in a range. Returns the command's index and each partition's log start, `None` for one that
+    /// the range no longer has.
     pub(super) async fn trim(
         &self,
         range: RangeId,
         trims: Vec<(PartitionId, Offset)>,
     ) -> Result<(LogIndex, Vec<Option<Offset>>), ProposeError> {
         let count = trims.len();
-        let Applied { index, answer } = self.delete(range, RangeCommand::TrimLogStart(trims)).await?;
-        let log_starts = RangeAnswer::decode(&answer).log_starts;
+        let Applied { index, response } = self.delete(range, RangeCommand::TrimLogStart(trims)).await?;
+        let log_starts = RangeResponse::decode(&response).log_starts;
         if log_starts.len() != count {
             return Err(ProposeError::Unknown("the range's response cannot be read"));
         }

@@ -1,11 +1,11 @@
-//! Remote reads: requests to other members for partitions that they lead, and the answers to such requests.
+//! Remote reads: requests to other members for partitions that they lead, and the responses to such requests.
 //!
 //! ```text
 //!   Queries, PositionStore, a fetch --> RemoteReader --> Forward::request --> MemberServer on the leader --> its logs
 //! ```
 //!
 //! Records take this way only if no [copy](crate::Copies) here can serve them. If the leader is unknown, unreachable or
-//! deposed, the answer is "not leader", which every client retries.
+//! deposed, the response is "not leader", which every client retries.
 
 mod messages;
 mod serve;
@@ -25,9 +25,9 @@ use crate::reads::batch_run::{BatchQuery, BatchRun};
 use crate::reads::fetch::{FetchFrom, Fetched};
 use crate::reads::offset_query::{OffsetQueryResult, PartitionQuery};
 use cluster::catalog::Topic;
-use cluster::forward::{AnswerStream, Forward, ForwardError};
-use cluster::peer::proto::peer_answer::Part;
+use cluster::forward::{Forward, ForwardError, ResponseStream};
 use cluster::peer::proto::peer_request::Request;
+use cluster::peer::proto::peer_response::Part;
 use cluster::peer::proto::{
     BatchRead, BatchReads, CompactionQuery, FetchedRecords, OffsetQueries, OffsetQuery, PositionQuery, PositionRow,
     RecordFetch,
@@ -43,8 +43,8 @@ use std::time::Duration;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use tokio::time::Instant;
 
-/// Deadline for an answer that does not wait for records. The member may have to search a cold log by time.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Deadline for a response that does not wait for records. The member may have to search a cold log by time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Deadline for a fetch, on top of its own wait.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
 /// See [`RemoteReader::note_silent`].
@@ -65,7 +65,7 @@ pub struct RemoteFetchRequest {
     pub parts: Vec<(PartitionId, FetchFrom)>,
 }
 
-/// A part of the leader's answer.
+/// A part of the leader's response.
 pub enum RemoteFetchPart {
     /// A pass begins; this many stored bytes follow. A caller without memory for them drops the fetch now.
     Begins(usize),
@@ -78,7 +78,7 @@ pub enum RemoteFetchPart {
 
 /// A fetch that another member answers. Dropping it ends the wait there.
 pub struct RemoteFetch {
-    answer: AnswerStream,
+    response: ResponseStream,
     /// The number of requested partitions.
     count: usize,
     woken: Vec<(PartitionId, FetchFrom)>,
@@ -92,27 +92,27 @@ impl RemoteFetch {
         &self.woken
     }
 
-    /// The next part, or `None` at the end of the answer. Cancel safe.
+    /// The next part, or `None` at the end of the response. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<RemoteFetchPart>, ForwardError> {
         loop {
             if let Some((pass, _)) = self.pass.take_if(|(_, missing)| *missing == 0) {
                 return Ok(Some(RemoteFetchPart::Pass(pass)));
             }
-            match (self.answer.next().await?, &mut self.pass) {
-                (Some(Part::Partitions(answers)), None)
-                    if answers.partitions.len() == self.count + self.woken.len() =>
+            match (self.response.next().await?, &mut self.pass) {
+                (Some(Part::Partitions(responses)), None)
+                    if responses.partitions.len() == self.count + self.woken.len() =>
                 {
-                    let pass: Vec<_> = answers.partitions.into_iter().map(messages::decode).collect();
+                    let pass: Vec<_> = responses.partitions.into_iter().map(messages::decode).collect();
                     let bytes = pass.iter().flatten().map(|fetched: &Fetched| fetched.slice.bytes).sum();
                     self.pass = Some((pass, bytes));
                     return Ok(Some(RemoteFetchPart::Begins(bytes)));
                 }
                 (Some(Part::Records(FetchedRecords { partition, records })), Some((pass, missing))) => {
                     let Some(Ok(fetched)) = pass.get_mut(partition as usize) else {
-                        return Err(ForwardError::unexpected_answer());
+                        return Err(ForwardError::unexpected_response());
                     };
                     let left = missing.checked_sub(records.len());
-                    *missing = left.ok_or_else(ForwardError::unexpected_answer)?;
+                    *missing = left.ok_or_else(ForwardError::unexpected_response)?;
                     fetched.slice.pieces.push(Piece::Memory(records));
                 }
                 (Some(Part::Woken(woken)), None) => {
@@ -120,7 +120,7 @@ impl RemoteFetch {
                 }
                 (Some(Part::Available(bytes)), None) => return Ok(Some(RemoteFetchPart::More(messages::size(bytes)))),
                 (None, None) => return Ok(None),
-                _ => return Err(ForwardError::unexpected_answer()),
+                _ => return Err(ForwardError::unexpected_response()),
             }
         }
     }
@@ -161,7 +161,8 @@ impl RemoteReader {
         self.fetch_in_session(node, requested, None).await
     }
 
-    /// Like [`Self::fetch`], and also reads the changed partitions of a session. The fetch fails if `node` has ended it.
+    /// Like [`Self::fetch`], and also reads the changed partitions of a session. The fetch fails if `node` has ended
+    /// it.
     pub async fn fetch_in_session(
         &self,
         node: NodeId,
@@ -176,9 +177,9 @@ impl RemoteReader {
             session: session.map(RemoteSession::encode),
             ..requested.into()
         };
-        let answer = self.forward.request_stream(node, Request::Fetch(fetch), within);
+        let response = self.forward.request_stream(node, Request::Fetch(fetch), within);
         Ok(RemoteFetch {
-            answer: answer.await?,
+            response: response.await?,
             count,
             woken: Vec::new(),
             pass: None,
@@ -192,9 +193,9 @@ impl RemoteReader {
         request: Request,
         count: usize,
     ) -> Vec<Result<T, AccessError>> {
-        match self.forward.request(node, request, ANSWER_TIMEOUT).await {
-            Ok(Part::Partitions(answers)) if answers.partitions.len() == count => {
-                return answers.partitions.into_iter().map(messages::decode).collect();
+        match self.forward.request(node, request, RESPONSE_TIMEOUT).await {
+            Ok(Part::Partitions(responses)) if responses.partitions.len() == count => {
+                return responses.partitions.into_iter().map(messages::decode).collect();
             }
             Ok(_) => tracing::warn!(%node, "another member's response can't be read"),
             Err(error) => tracing::debug!(%node, %error, "remote read of partitions failed"),
@@ -202,11 +203,11 @@ impl RemoteReader {
         (0..count).map(|_| Err(AccessError::NotLeader)).collect()
     }
 
-    /// Fills in the answers of queries to partitions that other members lead.
+    /// Fills in the responses of queries to partitions that other members lead.
     pub(super) async fn query_offsets(
         &self,
         queries: &[PartitionQuery],
-        answers: Vec<Result<OffsetQueryResult, AccessError>>,
+        responses: Vec<Result<OffsetQueryResult, AccessError>>,
     ) -> Vec<Result<OffsetQueryResult, AccessError>> {
         let encode = |query: &PartitionQuery| OffsetQuery {
             topic: query.topic.id.0,
@@ -215,14 +216,14 @@ impl RemoteReader {
         };
         let partitions = queries.iter().map(|query| (&*query.topic, query.index, encode(query)));
         let request = |queries| Request::Offsets(OffsetQueries { queries });
-        self.fill_in(answers, partitions.collect(), request).await
+        self.fill_in(responses, partitions.collect(), request).await
     }
 
     /// The same for reads of batches.
     pub(super) async fn read_batch_runs(
         &self,
         queries: &[BatchQuery],
-        answers: Vec<Result<BatchRun, AccessError>>,
+        responses: Vec<Result<BatchRun, AccessError>>,
     ) -> Vec<Result<BatchRun, AccessError>> {
         let encode = |query: &BatchQuery| BatchRead {
             topic: query.topic.id.0,
@@ -233,20 +234,20 @@ impl RemoteReader {
         };
         let partitions = queries.iter().map(|query| (&*query.topic, query.index, encode(query)));
         let request = |reads| Request::Batches(BatchReads { reads });
-        self.fill_in(answers, partitions.collect(), request).await
+        self.fill_in(responses, partitions.collect(), request).await
     }
 
-    /// Replaces the answers that this node could not give by those of the partitions' leaders. Each leader gets one
+    /// Replaces the responses that this node could not give by those of the partitions' leaders. Each leader gets one
     /// `request` with the messages of its partitions.
     async fn fill_in<M, T: PartitionResult>(
         &self,
-        mut answers: Vec<Result<T, AccessError>>,
+        mut responses: Vec<Result<T, AccessError>>,
         partitions: Vec<(&Topic, u32, M)>,
         request: fn(Vec<M>) -> Request,
     ) -> Vec<Result<T, AccessError>> {
         let mut leaders: BTreeMap<NodeId, (Vec<usize>, Vec<M>)> = BTreeMap::new();
         for (place, (topic, index, message)) in partitions.into_iter().enumerate() {
-            if matches!(answers[place], Err(AccessError::NotLeader))
+            if matches!(responses[place], Err(AccessError::NotLeader))
                 && let Some(node) = self.ranges.remote_leader(topic, index)
                 && !self.is_silent(node)
             {
@@ -258,16 +259,16 @@ impl RemoteReader {
             places.into_iter().zip(remote)
         });
         for (place, remote) in join_all(calls).await.into_iter().flatten() {
-            answers[place] = remote;
+            responses[place] = remote;
         }
-        answers
+        responses
     }
 
     /// How far the tombstones have expired in the copies of these partitions at `node`. `None` if it does not answer.
     pub(super) async fn expired_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
         let (topics, indexes) = to_columns(partitions);
         let request = Request::Compaction(CompactionQuery { topics, indexes });
-        match self.forward.request(node, request, ANSWER_TIMEOUT).await {
+        match self.forward.request(node, request, RESPONSE_TIMEOUT).await {
             Ok(Part::Compacted(ends)) if ends.offsets.len() == partitions.len() => {
                 Some(ends.offsets.into_iter().map(Offset).collect())
             }
@@ -283,7 +284,7 @@ impl RemoteReader {
         let range = RangeId(query.range);
         match self
             .forward
-            .request(node, Request::Positions(query), ANSWER_TIMEOUT)
+            .request(node, Request::Positions(query), RESPONSE_TIMEOUT)
             .await
         {
             Ok(Part::Positions(list)) => return Ok(list.rows),

@@ -199,7 +199,7 @@ impl ConnectionActivity {
     }
 
     /// A request has been answered.
-    pub fn request_answered(&self) {
+    pub fn request_completed(&self) {
         self.open.fetch_sub(1, Relaxed);
         self.request.store(self.now(), Relaxed);
     }
@@ -209,7 +209,7 @@ impl ConnectionActivity {
         self.frame_paused();
         self.request_arrived();
         tokio::time::sleep(time).await;
-        self.request_answered();
+        self.request_completed();
     }
 
     /// A complete request holds this many bytes of the shared request memory.
@@ -226,7 +226,7 @@ impl ConnectionActivity {
         self.long_poll.store(is_running, Relaxed);
     }
 
-    /// The request memory that only the client can free: by reading its answer, or by ending a long poll. A moment
+    /// The request memory that only the client can free: by reading its response, or by ending a long poll. A moment
     /// proves nothing, so only what was also withheld at the previous call counts.
     pub(super) fn withheld_memory(&self) -> usize {
         let is_up_to_client = self.long_poll.load(Relaxed) || self.write.load(Relaxed) != 0;
@@ -337,7 +337,7 @@ mod tests {
         pass(61).await;
         assert_eq!(expired(), Some(CloseReason::SlowReader));
         activity.write_done();
-        activity.request_answered();
+        activity.request_completed();
         assert_eq!(expired(), None);
         activity.frame_progress();
         pass(61).await;
@@ -357,7 +357,7 @@ mod tests {
         assert_eq!(expired(), Some(CloseReason::SignInTime));
         activity.request_arrived();
         assert_eq!(expired(), None);
-        activity.request_answered();
+        activity.request_completed();
         activity.admit();
         assert_eq!(expired(), None);
     }

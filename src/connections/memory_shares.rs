@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn fetches_and_other_answers_of_a_database_have_one_share() {
+    fn fetches_and_other_responses_of_a_database_have_one_share() {
         const MIB: usize = 1 << 20;
         let memory = Arc::new(ResponsePool::new(16 * MIB));
         let reservation = ResponseReservation::new(&memory, Database(1, 1));

@@ -91,7 +91,8 @@ impl ResponsePool {
         self.all.large.try_take(bytes)
     }
 
-    /// The memory for records that Kafka clients of `holder` fetch. They count against the quota of its other responses.
+    /// The memory for records that Kafka clients of `holder` fetch. They count against the quota of its other
+    /// responses.
     pub fn for_fetches(&self, holder: QuotaHolder) -> BytePool {
         self.all.large.for_holder(holder)
     }
@@ -129,8 +130,8 @@ impl ResponsePool {
 }
 
 impl ResponseQuota {
-    /// Grows `permit` to at least `bytes`, and waits while too much is in use. Beyond [`SMALL_RESPONSE_BYTES`], it takes `most` in one
-    /// step.
+    /// Grows `permit` to at least `bytes`, and waits while too much is in use. Beyond [`SMALL_RESPONSE_BYTES`], it
+    /// takes `most` in one step.
     pub async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
         let held = permit.bytes();
         if bytes <= held {
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_leaves_memory_for_answers_of_each_size_to_its_neighbours() {
+    fn a_database_leaves_memory_for_responses_of_each_size_to_its_neighbours() {
         for bytes in [SMALL_RESPONSE_BYTES / 2, MIB] {
             let pool = ResponsePool::new(16 * MIB);
             let take_all = |holder| -> Vec<ResponsePermit> {
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn small_answers_do_not_wait_for_large_ones() {
+    fn small_responses_do_not_wait_for_large_ones() {
         let (_pool, greedy, _) = pool_and_quotas();
         let _permits: Vec<ResponsePermit> = (0..3).map(|_| large(&greedy).now_or_never().expect("free")).collect();
         assert!(large(&greedy).now_or_never().is_none());
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_answer_did_not_need_is_given_back() {
+    fn what_a_response_did_not_need_is_given_back() {
         let (pool, greedy, _) = pool_and_quotas();
         let free = || (pool.all.small.free(), pool.all.large.free(), greedy.0[0].large.free());
         let before = free();

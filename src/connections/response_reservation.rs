@@ -156,10 +156,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_tenant_waits_for_its_own_answers_and_others_go_on() {
+    async fn a_tenant_waits_for_its_own_responses_and_others_go_on() {
         let memory = Arc::new(ResponsePool::new(16 * MIB));
-        let answer = |tenant| ResponseReservation::new(&memory, QuotaHolder::Tenant(tenant));
-        let [within, beyond, late] = [1, 1, 1].map(answer);
+        let response = |tenant| ResponseReservation::new(&memory, QuotaHolder::Tenant(tenant));
+        let [within, beyond, late] = [1, 1, 1].map(response);
         assert_eq!(within.try_reserve(11 * MIB), Ok(()));
         assert_eq!(beyond.try_reserve(100 * MIB), Ok(()));
         assert_eq!(
@@ -169,7 +169,7 @@ mod tests {
         );
         let mut waiting = pin!(late.reserve(2 * MIB));
         assert_eq!(waiting.as_mut().now_or_never(), None);
-        assert_eq!(answer(2).try_reserve(2 * MIB), Ok(()));
+        assert_eq!(response(2).try_reserve(2 * MIB), Ok(()));
         within.shrink_to(MIB);
         assert_eq!(waiting.await, Ok(()));
         assert_eq!(beyond.try_reserve(MAX_RESPONSE_MEMORY), Err(NoMemory::TooLarge));

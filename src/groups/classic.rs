@@ -21,12 +21,12 @@ mod sync;
 
 pub(crate) use member::ClassicMember;
 
-use crate::answer::{
-    DescribedMember, GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinAnswer, SyncAnswer,
-};
 use crate::consumer_protocol;
 use crate::group::GroupLimits;
 use crate::member::{LeavingMember, MEMBER_BYTES, MemberClaim, Millis, NEVER, RemovedMember, Ticket};
+use crate::results::{
+    DescribedMember, GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinResult, SyncResult,
+};
 use bytes::Bytes;
 use rebalance::InitialRebalance;
 use std::collections::{BTreeMap, HashMap};
@@ -259,7 +259,7 @@ impl ClassicGroup {
                 continue;
             };
             if !member.new && (member.joining.is_some() || member.syncing.is_some()) {
-                // A waiting member sends no heartbeats. Its session restarts with the answer.
+                // A waiting member sends no heartbeats. Its session restarts with the response.
                 member.deadline = NEVER;
                 continue;
             }
@@ -374,21 +374,21 @@ impl ClassicGroup {
     }
 
     /// Answers the member's waiting JoinGroup, if any.
-    pub(crate) fn answer_join(&mut self, member_id: &str, answer: JoinAnswer) {
+    pub(crate) fn respond_to_join(&mut self, member_id: &str, response: JoinResult) {
         if let Some(ticket) = self.members.get_mut(member_id).and_then(|m| m.joining.take()) {
             self.joining -= 1;
-            self.effects.push(GroupEffect::Joined(ticket, answer));
+            self.effects.push(GroupEffect::Joined(ticket, response));
         }
     }
 
     pub(crate) fn refuse_join(&mut self, ticket: Ticket, refusal: GroupError, member_id: Arc<str>) {
-        let answer = JoinAnswer::refused(refusal, member_id);
-        self.effects.push(GroupEffect::Joined(ticket, answer));
+        let response = JoinResult::refused(refusal, member_id);
+        self.effects.push(GroupEffect::Joined(ticket, response));
     }
 
     pub(crate) fn refuse_sync(&mut self, ticket: Ticket, refusal: GroupError) {
-        let answer = SyncAnswer::refused(refusal);
-        self.effects.push(GroupEffect::Synced(ticket, answer));
+        let response = SyncResult::refused(refusal);
+        self.effects.push(GroupEffect::Synced(ticket, response));
     }
 
     pub(crate) fn supported_by_all(&self, protocol: &str) -> bool {

@@ -1,4 +1,5 @@
-//! The state machine of a group with the protocol of KIP-848. Like the classic one, it has no clock, no I/O and no waits.
+//! The state machine of a group with the protocol of KIP-848. Like the classic one, it has no clock, no I/O and no
+//! waits.
 //!
 //! ```text
 //!   members, subscriptions or topics change --> group epoch + 1 --> the assignor computes each member's target
@@ -22,14 +23,14 @@ mod subscriptions;
 
 pub use assignor::Assignor;
 pub use describe::{ConsumerDescription, DescribedConsumer, NamedPartitions};
-pub use heartbeat::{ConsumerHeartbeat, HeartbeatAnswer, STATIC_LEAVE_EPOCH};
-pub(crate) use heartbeat::{SlowAnswers, Timing};
+pub use heartbeat::{ConsumerHeartbeat, HeartbeatResult, STATIC_LEAVE_EPOCH};
+pub(crate) use heartbeat::{SlowResponses, Timing};
 pub(crate) use share::as_share;
 pub(crate) use subscriptions::ResolveJob;
 
-use crate::answer::{GroupEffect, GroupError, GroupState};
 use crate::group::GroupLimits;
 use crate::member::{LeavingMember, MemberClaim, Millis, NEVER, RemovedMember};
+use crate::results::{GroupEffect, GroupError, GroupState};
 use crate::topics::{Subscription, TopicView};
 use member::ConsumerMember;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -104,7 +105,8 @@ impl ConsumerGroup {
             .min(self.limits.max_bytes.saturating_sub(self.bytes()))
     }
 
-    /// The same for the names of resolved topics. A new coordinator must be able to resolve those of all assigned partitions.
+    /// The same for the names of resolved topics. A new coordinator must be able to resolve those of all assigned
+    /// partitions.
     fn room_for_topics(&self) -> usize {
         self.room()
             .max((self.partitions * PARTITION_BYTES).saturating_sub(self.subscriptions.bytes()))

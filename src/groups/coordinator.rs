@@ -5,15 +5,14 @@
 //!     (home, group) -> LiveGroup { Group, waiting requests, writer, next timer }
 //! ```
 //!
-//! The leader of a home's coordinator range coordinates its groups, for one term of that leadership. A coordinator writes
-//! only to the log of its own term, so a replaced coordinator can't change anything.
+//! The leader of a home's coordinator range coordinates its groups, for one term of that leadership. A coordinator
+//! writes only to the log of its own term, so a replaced coordinator can't change anything.
 //!
 //! The user whose request last made a group grow pays for all of its memory.
 
 mod load;
 mod lock;
 
-use super::answer::{GroupEffect, GroupError, GroupState, GroupType};
 use super::commits::PendingCommits;
 use super::config::GroupConfig;
 use super::consumer::ResolveJob;
@@ -21,12 +20,13 @@ use super::expiry;
 use super::group::{Group, GroupLimits};
 use super::member::{Millis, NEVER, RemovedMember, Ticket};
 use super::placement::{CoordinatorTerm, GroupAddress, GroupPlacement};
+use super::results::{GroupEffect, GroupError, GroupState, GroupType};
 use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
 use super::topics::TopicView;
 use super::writer::GroupWrite;
 use super::writer::{Durable, GroupWriter};
-use crate::consumer::SlowAnswers;
+use crate::consumer::SlowResponses;
 use broker::{Broker, GroupMetadata};
 use cluster::catalog::Scope;
 use cluster::catalog::{Account, Charge, Charges};
@@ -62,7 +62,7 @@ pub struct Coordinator {
     topics: Mutex<TopicView>,
     pub(super) groups: GroupsLock,
     pub(super) commits: PendingCommits,
-    pub(super) slow_answers: Mutex<SlowAnswers>,
+    pub(super) slow_responses: Mutex<SlowResponses>,
     timers: Arc<Timers<GroupKey>>,
     resolvers: Arc<[Semaphore; RESOLVERS]>,
     /// Tells the takeover that groups must be loaded again.
@@ -138,10 +138,10 @@ impl LiveGroups {
 impl LiveGroup {
     /// A ticket for a request, and the effect that will answer it, once the group is stored.
     pub(super) fn wait(&mut self) -> (Ticket, impl Future<Output = Result<GroupEffect, GroupError>> + use<>) {
-        let (answer, receiver) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
-        self.waiting.insert(ticket, answer);
+        self.waiting.insert(ticket, response);
         (ticket, async {
             let (effect, durable) = receiver.await.map_err(|_| GroupError::NotCoordinator)?;
             Durable::wait(durable).await.map(|()| effect)
@@ -198,7 +198,7 @@ impl Coordinator {
             clock: MonotonicClock::start(),
             groups: GroupsLock::default(),
             commits: PendingCommits::default(),
-            slow_answers: Mutex::default(),
+            slow_responses: Mutex::default(),
             timers: Arc::default(),
             resolvers: Arc::new(std::array::from_fn(|_| Semaphore::new(1))),
             unloaded: Arc::default(),
@@ -327,12 +327,12 @@ impl Coordinator {
             });
         }
         let durable = live.writer.as_ref().map(GroupWriter::durable).unwrap_or_default();
-        let (answers, removed) = live.group.take_effects();
-        for answer in answers {
-            let (GroupEffect::Joined(ticket, _) | GroupEffect::Synced(ticket, _)) = &answer;
+        let (responses, removed) = live.group.take_effects();
+        for response in responses {
+            let (GroupEffect::Joined(ticket, _) | GroupEffect::Synced(ticket, _)) = &response;
             if let Some(waiting) = live.waiting.remove(ticket) {
                 // An error means that the client has closed its connection.
-                let _ = waiting.send((answer, durable.clone()));
+                let _ = waiting.send((response, durable.clone()));
             }
         }
         if let Some(group) = live.group.with_subscriptions()

@@ -1,11 +1,11 @@
-//! A group of any type. Requests of the classic protocol work on both types of consumer groups, and change the type where
-//! they must. A share group never changes its type.
+//! A group of any type. Requests of the classic protocol work on both types of consumer groups, and change the type
+//! where they must. A share group never changes its type.
 
-use super::answer::{GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinAnswer, SyncAnswer};
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerDescription, ConsumerGroup};
 use super::consumer_protocol::{self, CONSUMER};
 use super::member::{JoinRequest, LeavingMember, MemberClaim, Millis, RemovedMember, SyncRequest, Ticket};
+use super::results::{GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinResult, SyncResult};
 use super::topics::TopicView;
 use super::writer::GroupWrite;
 use crate::PartitionCommit;
@@ -120,7 +120,7 @@ impl Group {
             }
             Self::Classic(group) => group.join(join, ticket, now),
             Self::Share(group) => {
-                let refusal = JoinAnswer::refused(GroupError::InconsistentProtocol, join.member_id);
+                let refusal = JoinResult::refused(GroupError::InconsistentProtocol, join.member_id);
                 group.effects.push(GroupEffect::Joined(ticket, refusal));
             }
         }
@@ -131,7 +131,7 @@ impl Group {
             Self::Classic(group) => group.sync(sync, ticket, now),
             Self::Consumer(group) => group.sync(&sync, ticket, view, now),
             Self::Share(group) => {
-                let refusal = SyncAnswer::refused(GroupError::UnknownMember);
+                let refusal = SyncResult::refused(GroupError::UnknownMember);
                 group.effects.push(GroupEffect::Synced(ticket, refusal));
             }
         }
@@ -188,7 +188,7 @@ impl Group {
         either!(self, group => group.wake)
     }
 
-    /// Takes what must be stored before any of the step's answers is sent.
+    /// Takes what must be stored before any of the step's responses is sent.
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         match self {
             Self::Classic(group) => group.take_write(),
@@ -197,7 +197,7 @@ impl Group {
         }
     }
 
-    /// Takes the answers to waiting requests, and the members that were removed.
+    /// Takes the responses to waiting requests, and the members that were removed.
     pub(crate) fn take_effects(&mut self) -> (Vec<GroupEffect>, Vec<RemovedMember>) {
         either!(self, group => (std::mem::take(&mut group.effects), std::mem::take(&mut group.removed)))
     }

@@ -8,7 +8,6 @@
 //! A group has a home and an id. The coordinator range of its home stores its members and committed offsets under
 //! the reader `kafka:<group>`. The next coordinator continues from there.
 
-mod answer;
 mod classic;
 mod commits;
 mod config;
@@ -24,18 +23,16 @@ mod pages;
 mod placement;
 mod remote;
 mod requests;
+mod results;
 mod share;
 mod takeover;
 mod timers;
 mod topics;
 mod writer;
 
-pub use answer::{
-    DescribedMember, GroupDescription, GroupError, GroupState, GroupType, JoinAnswer, JoinedMember, SyncAnswer,
-};
 pub use config::GroupConfig;
 pub use consumer::{
-    Assignor, ConsumerDescription, ConsumerHeartbeat, DescribedConsumer, HeartbeatAnswer, NamedPartitions,
+    Assignor, ConsumerDescription, ConsumerHeartbeat, DescribedConsumer, HeartbeatResult, NamedPartitions,
     STATIC_LEAVE_EPOCH,
 };
 pub use coordinator::Coordinator;
@@ -44,5 +41,8 @@ pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberC
 pub use offsets::PartitionCommit;
 pub use pages::{GroupPages, GroupSummary, home_of};
 pub use placement::{GroupAddress, GroupPlacement, MAX_READER_NAME, group_of_reader, reader_name};
+pub use results::{
+    DescribedMember, GroupDescription, GroupError, GroupState, GroupType, JoinResult, JoinedMember, SyncResult,
+};
 pub use share::OffsetReset;
 pub use topics::check_pattern;

@@ -1,8 +1,8 @@
 //! Lists the groups that this node coordinates, a page at a time.
 
-use super::answer::{GroupError, GroupState, GroupType};
 use super::coordinator::Coordinator;
 use super::placement::{group_of_reader, reader_name};
+use super::results::{GroupError, GroupState, GroupType};
 use broker::StoredReader;
 use cluster::catalog::Scope;
 use itertools::Itertools;
@@ -48,7 +48,8 @@ impl Coordinator {
                 Ok(groups) => listed.extend(groups.into_iter().filter(|row| only.is_none_or(|id| *id == *row.group))),
                 // Another member coordinates the home, maybe only since a moment ago.
                 Err(GroupError::NotCoordinator) => {}
-                // The home stores nothing, or has no coordinator until its members return. List the other groups anyway.
+                // The home stores nothing, or has no coordinator until its members return. List the other groups
+                // anyway.
                 Err(_) if self.placement.storage(home).is_none() || !self.placement.can_be_coordinated(home) => {}
                 Err(refusal) => return Err(refusal),
             }

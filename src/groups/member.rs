@@ -1,7 +1,7 @@
 //! The requests of the classic protocol, and what both types of group know of a member.
 
-use super::answer::GroupError;
 use super::consumer_protocol;
+use super::results::GroupError;
 use bytes::Bytes;
 use cluster::peer::proto::{MemberRow, member_row};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ pub struct AssignmentProtocol {
     pub name: Arc<str>,
     /// Opaque to the coordinator, except for the topics of a consumer's subscription.
     pub metadata: Bytes,
-    /// [`consumer_protocol::fingerprint`] of the metadata. All groups are locked when two members are compared, and decoding
-    /// can take long.
+    /// [`consumer_protocol::fingerprint`] of the metadata. All groups are locked when two members are compared, and
+    /// decoding can take long.
     pub(super) topics: Option<u64>,
 }
 

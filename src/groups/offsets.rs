@@ -2,13 +2,13 @@
 //!
 //! A group's offsets are the positions of the reader `kafka:<group>`. TessariQL reads and changes the same positions.
 
-use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
 use super::consumer::ConsumerDescription;
 use super::consumer_protocol;
 use super::coordinator::{Coordinator, GroupLookup};
 use super::group::GroupSnapshot;
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, reader_name};
+use super::results::{GroupDescription, GroupError, GroupState, GroupType};
 use broker::StoredReader;
 use broker::{MemberRows, Position, ReaderChange};
 use cluster::lease::Origin;

@@ -5,18 +5,18 @@
 //!                   \--others-----> Forward::request --> page on the coordinator
 //! ```
 
-use super::answer::GroupError;
 use super::consumer_protocol;
 use super::coordinator::Coordinator;
 use super::list::{ListedGroup, PAGE_GROUPS};
 use super::placement::reader_name;
-use super::remote::ANSWER_TIMEOUT;
+use super::remote::RESPONSE_TIMEOUT;
 use super::remote::{decode_scope, encode_scope};
+use super::results::GroupError;
 use broker::Position;
 use broker::StoredReader;
 use cluster::catalog::Scope;
 pub use cluster::peer::proto::GroupSummary;
-use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_answer::Part, peer_request::Request};
+use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_request::Request, peer_response::Part};
 use std::collections::VecDeque;
 use storage::ids::{NodeId, PartitionId};
 
@@ -62,11 +62,11 @@ impl GroupPages<'_> {
 
     async fn remote_page(&self, node: NodeId) -> Result<GroupPage, GroupError> {
         let (forward, request) = (self.groups.broker.forward(), Request::Groups(self.query.clone()));
-        let answer = forward.request(node, request, ANSWER_TIMEOUT).await;
-        if let Ok(Part::Groups(page)) = answer {
+        let response = forward.request(node, request, RESPONSE_TIMEOUT).await;
+        if let Ok(Part::Groups(page)) = response {
             return Ok(page);
         }
-        tracing::debug!(%node, ?answer, "a coordinator does not list its groups");
+        tracing::debug!(%node, ?response, "a coordinator does not list its groups");
         Err(GroupError::CoordinatorNotAvailable)
     }
 }

@@ -1,9 +1,9 @@
 //! Decides which node coordinates a group: the leader of the coordinator range of the group's home.
 //!
-//! [`auth::group_names`] says which home a name means. A store without namespaces has no range for groups, and no topic to
-//! read. The catalog's leader then keeps the groups in memory, and their members join again when there is a range.
+//! [`auth::group_names`] says which home a name means. A store without namespaces has no range for groups, and no topic
+//! to read. The catalog's leader then keeps the groups in memory, and their members join again when there is a range.
 
-use super::answer::GroupError;
+use super::results::GroupError;
 use broker::Broker;
 use cluster::catalog::{Account, MAX_GROUP_ID, Scope};
 use std::collections::BTreeMap;

@@ -5,18 +5,18 @@
 //!                    \--remote--> Forward::request --> describe on the coordinator
 //! ```
 
-use super::answer::{GroupDescription, GroupError, GroupState};
 use super::coordinator::Coordinator;
 use super::placement::GroupAddress;
+use super::results::{GroupDescription, GroupError, GroupState};
 use cluster::catalog::Scope;
 use cluster::forward::{ForwardEndpoint, HandlerError};
-use cluster::peer::proto::{self, GroupAnswer, GroupQuery, peer_answer::Part, peer_request::Request};
+use cluster::peer::proto::{self, GroupQuery, GroupResponse, peer_request::Request, peer_response::Part};
 use std::time::Duration;
 use storage::ids::DatabaseId;
 use storage::ids::NamespaceId;
 
-/// Deadline for the other member's answer.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Deadline for the other member's response.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Coordinator {
     /// [`Coordinator::describe`] for a group on any coordinator.
@@ -28,11 +28,11 @@ impl Coordinator {
             group: address.group.to_string(),
             home: Some(encode_scope(address.home)),
         });
-        let answer = self.broker.forward().request(node, query, ANSWER_TIMEOUT).await;
-        if let Ok(Part::Group(answer)) = answer {
-            return Ok(answer.description.map(decode));
+        let response = self.broker.forward().request(node, query, RESPONSE_TIMEOUT).await;
+        if let Ok(Part::Group(response)) = response {
+            return Ok(response.description.map(decode));
         }
-        tracing::debug!(%node, ?answer, "no response from the group's coordinator");
+        tracing::debug!(%node, ?response, "no response from the group's coordinator");
         Err(GroupError::CoordinatorNotAvailable)
     }
 
@@ -41,7 +41,7 @@ impl Coordinator {
         let groups = self.me.clone();
         self.broker
             .forward()
-            .open(ForwardEndpoint::Groups, move |request, answer| {
+            .open(ForwardEndpoint::Groups, move |request, response| {
                 let groups = groups.upgrade();
                 async move {
                     let groups = groups.ok_or_else(|| HandlerError("this node is stopping".into()))?;
@@ -51,12 +51,12 @@ impl Coordinator {
                             let address = GroupAddress::new(&group, decode_scope(home));
                             let described = groups.describe(&address).await.map_err(refused)?;
                             let description = described.map(encode);
-                            Part::Group(GroupAnswer { description })
+                            Part::Group(GroupResponse { description })
                         }
                         Request::Groups(query) => Part::Groups(groups.page(&query).await.map_err(refused)?),
                         _ => return Err(HandlerError("not a request about groups".into())),
                     };
-                    answer.send(part).await;
+                    response.send(part).await;
                     Ok(())
                 }
             });

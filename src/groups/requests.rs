@@ -1,24 +1,24 @@
 //! Requests of group members: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and ConsumerGroupHeartbeat.
 
-use super::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
-use super::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing};
+use super::consumer::{ConsumerHeartbeat, HeartbeatResult, Timing};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
 use super::member::{JoinRequest, LeavingMember, MAX_METADATA_BYTES, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
+use super::results::{GroupEffect, GroupError, JoinResult, SyncResult};
 use broker::GroupMetadata;
 
 impl Coordinator {
     /// JoinGroup. Waits for the rebalance.
-    pub async fn join(&self, address: &GroupAddress, join: JoinRequest) -> JoinAnswer {
+    pub async fn join(&self, address: &GroupAddress, join: JoinRequest) -> JoinResult {
         let id = join.member_id.clone();
-        let answer = self.try_join(address, join).await;
-        let answer = answer.unwrap_or_else(|refusal| JoinAnswer::refused(refusal, id));
-        let (group, member, refusal) = (&address.group, &answer.member_id, answer.error);
+        let response = self.try_join(address, join).await;
+        let response = response.unwrap_or_else(|refusal| JoinResult::refused(refusal, id));
+        let (group, member, refusal) = (&address.group, &response.member_id, response.error);
         tracing::debug!(%group, %member, ?refusal, "answering JoinGroup");
-        answer
+        response
     }
 
-    async fn try_join(&self, address: &GroupAddress, join: JoinRequest) -> Result<JoinAnswer, GroupError> {
+    async fn try_join(&self, address: &GroupAddress, join: JoinRequest) -> Result<JoinResult, GroupError> {
         if address.group.is_empty() || address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
@@ -29,36 +29,42 @@ impl Coordinator {
         }
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now: Millis| {
-            let (ticket, answer) = live.wait();
+            let (ticket, response) = live.wait();
             live.group.join(join.clone(), ticket, &topics, now);
-            Ok(answer)
+            Ok(response)
         };
         // A group without members can't know a member id.
-        let answer = if join.member_id.is_empty() {
+        let response = if join.member_id.is_empty() {
             self.on_joining(address, GroupMetadata::default(), step).await?
         } else {
             self.on_member(address, step).await?
         };
-        match answer.await? {
-            GroupEffect::Joined(_, answer) => self.confirm_refusal(address.home, answer.error).await.map(|()| answer),
+        match response.await? {
+            GroupEffect::Joined(_, response) => self
+                .confirm_refusal(address.home, response.error)
+                .await
+                .map(|()| response),
             GroupEffect::Synced(..) => Err(GroupError::NotCoordinator),
         }
     }
 
     /// SyncGroup. Waits for the leader's assignment.
-    pub async fn sync(&self, address: &GroupAddress, sync: SyncRequest) -> SyncAnswer {
-        self.try_sync(address, sync).await.unwrap_or_else(SyncAnswer::refused)
+    pub async fn sync(&self, address: &GroupAddress, sync: SyncRequest) -> SyncResult {
+        self.try_sync(address, sync).await.unwrap_or_else(SyncResult::refused)
     }
 
-    async fn try_sync(&self, address: &GroupAddress, sync: SyncRequest) -> Result<SyncAnswer, GroupError> {
+    async fn try_sync(&self, address: &GroupAddress, sync: SyncRequest) -> Result<SyncResult, GroupError> {
         let topics = self.topics();
-        let answer = self.on_member(address, |live, now| {
-            let (ticket, answer) = live.wait();
+        let response = self.on_member(address, |live, now| {
+            let (ticket, response) = live.wait();
             live.group.sync(sync, ticket, &topics, now);
-            Ok(answer)
+            Ok(response)
         });
-        match answer.await?.await? {
-            GroupEffect::Synced(_, answer) => self.confirm_refusal(address.home, answer.error).await.map(|()| answer),
+        match response.await?.await? {
+            GroupEffect::Synced(_, response) => self
+                .confirm_refusal(address.home, response.error)
+                .await
+                .map(|()| response),
             GroupEffect::Joined(..) => Err(GroupError::NotCoordinator),
         }
     }
@@ -88,7 +94,7 @@ impl Coordinator {
         &self,
         address: &GroupAddress,
         request: &ConsumerHeartbeat,
-    ) -> Result<HeartbeatAnswer, GroupError> {
+    ) -> Result<HeartbeatResult, GroupError> {
         let (topics, arrived) = (self.topics(), self.clock.now());
         check_size(address, request)?;
         let settings = self
@@ -104,15 +110,15 @@ impl Coordinator {
             };
             group.heartbeat(request, timing, &topics, now)
         };
-        let mut answer = match request.epoch {
+        let mut response = match request.epoch {
             0 => self.on_joining(address, GroupMetadata::default(), step).await?,
             _ => self.on_member(address, step).await?,
         };
-        answer.interval = self
-            .slow_answers
+        response.interval = self
+            .slow_responses
             .lock()
-            .interval(answer.interval, timing, arrived, self.clock.now());
-        Ok(answer)
+            .interval(response.interval, timing, arrived, self.clock.now());
+        Ok(response)
     }
 
     /// Runs the step of a new member. Creates the group if it must, with the metadata `new`.

@@ -1,14 +1,14 @@
 //! Requests to the coordinator of a share group (KIP-932).
 //!
-//! The coordinator declares a queue for each topic that a member may read. Records and acknowledgements never pass through
-//! it: see [`broker::queues`].
+//! The coordinator declares a queue for each topic that a member may read. Records and acknowledgements never pass
+//! through it: see [`broker::queues`].
 
-use crate::answer::{GroupError, GroupState, GroupType};
-use crate::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing, as_share};
+use crate::consumer::{ConsumerHeartbeat, HeartbeatResult, Timing, as_share};
 use crate::coordinator::{Coordinator, LiveGroup};
 use crate::group::Group;
 use crate::placement::GroupAddress;
 use crate::requests::check_size;
+use crate::results::{GroupError, GroupState, GroupType};
 use auth::{AccessRights, AccessTarget, Action};
 use broker::{GroupMetadata, OffsetQuery, PartitionQuery};
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, GroupSetting, Queue, QueueKind, Scope, Topic};
@@ -53,7 +53,7 @@ impl Coordinator {
         &self,
         address: &GroupAddress,
         request: &ConsumerHeartbeat,
-    ) -> Result<HeartbeatAnswer, GroupError> {
+    ) -> Result<HeartbeatResult, GroupError> {
         let view = self.topics();
         let arrived = self.clock.now();
         check_size(address, request)?;
@@ -67,7 +67,7 @@ impl Coordinator {
             Group::Share(group) => group.share_heartbeat(request, timing, &view, now),
             Group::Classic(_) | Group::Consumer(_) => Err(GroupError::WrongType),
         };
-        let (mut answer, topics) = match request.epoch {
+        let (mut response, topics) = match request.epoch {
             0 => {
                 self.on_joining(address, as_share(GroupMetadata::default()), step)
                     .await?
@@ -86,15 +86,15 @@ impl Coordinator {
             .filter(may_read)
             .collect();
         Box::pin(self.define_queues(address, &missing)).await?;
-        answer.interval = self
-            .slow_answers
+        response.interval = self
+            .slow_responses
             .lock()
-            .interval(answer.interval, timing, arrived, self.clock.now());
-        Ok(answer)
+            .interval(response.interval, timing, arrived, self.clock.now());
+        Ok(response)
     }
 
-    /// Prepares a reset: checks that the group has no members, and gives it a queue on each topic. That may create the group
-    /// (KAFKA-19662).
+    /// Prepares a reset: checks that the group has no members, and gives it a queue on each topic. That may create the
+    /// group (KAFKA-19662).
     pub async fn prepare_share_reset(&self, address: &GroupAddress, topics: &[&Arc<Topic>]) -> Result<(), GroupError> {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);

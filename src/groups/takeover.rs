@@ -3,11 +3,11 @@
 //! A node that is cut off does not learn that it was replaced. It would keep members in a group that the new
 //! coordinator has removed them from. So it confirms its lead with a majority before it answers, once in a while.
 
-use super::answer::GroupError;
 use super::coordinator::Coordinator;
 use super::coordinator::LiveGroups;
 use super::member::Millis;
 use super::placement::group_of_reader;
+use super::results::GroupError;
 use cluster::catalog::Scope;
 use std::collections::BTreeMap;
 use std::sync::Weak;

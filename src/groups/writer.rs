@@ -1,11 +1,11 @@
 //! Stores a group in its coordinator range.
 //!
-//! A step changes the group in memory at once, and its answer waits until the change is durable. A group has one write
-//! in flight. The changes that come meanwhile are merged into the next one. A write that fails is repeated until the
-//! group is removed from memory. Its answers are dropped, and clients recover as from any lost answer.
+//! A step changes the group in memory at once, and its response waits until the change is durable. A group has one
+//! write in flight. The changes that come meanwhile are merged into the next one. A write that fails is repeated until
+//! the group is removed from memory. Its responses are dropped, and clients recover as from any lost answer.
 
-use super::answer::GroupError;
 use super::placement::reader_name;
+use super::results::GroupError;
 use broker::{Broker, GroupMetadata, ReaderChange};
 use bytes::Bytes;
 use cluster::catalog::Account;
@@ -20,7 +20,7 @@ use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::sync::watch;
 
-/// How long an answer waits for its write. Without a majority, a write neither succeeds nor fails.
+/// How long a response waits for its write. Without a majority, a write neither succeeds nor fails.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

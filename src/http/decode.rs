@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// Most keys and values in a request.
 const MAX_PARTS: usize = 1000;
-/// JSON in an answer, in bytes. Keys and values beyond it get an error.
+/// JSON in a response, in bytes. Keys and values beyond it get an error.
 const MAX_JSON_BYTES: usize = 8 << 20;
 /// Time for a request, so that a registry that hangs does not hold up the page.
 const DECODE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,7 +73,7 @@ impl RecordDecoder {
 
     /// For each part, `{json, schema}` or `{error}`. The JSON is text, so that its numbers keep their digits.
     async fn decode_all(&self, topic: &str, parts: Vec<Encoded>, deadline: Instant) -> Vec<Value> {
-        let (mut answers, mut bytes) = (Vec::new(), 0);
+        let (mut responses, mut bytes) = (Vec::new(), 0);
         for encoded in parts {
             let decoded = async {
                 let part = if encoded.is_key { Part::Key } else { Part::Value };
@@ -96,10 +96,10 @@ impl RecordDecoder {
             } else {
                 None
             };
-            let answer = in_time.unwrap_or_else(|| Err(format!("it was not decoded within {DECODE_TIMEOUT:?}")));
-            answers.push(answer.unwrap_or_else(|error| json!({ "error": error })));
+            let response = in_time.unwrap_or_else(|| Err(format!("it was not decoded within {DECODE_TIMEOUT:?}")));
+            responses.push(response.unwrap_or_else(|error| json!({ "error": error })));
         }
-        answers
+        responses
     }
 }
 
@@ -108,11 +108,11 @@ pub(super) async fn decode(
     Extension(client): Extension<Arc<HttpClient>>,
     request: Request,
 ) -> Response {
-    let answer = answer(&shared, &client, request).await;
-    answer.unwrap_or_else(|refusal| refusal)
+    let response = respond(&shared, &client, request).await;
+    response.unwrap_or_else(|refusal| refusal)
 }
 
-async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> Result<Response, Response> {
+async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) -> Result<Response, Response> {
     let (head, body) = request.into_parts();
     let (caller, body, _held) = script::receive(shared, client, &head, body).await?;
     let decoder = shared.decoder.clone();

@@ -84,7 +84,7 @@ struct HttpContext {
     scripts: Arc<dyn Scripts>,
     script_slots: ScriptSlots,
     auth: Arc<Auth>,
-    /// The size of the largest answer of `/metrics` so far. The next one reserves as much.
+    /// The size of the largest response of `/metrics` so far. The next one reserves as much.
     metrics_bytes: AtomicUsize,
     /// Host names of this node.
     names: Vec<String>,

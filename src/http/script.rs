@@ -113,7 +113,7 @@ pub(super) async fn charge(
     // The body is in memory already, so this never waits for the network.
     let bytes = body.collect().await.map(|whole| whole.to_bytes()).unwrap_or_default();
     if memory.try_resize(bytes.len()).is_err() {
-        // The script has run, so its answer must not be replaced by an error.
+        // The script has run, so its response must not be replaced by an error.
         memory.shrink_to(0);
         let _ = memory.reserve(bytes.len().min(MAX_RESPONSE_MEMORY)).await;
     }
@@ -125,7 +125,7 @@ pub(super) async fn charge(
     Response::from_parts(parts, Body::from(charged))
 }
 
-/// The memory for an answer to this caller.
+/// The memory for a response to this caller.
 pub(super) fn new_reservation(shared: &HttpContext, client: &HttpClient, caller: &Caller) -> Arc<ResponseReservation> {
     Arc::new(ResponseReservation::new(
         &client.budget.responses,

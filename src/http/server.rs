@@ -1,4 +1,4 @@
-//! The connections of the HTTP port, and its answers while the node starts. A member may wait long for the other
+//! The connections of the HTTP port, and its responses while the node starts. A member may wait long for the other
 //! members, and a supervisor must not restart it for that.
 
 use super::script::discard;

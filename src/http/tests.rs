@@ -24,7 +24,7 @@ struct Fake {
 impl Scripts for Fake {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
         Box::pin(async move {
-            // Without the memory of its answer, which must be freed.
+            // Without the memory of its response, which must be freed.
             *self.caller.lock() = Some(Caller {
                 reservation: Arc::default(),
                 ..caller
@@ -127,9 +127,9 @@ async fn start_with(limits: PortLimits) -> Running {
 async fn exchange(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    String::from_utf8(answer).unwrap()
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    String::from_utf8(response).unwrap()
 }
 
 fn post(body: &str, accept: &str) -> Vec<u8> {
@@ -158,7 +158,7 @@ fn basic(pair: &str) -> String {
     format!("Authorization: Basic {pair}\r\n")
 }
 
-async fn answer(address: SocketAddr, request: &[u8]) -> (u16, String) {
+async fn status_and_body(address: SocketAddr, request: &[u8]) -> (u16, String) {
     let text = exchange(address, request).await;
     let (head, body) = text.split_once("\r\n\r\n").expect("a head");
     (head[9..12].parse().unwrap(), body.to_owned())
@@ -166,7 +166,7 @@ async fn answer(address: SocketAddr, request: &[u8]) -> (u16, String) {
 
 async fn get(address: SocketAddr, path: &str) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n");
-    answer(address, request.as_bytes()).await
+    status_and_body(address, request.as_bytes()).await
 }
 
 #[tokio::test]
@@ -188,7 +188,7 @@ async fn a_script_keeps_its_slot_after_a_disconnect() {
 }
 
 #[tokio::test]
-async fn a_script_is_answered_in_json_or_in_text() {
+async fn a_script_gets_a_response_in_json_or_in_text() {
     let node = start().await;
     for (body, accept, expected) in [
         (
@@ -210,7 +210,7 @@ async fn a_script_is_answered_in_json_or_in_text() {
         ("", "", r#"{"results":[]}"#),
     ] {
         assert_eq!(
-            answer(node.address, &post(body, accept)).await,
+            status_and_body(node.address, &post(body, accept)).await,
             (200, expected.to_owned()),
             "{body}"
         );
@@ -248,12 +248,12 @@ async fn failures_have_one_shape() {
         ),
     ] {
         assert_eq!(
-            answer(node.address, &post(body, "text/plain")).await,
+            status_and_body(node.address, &post(body, "text/plain")).await,
             (status, expected.to_owned()),
             "{body}"
         );
     }
-    let (status, body) = answer(node.address, &post("{nonsense", "")).await;
+    let (status, body) = status_and_body(node.address, &post("{nonsense", "")).await;
     assert_eq!((status, body.contains("not a script in JSON")), (400, true), "{body}");
     assert_eq!(get(node.address, "/nowhere").await.0, 404);
     assert_eq!(get(node.address, "/script").await.0, 405);
@@ -263,14 +263,14 @@ async fn failures_have_one_shape() {
 async fn a_body_beyond_the_limit_is_refused_and_the_sender_hears_it() {
     let node = start().await;
     let large = " ".repeat(MAX_BODY + 1);
-    let (status, body) = answer(node.address, &post(&large, "")).await;
+    let (status, body) = status_and_body(node.address, &post(&large, "")).await;
     assert_eq!((status, body.contains("may have at most")), (413, true), "{body}");
     let chunked = format!(
         "POST /script HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{large}\r\n0\r\n\r\n",
         large.len()
     );
-    assert_eq!(answer(node.address, chunked.as_bytes()).await.0, 413);
-    let (status, _) = answer(node.address, &post(&large[1..], "")).await;
+    assert_eq!(status_and_body(node.address, chunked.as_bytes()).await.0, 413);
+    let (status, _) = status_and_body(node.address, &post(&large[1..], "")).await;
     assert_eq!(status, 200);
 }
 
@@ -304,7 +304,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
     tokio::time::timeout(Duration::from_secs(90), closed)
         .await
         .expect("two are closed");
-    let (status, body) = answer(node.address, &post(&script, "")).await;
+    let (status, body) = status_and_body(node.address, &post(&script, "")).await;
     assert_eq!((status, body.len() > 8_000_000), (200, true));
     drop(greedy);
     // All memory is returned, whether the response was written or not.
@@ -329,8 +329,8 @@ async fn announced_bodies_take_no_memory() {
         silent.push(stream);
     }
     let large = post(&" ".repeat(MAX_BODY), "");
-    let answered = tokio::time::timeout(Duration::from_secs(30), answer(node.address, &large));
-    assert_eq!(answered.await.expect("in time").0, 200);
+    let responded = tokio::time::timeout(Duration::from_secs(30), status_and_body(node.address, &large));
+    assert_eq!(responded.await.expect("in time").0, 200);
 }
 
 #[tokio::test]
@@ -359,8 +359,8 @@ async fn stalled_bodies_are_closed_while_others_wait_for_memory() {
         .await
         .expect("in time");
     let large = post(&" ".repeat(MAX_BODY), "");
-    let answered = tokio::time::timeout(Duration::from_secs(30), answer(node.address, &large));
-    assert_eq!(answered.await.expect("in time").0, 200);
+    let responded = tokio::time::timeout(Duration::from_secs(30), status_and_body(node.address, &large));
+    assert_eq!(responded.await.expect("in time").0, 200);
     let (_, metrics) = get(node.address, "/metrics").await;
     assert!(
         !metrics.contains("http_connections_closed_total{reason=\"half_frame\"} 0"),
@@ -415,7 +415,7 @@ async fn a_truncated_body_affects_no_other_request() {
         .await
         .unwrap();
     drop(stream);
-    assert_eq!(answer(node.address, &post("READ FROM t", "")).await.0, 200);
+    assert_eq!(status_and_body(node.address, &post("READ FROM t", "")).await.0, 200);
 }
 
 #[tokio::test(start_paused = true)]
@@ -426,7 +426,10 @@ async fn a_starting_node_says_why_it_is_not_ready() {
     let server = Server::start(listener, Acceptor::plain(), PortLimits::default(), reason);
     let address = server.port.local_addr();
     assert_eq!(get(address, "/health").await.0, 200);
-    for (status, body) in [get(address, "/ready").await, answer(address, &post("READ", "")).await] {
+    for (status, body) in [
+        get(address, "/ready").await,
+        status_and_body(address, &post("READ", "")).await,
+    ] {
         assert_eq!((status, body.contains("two of three are away")), (503, true), "{body}");
     }
 }
@@ -441,7 +444,7 @@ async fn readiness_fails_before_the_node_stops() {
 
     let waiting = tokio::spawn({
         let address = node.address;
-        async move { answer(address, &post("DROP TOPIC waits", "")).await }
+        async move { status_and_body(address, &post("DROP TOPIC waits", "")).await }
     });
     // The script is running once a later request is answered and this one is not.
     while node.fake.gate.available_permits() == 0 && !waiting.is_finished() {
@@ -475,7 +478,7 @@ async fn the_status_503_ends_a_kept_alive_connection() {
 #[tokio::test]
 async fn metrics_and_console_are_there() {
     let node = start().await;
-    answer(node.address, &post("READ", "")).await;
+    status_and_body(node.address, &post("READ", "")).await;
     let (status, metrics) = get(node.address, "/metrics").await;
     assert_eq!(status, 200);
     assert!(
@@ -494,11 +497,11 @@ async fn fetch(address: SocketAddr, path: &str, headers: &str) -> (String, Vec<u
     let mut stream = TcpStream::connect(address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    let end = answer.windows(4).position(|end| end == b"\r\n\r\n").expect("a head");
-    let body = answer.split_off(end + 4);
-    (String::from_utf8(answer).unwrap().to_ascii_lowercase(), body)
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    let end = response.windows(4).position(|end| end == b"\r\n\r\n").expect("a head");
+    let body = response.split_off(end + 4);
+    (String::from_utf8(response).unwrap().to_ascii_lowercase(), body)
 }
 
 #[tokio::test]

@@ -194,15 +194,15 @@ impl<'s> Access<'s> {
         Ok(())
     }
 
-    /// True if the caller has the right to `action` on what it sees as its cluster. With plain names, that is the database
-    /// of its user, if it has one.
+    /// True if the caller has the right to `action` on what it sees as its cluster. With plain names, that is the
+    /// database of its user, if it has one.
     fn may_on_cluster(&self, action: Action) -> bool {
         let has_own_cluster = self.names.plain_database().is_some() && self.scope().database().is_some();
         self.may(action, AccessTarget::Store)
             || has_own_cluster && self.access_rights.is_some_and(|rights| rights.may_on_own_scope(action))
     }
 
-    /// Like [`Self::store`], for answers that show nothing of other tenants.
+    /// Like [`Self::store`], for responses that show nothing of other tenants.
     pub(crate) fn cluster(&self, action: Action) -> Result<(), ResponseError> {
         if self.may_on_cluster(action) {
             Ok(())

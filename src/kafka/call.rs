@@ -107,7 +107,7 @@ impl KafkaPeer {
 }
 
 impl KafkaContext {
-    /// The memory for an answer to this client.
+    /// The memory for a response to this client.
     pub(crate) fn new_reservation(&self, subject: &Subject, remote: SocketAddr) -> Arc<ResponseReservation> {
         Arc::new(ResponseReservation::new(
             &self.responses,
@@ -179,7 +179,7 @@ pub(crate) struct KafkaCall {
     pub is_forwarded: bool,
     /// The error for the groups in the request, if their coordinator can't be reached.
     pub refused: Option<consumer_groups::GroupError>,
-    /// The memory of the answer. A handler reserves it for each part whose size depends on stored state.
+    /// The memory of the response. A handler reserves it for each part whose size depends on stored state.
     pub reservation: Arc<ResponseReservation>,
 }
 
@@ -227,7 +227,7 @@ impl KafkaCall {
         const HEADER_BYTES: usize = 9;
         let size = response
             .compute_size(self.version)
-            .map_err(|error| RequestError::Answer(error.to_string()))?;
+            .map_err(|error| RequestError::Encoding(error.to_string()))?;
         self.reservation
             .reserve(size.saturating_sub(self.reservation.bytes()))
             .await?;

@@ -82,7 +82,7 @@ struct Request {
 enum Arrival {
     Request(Box<Request>),
     /// A request that was answered without running it.
-    Answered(KafkaResponse, Option<Box<RequestResources>>),
+    Responded(KafkaResponse, Option<Box<RequestResources>>),
 }
 
 enum Slot {
@@ -115,7 +115,7 @@ where
         waiting: None,
     };
     let drain = shared.config.port.drain;
-    let mut answering = pin!(line.run());
+    let mut responding = pin!(line.run());
     let origin = Origin::current();
     let reading = async {
         tokio::select! {
@@ -132,11 +132,11 @@ where
     let ended = tokio::select! {
         biased;
         () = peer.ended.cancelled() => return RequestError::UserChanged.into(),
-        ended = &mut answering => return ended.err().unwrap_or(KafkaEnd::Stopping),
+        ended = &mut responding => return ended.err().unwrap_or(KafkaEnd::Stopping),
         ended = reading => ended,
     };
     // The queue is closed. Requests read before are still answered, within the drain time.
-    match tokio::time::timeout(drain, answering).await {
+    match tokio::time::timeout(drain, responding).await {
         Ok(Err(error)) => error,
         _ => ended,
     }
@@ -192,7 +192,7 @@ async fn read<R: AsyncRead + Unpin>(
             }
             Ok(arrival)
         });
-        let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Answered(KafkaResponse::Close(refusal), None));
+        let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Responded(KafkaResponse::Close(refusal), None));
         // Before the next frame is read: that one could take the memory for which this one waits.
         if let Arrival::Request(request) = &mut arrival
             && !request.bare_token
@@ -200,7 +200,7 @@ async fn read<R: AsyncRead + Unpin>(
             request.checked = dispatch::check(&request.call, &mut request.body, &mut request.hold.held).await;
             request.hold.counted = Some(activity.hold_request(request.hold.held.bytes()));
         }
-        let last = matches!(arrival, Arrival::Answered(KafkaResponse::Close(_), _));
+        let last = matches!(arrival, Arrival::Responded(KafkaResponse::Close(_), _));
         let done = match &mut arrival {
             // Their result determines how the next frame is read and how large it may be.
             Arrival::Request(request)
@@ -226,7 +226,7 @@ async fn read<R: AsyncRead + Unpin>(
                 activity.request_arrived();
                 // An error means that the connection is closing already.
                 let _ = queue
-                    .send(Arrival::Answered(KafkaResponse::Close(full.into()), None))
+                    .send(Arrival::Responded(KafkaResponse::Close(full.into()), None))
                     .await;
                 std::future::pending::<()>().await;
             }
@@ -286,8 +286,8 @@ fn decode_header(
         // KIP-511: ApiVersions is answered in any version, without decoding the body.
         return match api.key {
             ApiKey::ApiVersions => {
-                let answer = dispatch::unsupported_api_versions(api, head.correlation)?;
-                Ok(Arrival::Answered(KafkaResponse::Whole(answer), Some(Box::new(hold))))
+                let response = dispatch::unsupported_api_versions(api, head.correlation)?;
+                Ok(Arrival::Responded(KafkaResponse::Whole(response), Some(Box::new(hold))))
             }
             _ => Err(not_served),
         };
@@ -328,15 +328,15 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                 open && self.running.is_none() && self.waiting.is_none() && self.pending.len() < self.max_pending;
             tokio::select! {
                 biased;
-                answer = front(&mut self.pending), if !self.pending.is_empty() => self.write(answer).await?,
+                response = front(&mut self.pending), if !self.pending.is_empty() => self.write(response).await?,
                 Some(slot) = OptionFuture::from(self.running.as_mut()) => {
                     self.running = None;
                     self.pending.push_back(slot);
                 }
                 arrival = self.arrivals.recv(), if more => match arrival {
                     Some(Arrival::Request(request)) => self.waiting = Some(request),
-                    Some(Arrival::Answered(answer, hold)) => {
-                        self.pending.push_back((Slot::Ready(Some(answer)), hold.map(|hold| *hold)));
+                    Some(Arrival::Responded(response, hold)) => {
+                        self.pending.push_back((Slot::Ready(Some(response)), hold.map(|hold| *hold)));
                     }
                     None => open = false,
                 },
@@ -351,16 +351,16 @@ impl<S: ResponseSink> ResponsePipeline<S> {
     }
 
     /// Writes the first response, together with the completed ones behind it.
-    async fn write(&mut self, answer: KafkaResponse) -> Result<(), KafkaEnd> {
-        let mut next = Some(answer);
-        while let Some(answer) = next.take() {
+    async fn write(&mut self, response: KafkaResponse) -> Result<(), KafkaEnd> {
+        let mut next = Some(response);
+        while let Some(response) = next.take() {
             let memory = self
                 .pending
                 .front()
                 .and_then(|(_, hold)| hold.as_ref()?.reservation.as_ref());
             self.activity
                 .set_write_memory(memory.map_or(0, |memory| memory.shared_bytes()));
-            match answer {
+            match response {
                 KafkaResponse::Whole(mut bytes) => {
                     let mut done = vec![self.pending.pop_front()];
                     while bytes.len() < WRITE_BATCH && next.is_none() && !self.pending.is_empty() {
@@ -374,17 +374,17 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                         }
                     }
                     self.send(bytes).await?;
-                    done.iter().for_each(|_| self.activity.request_answered());
+                    done.iter().for_each(|_| self.activity.request_completed());
                 }
                 KafkaResponse::Pieces(pieces, held) => {
                     let _done = self.pending.pop_front();
                     self.activity.set_write_memory(held.bytes());
                     write::pieces(&mut self.sink, &pieces, &self.activity).await?;
-                    self.activity.request_answered();
+                    self.activity.request_completed();
                 }
                 KafkaResponse::Nothing => {
                     self.pending.pop_front();
-                    self.activity.request_answered();
+                    self.activity.request_completed();
                 }
                 KafkaResponse::Last(bytes, refusal) => {
                     self.send(bytes).await?;
@@ -400,8 +400,8 @@ impl<S: ResponseSink> ResponsePipeline<S> {
 /// The first response. Its entry stays in the queue until the response is written.
 fn front(pending: &mut VecDeque<Pending>) -> impl Future<Output = KafkaResponse> + '_ {
     poll_fn(|cx| match pending.front_mut() {
-        Some((Slot::Later(answer), _)) => answer.poll_unpin(cx),
-        Some((Slot::Ready(answer), _)) => std::task::Poll::Ready(answer.take().unwrap_or(KafkaResponse::Nothing)),
+        Some((Slot::Later(response), _)) => response.poll_unpin(cx),
+        Some((Slot::Ready(response), _)) => std::task::Poll::Ready(response.take().unwrap_or(KafkaResponse::Nothing)),
         None => std::task::Poll::Pending,
     })
 }
@@ -422,7 +422,7 @@ async fn start(request: Box<Request>) -> Pending {
     if Origin::current().is_late() {
         return (Slot::Ready(Some(KafkaResponse::Close(RequestError::Late))), Some(hold));
     }
-    // The answer to a produce repeats the request, and a fetch reserves its own memory.
+    // The response to a produce repeats the request, and a fetch reserves its own memory.
     if !matches!(call.api.key, ApiKey::Produce | ApiKey::Fetch) {
         call.reservation = call
             .shared
@@ -430,13 +430,13 @@ async fn start(request: Box<Request>) -> Pending {
         hold.reservation = Some(call.reservation.clone());
     }
     let done = if bare_token {
-        dispatch::bare_token(call, body).await.map(RequestProgress::Answered)
+        dispatch::bare_token(call, body).await.map(RequestProgress::Responded)
     } else {
         dispatch::execute(call, checked.map(|()| body)).await
     };
     let slot = match done {
-        Ok(RequestProgress::Answered(answer)) => Slot::Ready(Some(answer)),
-        Ok(RequestProgress::Submitted(answer)) => Slot::Later(answer),
+        Ok(RequestProgress::Responded(response)) => Slot::Ready(Some(response)),
+        Ok(RequestProgress::Submitted(response)) => Slot::Later(response),
         Err(refusal) => Slot::Ready(Some(KafkaResponse::Close(refusal))),
     };
     (slot, Some(hold))

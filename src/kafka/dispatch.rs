@@ -25,7 +25,7 @@ use std::future::Future;
 const SMALL_REQUEST_BYTES: usize = 64 << 10;
 
 pub(crate) enum RequestProgress {
-    Answered(KafkaResponse),
+    Responded(KafkaResponse),
     /// The order among the connection's produces is fixed. The response follows.
     Submitted(BoxFuture<'static, KafkaResponse>),
 }
@@ -75,7 +75,7 @@ pub(crate) async fn execute(
 ) -> Result<RequestProgress, RequestError> {
     let admission = call.admit()?;
     if matches!(admission, Admission::IllegalState | Admission::IllegalStateAndClose) {
-        return sasl::illegal_state(&call, &admission).map(RequestProgress::Answered);
+        return sasl::illegal_state(&call, &admission).map(RequestProgress::Responded);
     }
     let body = body?;
     if let Admission::Run(subject) = admission {
@@ -92,19 +92,19 @@ pub(crate) async fn execute(
         ApiKey::SaslHandshake => sasl::handshake(&call, &decode(version, body)?)?,
         ApiKey::SaslAuthenticate => Box::pin(sasl::authenticate(&call, decode(version, body)?)).await?,
         _ => match run(&call, body).await? {
-            answer if barrier::is_last(&call, &answer) => KafkaResponse::Last(answer, RequestError::NoMajority),
-            answer => KafkaResponse::Whole(answer),
+            encoded if barrier::is_last(&call, &encoded) => KafkaResponse::Last(encoded, RequestError::NoMajority),
+            encoded => KafkaResponse::Whole(encoded),
         },
     };
     barrier::after(&call).await?;
-    Ok(RequestProgress::Answered(response))
+    Ok(RequestProgress::Responded(response))
 }
 
 /// A response that is encoded at once. The box hides the handler's type, so an edit there does not rebuild the callers.
 pub(super) type EncodedResponse<'a> = BoxFuture<'a, Result<BytesMut, RequestError>>;
 
-/// For a handler whose answer only repeats the request, or is small.
-async fn answer<'a, Q: Decodable, F: Future<Output: Encodable>>(
+/// For a handler whose response only repeats the request, or is small.
+async fn respond<'a, Q: Decodable, F: Future<Output: Encodable>>(
     call: &'a KafkaCall,
     body: Bytes,
     handler: fn(&'a KafkaCall, Q) -> F,
@@ -113,8 +113,8 @@ async fn answer<'a, Q: Decodable, F: Future<Output: Encodable>>(
     call.encode_charged(response.await).await
 }
 
-/// For a handler that reserves memory for stored state. The connection closes if the answer would be too large.
-async fn large_answer<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F: Future<Output = Result<A, E>>>(
+/// For a handler that reserves memory for stored state. The connection closes if the response would be too large.
+async fn respond_large<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F: Future<Output = Result<A, E>>>(
     call: &'a KafkaCall,
     body: Bytes,
     handler: fn(&'a KafkaCall, Q) -> F,
@@ -126,39 +126,39 @@ async fn large_answer<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F: 
 /// Requests whose response is encoded at once. Those about consumer groups belong in [`run_group_request`].
 fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
-        ApiKey::ListOffsets => answer(call, body, list_offsets::list_offsets).boxed(),
+        ApiKey::ListOffsets => respond(call, body, list_offsets::list_offsets).boxed(),
         // Null means all topics from version 1 on. The codec also accepts it in version 0, Kafka does not.
         ApiKey::Metadata if call.version == 0 && body.first().is_some_and(|b| b & 0x80 != 0) => {
             err(RequestError::Body("a null list of topics in version 0".to_owned())).boxed()
         }
-        ApiKey::Metadata => large_answer(call, body, metadata::metadata).boxed(),
-        ApiKey::FindCoordinator => answer(call, body, groups::find_coordinator).boxed(),
-        ApiKey::ApiVersions => answer(call, body, api_versions::api_versions).boxed(),
-        ApiKey::CreateTopics => large_answer(call, body, admin_topics::create_topics).boxed(),
-        ApiKey::DeleteTopics => answer(call, body, admin_topics::delete_topics).boxed(),
-        ApiKey::DeleteRecords => answer(call, body, delete_records::delete_records).boxed(),
-        ApiKey::InitProducerId => answer(call, body, producer_ids::init_producer_id).boxed(),
-        ApiKey::OffsetForLeaderEpoch => answer(call, body, list_offsets::offset_for_leader_epoch).boxed(),
-        ApiKey::DescribeAcls => large_answer(call, body, acls::describe_acls).boxed(),
-        ApiKey::CreateAcls => answer(call, body, acls::create_acls).boxed(),
-        ApiKey::DeleteAcls => large_answer(call, body, acls::delete_acls).boxed(),
-        ApiKey::DescribeConfigs => large_answer(call, body, configs::describe_configs).boxed(),
-        ApiKey::AlterConfigs => answer(call, body, configs::alter_configs).boxed(),
-        ApiKey::DescribeLogDirs => large_answer(call, body, cluster_info::describe_log_dirs).boxed(),
-        ApiKey::CreatePartitions => answer(call, body, admin_topics::create_partitions).boxed(),
-        ApiKey::ElectLeaders => large_answer(call, body, elections::elect_leaders).boxed(),
-        ApiKey::IncrementalAlterConfigs => answer(call, body, configs::incremental_alter_configs).boxed(),
+        ApiKey::Metadata => respond_large(call, body, metadata::metadata).boxed(),
+        ApiKey::FindCoordinator => respond(call, body, groups::find_coordinator).boxed(),
+        ApiKey::ApiVersions => respond(call, body, api_versions::api_versions).boxed(),
+        ApiKey::CreateTopics => respond_large(call, body, admin_topics::create_topics).boxed(),
+        ApiKey::DeleteTopics => respond(call, body, admin_topics::delete_topics).boxed(),
+        ApiKey::DeleteRecords => respond(call, body, delete_records::delete_records).boxed(),
+        ApiKey::InitProducerId => respond(call, body, producer_ids::init_producer_id).boxed(),
+        ApiKey::OffsetForLeaderEpoch => respond(call, body, list_offsets::offset_for_leader_epoch).boxed(),
+        ApiKey::DescribeAcls => respond_large(call, body, acls::describe_acls).boxed(),
+        ApiKey::CreateAcls => respond(call, body, acls::create_acls).boxed(),
+        ApiKey::DeleteAcls => respond_large(call, body, acls::delete_acls).boxed(),
+        ApiKey::DescribeConfigs => respond_large(call, body, configs::describe_configs).boxed(),
+        ApiKey::AlterConfigs => respond(call, body, configs::alter_configs).boxed(),
+        ApiKey::DescribeLogDirs => respond_large(call, body, cluster_info::describe_log_dirs).boxed(),
+        ApiKey::CreatePartitions => respond(call, body, admin_topics::create_partitions).boxed(),
+        ApiKey::ElectLeaders => respond_large(call, body, elections::elect_leaders).boxed(),
+        ApiKey::IncrementalAlterConfigs => respond(call, body, configs::incremental_alter_configs).boxed(),
         ApiKey::ListPartitionReassignments => {
-            large_answer(call, body, cluster_info::list_partition_reassignments).boxed()
+            respond_large(call, body, cluster_info::list_partition_reassignments).boxed()
         }
-        ApiKey::DescribeClientQuotas => large_answer(call, body, quotas::describe_client_quotas).boxed(),
-        ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas).boxed(),
-        ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials).boxed(),
-        ApiKey::DescribeQuorum => answer(call, body, quorum::describe_quorum).boxed(),
-        ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster).boxed(),
-        ApiKey::ShareFetch => answer(call, body, share::share_fetch).boxed(),
-        ApiKey::ShareAcknowledge => answer(call, body, share::share_acknowledge).boxed(),
-        ApiKey::DescribeShareGroupOffsets => answer(call, body, groups::describe_share_group_offsets).boxed(),
+        ApiKey::DescribeClientQuotas => respond_large(call, body, quotas::describe_client_quotas).boxed(),
+        ApiKey::AlterClientQuotas => respond(call, body, quotas::alter_client_quotas).boxed(),
+        ApiKey::DescribeUserScramCredentials => respond(call, body, scram::describe_credentials).boxed(),
+        ApiKey::DescribeQuorum => respond(call, body, quorum::describe_quorum).boxed(),
+        ApiKey::DescribeCluster => respond(call, body, cluster_info::describe_cluster).boxed(),
+        ApiKey::ShareFetch => respond(call, body, share::share_fetch).boxed(),
+        ApiKey::ShareAcknowledge => respond(call, body, share::share_acknowledge).boxed(),
+        ApiKey::DescribeShareGroupOffsets => respond(call, body, groups::describe_share_group_offsets).boxed(),
         _ => run_group_request(call, body),
     }
 }
@@ -167,21 +167,21 @@ fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
 /// Members forward no other requests.
 pub(super) fn run_group_request(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
-        ApiKey::OffsetCommit => forwarding::answer(call, body, groups::offset_commit).boxed(),
-        ApiKey::OffsetFetch => forwarding::answer(call, body, groups::offset_fetch).boxed(),
-        ApiKey::JoinGroup => forwarding::answer(call, body, groups::join_group).boxed(),
-        ApiKey::Heartbeat => forwarding::answer(call, body, groups::heartbeat).boxed(),
-        ApiKey::LeaveGroup => forwarding::answer(call, body, groups::leave_group).boxed(),
-        ApiKey::SyncGroup => forwarding::answer(call, body, groups::sync_group).boxed(),
-        ApiKey::DescribeGroups => forwarding::answer(call, body, groups::describe_groups).boxed(),
-        ApiKey::DeleteGroups => forwarding::answer(call, body, groups::delete_groups).boxed(),
-        ApiKey::OffsetDelete => forwarding::answer(call, body, groups::offset_delete).boxed(),
-        ApiKey::ConsumerGroupHeartbeat => forwarding::answer(call, body, groups::consumer_group_heartbeat).boxed(),
-        ApiKey::ConsumerGroupDescribe => forwarding::answer(call, body, groups::consumer_group_describe).boxed(),
-        ApiKey::ShareGroupHeartbeat => forwarding::answer(call, body, groups::share_group_heartbeat).boxed(),
-        ApiKey::ShareGroupDescribe => forwarding::answer(call, body, groups::share_group_describe).boxed(),
-        ApiKey::AlterShareGroupOffsets => forwarding::answer(call, body, groups::alter_share_group_offsets).boxed(),
-        ApiKey::DeleteShareGroupOffsets => forwarding::answer(call, body, groups::delete_share_group_offsets).boxed(),
+        ApiKey::OffsetCommit => forwarding::respond(call, body, groups::offset_commit).boxed(),
+        ApiKey::OffsetFetch => forwarding::respond(call, body, groups::offset_fetch).boxed(),
+        ApiKey::JoinGroup => forwarding::respond(call, body, groups::join_group).boxed(),
+        ApiKey::Heartbeat => forwarding::respond(call, body, groups::heartbeat).boxed(),
+        ApiKey::LeaveGroup => forwarding::respond(call, body, groups::leave_group).boxed(),
+        ApiKey::SyncGroup => forwarding::respond(call, body, groups::sync_group).boxed(),
+        ApiKey::DescribeGroups => forwarding::respond(call, body, groups::describe_groups).boxed(),
+        ApiKey::DeleteGroups => forwarding::respond(call, body, groups::delete_groups).boxed(),
+        ApiKey::OffsetDelete => forwarding::respond(call, body, groups::offset_delete).boxed(),
+        ApiKey::ConsumerGroupHeartbeat => forwarding::respond(call, body, groups::consumer_group_heartbeat).boxed(),
+        ApiKey::ConsumerGroupDescribe => forwarding::respond(call, body, groups::consumer_group_describe).boxed(),
+        ApiKey::ShareGroupHeartbeat => forwarding::respond(call, body, groups::share_group_heartbeat).boxed(),
+        ApiKey::ShareGroupDescribe => forwarding::respond(call, body, groups::share_group_describe).boxed(),
+        ApiKey::AlterShareGroupOffsets => forwarding::respond(call, body, groups::alter_share_group_offsets).boxed(),
+        ApiKey::DeleteShareGroupOffsets => forwarding::respond(call, body, groups::delete_share_group_offsets).boxed(),
         ApiKey::ListGroups => forwarding::list(call, body).boxed(),
         key => Box::pin(err(RequestError::NotServed {
             key: key as i16,

@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_does_not_answer_is_no_broker() {
+    fn a_member_that_does_not_respond_is_no_broker() {
         let state = cluster(3, 0);
         let brokers = without(&state, &[2], false);
         assert_eq!(hosts(&brokers), [(1, "a.example"), (3, "c.example")]);

@@ -11,7 +11,7 @@ use partition_log::Piece;
 use storage::ids::PartitionId;
 
 #[derive(Clone, Default)]
-pub(crate) struct PartitionAnswer {
+pub(crate) struct FetchPartitionResponse {
     /// Index of the topic in the response.
     pub topic: usize,
     pub partition: i32,
@@ -32,8 +32,8 @@ pub(crate) struct PartitionAnswer {
     pub local: Option<PartitionId>,
 }
 
-impl PartitionAnswer {
-    /// Whether the client must change its request. It then gets the answer at once.
+impl FetchPartitionResponse {
+    /// Whether the client must change its request. It then gets the response at once.
     pub fn needs_reaction(&self) -> bool {
         self.error.is_some() || self.diverging.is_some() || self.preferred_replica.is_some()
     }
@@ -57,7 +57,7 @@ pub(crate) struct FetchHead<'a> {
 pub(crate) fn write(
     head: &FetchHead<'_>,
     topics: &[TopicKey],
-    mut partitions: Vec<PartitionAnswer>,
+    mut partitions: Vec<FetchPartitionResponse>,
 ) -> Result<Vec<Piece>, RequestError> {
     let mut out = Out {
         buffer: begin(head.api, head.version, head.correlation, 64 + 64 * partitions.len()),
@@ -91,7 +91,7 @@ struct Out {
 }
 
 impl Out {
-    fn topic(&mut self, key: &TopicKey, partitions: &mut [PartitionAnswer], committed: bool) {
+    fn topic(&mut self, key: &TopicKey, partitions: &mut [FetchPartitionResponse], committed: bool) {
         if self.version >= 13 {
             self.buffer.put_slice(key.id.as_bytes());
         } else {
@@ -104,7 +104,7 @@ impl Out {
         self.no_tags();
     }
 
-    fn partition(&mut self, p: &mut PartitionAnswer, committed: bool) {
+    fn partition(&mut self, p: &mut FetchPartitionResponse, committed: bool) {
         let out = &mut self.buffer;
         out.put_i32(p.partition);
         out.put_i16(code(p.error));

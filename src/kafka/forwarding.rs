@@ -23,7 +23,7 @@ use crate::redirect::Repeatable;
 use auth::{Principal, Subject};
 use bytes::{Buf, Bytes, BytesMut};
 use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
-use cluster::peer::proto::{self, KafkaRequest, peer_answer::Part, peer_request::Request};
+use cluster::peer::proto::{self, KafkaRequest, peer_request::Request, peer_response::Part};
 use connections::BytePermit;
 use consumer_groups::GroupError;
 use futures::future::{BoxFuture, join_all};
@@ -37,21 +37,21 @@ use storage::ids::{NodeId, SYSTEM_RANGE, UserId};
 
 /// An async function that answers a request on this node.
 pub(super) trait Handler<'c, Q: GroupRequest>: Copy + Send + Sync {
-    fn run(self, call: &'c KafkaCall, request: Q) -> BoxFuture<'c, Q::Answer>;
+    fn run(self, call: &'c KafkaCall, request: Q) -> BoxFuture<'c, Q::Response>;
 }
 
 impl<'c, Q: GroupRequest, H, F> Handler<'c, Q> for H
 where
     H: Fn(&'c KafkaCall, Q) -> F + Copy + Send + Sync,
-    F: Future<Output = Q::Answer> + Send + 'c,
+    F: Future<Output = Q::Response> + Send + 'c,
 {
-    fn run(self, call: &'c KafkaCall, request: Q) -> BoxFuture<'c, Q::Answer> {
+    fn run(self, call: &'c KafkaCall, request: Q) -> BoxFuture<'c, Q::Response> {
         Box::pin(self(call, request))
     }
 }
 
 /// Answers a group request, locally or by forwarding it to the coordinators.
-pub(super) async fn answer<Q: GroupRequest>(
+pub(super) async fn respond<Q: GroupRequest>(
     call: &KafkaCall,
     body: Bytes,
     handler: impl for<'c> Handler<'c, Q>,
@@ -70,7 +70,7 @@ pub(super) async fn answer<Q: GroupRequest>(
         None => handler.run(call, request).await,
         Some(node) if call.must_redirect(node, repeatable) => handler.run(&refused(call), request).await,
         Some(node) => match forward_request(call, node, &body, Q::TIMEOUT).await {
-            Ok(answer) => return Ok(answer.into()),
+            Ok(forwarded) => return Ok(forwarded.into()),
             Err(_) => handler.run(&refused(call), request).await,
         },
     };
@@ -98,28 +98,28 @@ async fn split<Q: GroupRequest>(
     request: &Q,
     places: &[Option<NodeId>],
     handler: impl for<'c> Handler<'c, Q>,
-) -> Result<Q::Answer, RequestError> {
+) -> Result<Q::Response, RequestError> {
     let parts = places.iter().copied().sorted().dedup().map(|node| async move {
         let at: Vec<usize> = places.iter().positions(|place| *place == node).collect();
         let part = request
             .only(&at)
-            .ok_or_else(|| RequestError::Answer("the request can't be split".into()))?;
-        let answer = match node {
+            .ok_or_else(|| RequestError::Encoding("the request can't be split".into()))?;
+        let response = match node {
             None => handler.run(call, part).await,
             Some(node) => {
                 let mut body = BytesMut::new();
                 part.encode(&mut body, call.version)
-                    .map_err(|e| RequestError::Answer(e.to_string()))?;
+                    .map_err(|e| RequestError::Encoding(e.to_string()))?;
                 match forward_and_decode(call, node, &body.freeze()).await {
-                    Ok(answer) => answer,
+                    Ok(response) => response,
                     Err(_) => handler.run(&refused(call), part).await,
                 }
             }
         };
-        Ok((at, answer))
+        Ok((at, response))
     });
     let parts = join_all(parts).await.into_iter().collect::<Result<_, RequestError>>()?;
-    Q::join(parts).ok_or_else(|| RequestError::Answer("there is no partial response".into()))
+    Q::join(parts).ok_or_else(|| RequestError::Encoding("there is no partial response".into()))
 }
 
 /// ListGroups: the groups of this node, and those of members that clients reach only through this node's address. So a
@@ -170,14 +170,14 @@ fn refused(call: &KafkaCall) -> KafkaCall {
 
 /// Forwards a request that waits for no rebalance, and decodes the response.
 async fn forward_and_decode<T: Decodable>(call: &KafkaCall, node: NodeId, body: &Bytes) -> Result<T, ForwardError> {
-    let mut answer = forward_request(call, node, body, RESPONSE_TIMEOUT).await?;
+    let mut response = forward_request(call, node, body, RESPONSE_TIMEOUT).await?;
     let header = 8 + usize::from(call.api.response_header(call.version) > 0);
     let unreadable = |why: String| ForwardError::Unknown(format!("the response can't be read: {why}"));
-    if answer.len() < header {
+    if response.len() < header {
         return Err(unreadable("it is too short".into()));
     }
-    answer.advance(header);
-    T::decode(&mut answer, call.version).map_err(|e| unreadable(e.to_string()))
+    response.advance(header);
+    T::decode(&mut response, call.version).map_err(|e| unreadable(e.to_string()))
 }
 
 /// Forwards the request to another node. Returns the framed response for the client.
@@ -205,16 +205,16 @@ async fn forward_request(
         user,
         body: body.clone(),
     });
-    let answer = call.broker().forward().request(node, request, within).await;
-    match answer
+    let stream = call.broker().forward().request(node, request, within).await;
+    match stream
         .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not respond"))?
     {
-        // The answer is here already, so it can't wait for memory. It may be decoded and encoded again.
+        // The response is here already, so it can't wait for memory. It may be decoded and encoded again.
         Part::Kafka(response) => match call.reservation.try_reserve(2 * response.len()) {
             Ok(()) => Ok(response),
             Err(error) => Err(ForwardError::Unknown(error.to_string())),
         },
-        _ => Err(ForwardError::unexpected_answer()),
+        _ => Err(ForwardError::unexpected_response()),
     }
 }
 
@@ -251,7 +251,7 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
     shared
         .broker
         .forward()
-        .open(ForwardEndpoint::Kafka, move |request, answer| {
+        .open(ForwardEndpoint::Kafka, move |request, sender| {
             let shared = weak.upgrade();
             async move {
                 let shared = shared.ok_or_else(|| HandlerError("the Kafka port is closed".into()))?;
@@ -264,7 +264,7 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
                 let response = run(&call, body)
                     .await
                     .map_err(|refusal| HandlerError(refusal.to_string()))?;
-                answer.send(Part::Kafka(response)).await;
+                sender.send(Part::Kafka(response)).await;
                 Ok(())
             }
         });
@@ -273,7 +273,8 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
 async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
     let mut held = BytePermit::default();
     dispatch::check(call, &mut body, &mut held).await?;
-    // These wait for as long as their clients choose, and no port here could close them. The other member holds as much.
+    // These wait for as long as their clients choose, and no port here could close them. The other member holds as
+    // much.
     if matches!(call.api.key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
         held.shrink_to(0);
     }

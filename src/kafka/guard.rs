@@ -7,12 +7,12 @@
 use super::schema::{Field, Shape};
 use super::table::Api;
 
-/// Maximum memory of a decoded request and of the part of its answer that repeats it. Records stay in the frame, and do
-/// not count. Enough for some 200,000 partitions.
+/// Maximum memory of a decoded request and of the part of its response that repeats it. Records stay in the frame, and
+/// do not count. Enough for some 200,000 partitions.
 const MAX_DECODED: usize = 128 << 20;
 /// The longest string. Kafka has this limit for compact strings, too.
 const MAX_TEXT: usize = i16::MAX as usize;
-/// A handler may copy a string, and the answer may have it in a field and in a message.
+/// A handler may copy a string, and the response may have it in a field and in a message.
 const TEXT_COPIES: usize = 4;
 /// Size of a reference to bytes in the frame: a string, an array, a blob.
 const REFERENCE_BYTES: usize = 32;
@@ -39,7 +39,7 @@ pub(crate) enum InvalidFrame {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// Maximum memory of the decoded request and of the part of its answer that repeats it, without the frame.
+    /// Maximum memory of the decoded request and of the part of its response that repeats it, without the frame.
     pub memory: usize,
     /// Length of the body. Further bytes may follow.
     pub len: usize,

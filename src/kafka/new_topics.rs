@@ -1,7 +1,7 @@
 //! Declares topics for Kafka clients: on request, and by their first use (`--kafka-auto-create`).
 //!
 //! As in Kafka, only a Metadata request creates a topic by its use, and only if it allows that (KIP-361). Kafka answers
-//! that request before the topic exists. Here the answer has the topic, so that the first write succeeds.
+//! that request before the topic exists. Here the response has the topic, so that the first write succeeds.
 
 use super::access::Access;
 use super::call::KafkaCall;

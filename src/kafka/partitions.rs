@@ -11,7 +11,7 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 pub(crate) const NO_BROKER: i32 = -1;
 pub(crate) const NO_EPOCH: i32 = -1;
 
-/// Approximate memory of an answer that lists these topics with their partitions, while it is built and encoded.
+/// Approximate memory of a response that lists these topics with their partitions, while it is built and encoded.
 pub(crate) fn listing_bytes<'t>(topics: impl Iterator<Item = &'t Arc<Topic>>) -> usize {
     const TOPIC_BYTES: usize = 1024;
     const PARTITION_BYTES: usize = 256;

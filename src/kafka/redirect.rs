@@ -4,7 +4,7 @@
 //! |---|---|
 //! | is leaving the store | "not leader" for all that others lead. It might know no other member once this one is gone |
 //! | has lost a lead | "not leader" for a moment, or a hint. Forwarding would hide the new leader from the client |
-//! | has no majority | its answer, and then the connection closes (`barrier.rs`). Clients ask for leaders on the connections they have |
+//! | has no majority | its response, and then the connection closes (`barrier.rs`). Clients ask for leaders on the connections they have |
 
 use crate::call::KafkaCall;
 use cluster::catalog::MemberPhase;
@@ -88,10 +88,11 @@ impl KafkaCall {
         lost.is_some_and(|lost| self.peer.redirects.gives_notice(request, leader, lost))
     }
 
-    /// Whether the answer for a stored batch names `leader` (KIP-951). A producer without idempotence would reorder
+    /// Whether the response for a stored batch names `leader` (KIP-951). A producer without idempotence would reorder
     /// refused batches. librdkafka follows this hint, although Kafka sends it only with errors.
     ///
-    /// Its next batch then goes to the leader, and would overtake those that wait here. So only the last answer has a hint.
+    /// Its next batch then goes to the leader, and would overtake those that wait here. So only the last response has a
+    /// hint.
     pub(crate) fn hints_at(&self, leader: NodeId) -> bool {
         let lost = self.broker().routes().table().lost_lead_to(leader);
         let is_last = self.peer.redirects.last_request.load(Relaxed) == self.correlation;

@@ -37,7 +37,7 @@ pub(crate) enum RequestError {
     Body(String),
     /// The codec can't encode the response: an internal error.
     #[error("can't encode the response: {0}")]
-    Answer(String),
+    Encoding(String),
     #[error("{0:?} from a client that has not authenticated")]
     SignInRequired(ApiKey),
     #[error("the client uses a SASL mechanism other than PLAIN")]
@@ -84,7 +84,7 @@ pub(crate) fn begin(api: &Api, version: i16, correlation: i32, capacity: usize) 
 
 /// Writes the length. `more` bytes follow outside the buffer.
 pub(crate) fn finish(out: &mut BytesMut, more: usize) -> Result<(), RequestError> {
-    let len = i32::try_from(out.len() - 4 + more).map_err(|e| RequestError::Answer(e.to_string()))?;
+    let len = i32::try_from(out.len() - 4 + more).map_err(|e| RequestError::Encoding(e.to_string()))?;
     out[..4].copy_from_slice(&len.to_be_bytes());
     Ok(())
 }
@@ -99,7 +99,7 @@ pub(crate) fn encode<T: Encodable>(
     let mut out = begin(api, version, correlation, capacity);
     response
         .encode(&mut out, version)
-        .map_err(|e| RequestError::Answer(e.to_string()))?;
+        .map_err(|e| RequestError::Encoding(e.to_string()))?;
     finish(&mut out, 0)?;
     Ok(out)
 }

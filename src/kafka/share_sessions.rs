@@ -52,7 +52,7 @@ pub(crate) struct ShareSession {
 }
 
 impl ShareSession {
-    /// Call it before an acquisition, whose answer may be lost. Beyond the limit, locks end only by their time.
+    /// Call it before an acquisition, whose response may be lost. Beyond the limit, locks end only by their time.
     pub fn note_use(&mut self, targets: &[QueuePartition]) {
         if self.used.len() < MAX_PARTITIONS {
             self.used.extend(targets);

@@ -20,7 +20,7 @@ pub struct Api {
     pub flexible_from: i16,
     /// The fields of the request body.
     pub(super) layout: &'static [Field],
-    /// The memory that the handler and the answer need for each entry of a list in the request, in bytes.
+    /// The memory that the handler and the response need for each entry of a list in the request, in bytes.
     pub(super) entry_bytes: usize,
     /// How current the catalog must be. `barrier.rs` enforces it.
     pub(super) consistency: Consistency,
@@ -29,7 +29,7 @@ pub struct Api {
 /// How current this member's catalog must be for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Consistency {
-    /// Clients take the answer as final, so the request runs behind a read barrier.
+    /// Clients take the response as final, so the request runs behind a read barrier.
     Confirmed,
     /// The request runs on the local view. Clients retry a missing topic, so only a denial needs a barrier.
     Local,
@@ -58,7 +58,7 @@ const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 const fn entry_bytes(key: ApiKey) -> usize {
     match key {
-        // These requests hold their memory for long, or list many partitions of which the answer has few.
+        // These requests hold their memory for long, or list many partitions of which the response has few.
         ApiKey::Fetch | ApiKey::SyncGroup | ApiKey::ConsumerGroupHeartbeat => 128,
         _ => 512,
     }

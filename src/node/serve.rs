@@ -292,7 +292,7 @@ impl Node {
 }
 
 impl LocalStore {
-    /// The answer of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
+    /// The response of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
     /// the other members can do without it: consumers can continue, and so can requests that free space.
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let (broker, host) = (self.broker.clone(), self.host.clone());

@@ -54,7 +54,7 @@ pub enum ErrorKind {
     #[error("a script may have at most {0} statements")]
     TooManyStatements(usize),
     #[error("the response to one script may have at most {0} bytes; read less at a time")]
-    AnswerTooLarge(usize),
+    ResponseTooLarge(usize),
     #[error("a script may have at most {0} bytes")]
     ScriptTooLarge(usize),
     #[error("the parameter ${0} has no value")]

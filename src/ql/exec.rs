@@ -75,9 +75,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum size of the messages and information in the response to a script.
-pub const ANSWER_BYTES: usize = 16 * 1024 * 1024;
+pub const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Approximate memory of an object in an answer, with what it takes to build it.
+/// Approximate memory of an object in a response, with what it takes to build it.
 const OBJECT_BYTES: usize = 1024;
 /// A script that needs more memory than this for its statements is refused if the memory is not free.
 const MAX_AWAITED_SCRIPT_MEMORY: usize = 4 << 20;
@@ -142,9 +142,9 @@ impl Scripts for Engine {
                 session: user.map_or_else(ScriptSession::default, |user| ScriptSession::of(user, &view)),
                 group: None,
                 barrier: None,
-                answer: ResultBudget {
-                    size: self.answer_bytes,
-                    left: self.answer_bytes,
+                budget: ResultBudget {
+                    size: self.response_bytes,
+                    left: self.response_bytes,
                 },
                 waits_until: Instant::now() + MAX_WAIT,
             };
@@ -184,7 +184,7 @@ pub struct Engine {
     groups: GroupDirectory,
     members: MemberDirectory,
     backup: Option<Arc<Backup>>,
-    answer_bytes: usize,
+    response_bytes: usize,
     /// The number of partitions for which further READs can wait.
     waits: SharedLimit,
     /// The number of further READs that can wait.
@@ -211,7 +211,7 @@ impl ResultBudget {
     /// Reserves `bytes`, if they are left. The first message always succeeds.
     fn take(&mut self, bytes: usize) -> Result<(), ErrorKind> {
         if self.left != self.size && bytes > self.left {
-            return Err(ErrorKind::AnswerTooLarge(self.size));
+            return Err(ErrorKind::ResponseTooLarge(self.size));
         }
         self.left = self.left.saturating_sub(bytes);
         Ok(())
@@ -235,7 +235,7 @@ impl Engine {
             auth,
             settings,
             backup: None,
-            answer_bytes: ANSWER_BYTES,
+            response_bytes: RESPONSE_BYTES,
             waits: SharedLimit::new(MAX_WAITING_PARTITIONS),
             waiting_reads: SharedLimit::new(MAX_WAITING_PARTITIONS),
             stopping: CancellationToken::new(),
@@ -288,7 +288,7 @@ struct ScriptRun<'e> {
     session: ScriptSession,
     /// The declarations since BEGIN. Until it ends, the parser allows only USE and further declarations.
     group: Option<DeclarationGroup>,
-    answer: ResultBudget,
+    budget: ResultBudget,
     /// The result of the read barrier on the catalog. One covers the whole script.
     barrier: Option<Result<(), Unconfirmed>>,
     /// The end of the time that READ with WAIT may take.
@@ -307,7 +307,7 @@ impl ScriptRun<'_> {
         };
         let by = Requester::from(rights.access.user());
         match statement {
-            // The answer goes nowhere. A reader whose position moved would miss the messages in it.
+            // The response goes nowhere. A reader whose position moved would miss the messages in it.
             Statement::Read(_) | Statement::Info(_) if self.caller.disconnected.is_cancelled() => {}
             Statement::Use { namespace, database } => self.session = rights.select(namespace.as_deref(), database)?,
             Statement::Append { topic, messages } => {
@@ -323,10 +323,10 @@ impl ScriptRun<'_> {
             Statement::Read(read) => {
                 rights.topic(&read.topic, Action::Read)?;
                 // Check this before a reader's position moves.
-                if self.answer.left == 0 {
-                    return Err(ErrorKind::AnswerTooLarge(engine.answer_bytes));
+                if self.budget.left == 0 {
+                    return Err(ErrorKind::ResponseTooLarge(engine.response_bytes));
                 }
-                let before = self.answer.left;
+                let before = self.budget.left;
                 // The conditions may quote messages, so they are not logged.
                 let line = || {
                     rights.audit_line(Statement::Read(Read {
@@ -336,10 +336,10 @@ impl ScriptRun<'_> {
                 };
                 let entry = read.moves_reader().then(|| self.begin_audit(line()));
                 let outcome = audited(entry, self.read(read).boxed()).await?;
-                quotas::charge_read(engine, &self.caller.subject, before - self.answer.left);
+                quotas::charge_read(engine, &self.caller.subject, before - self.budget.left);
                 if let Outcome::Records { next, .. } = &outcome {
                     // A topic may have many partitions, and a script many statements.
-                    self.answer.left = self.answer.left.saturating_sub(size_of_val(&next[..]));
+                    self.budget.left = self.budget.left.saturating_sub(size_of_val(&next[..]));
                 }
                 return Ok(outcome);
             }
@@ -372,7 +372,7 @@ impl ScriptRun<'_> {
                 let before = rights.memory.bytes();
                 let value = info::info(engine, info, &rights).boxed().await?;
                 rights.memory.try_resize(before + value_memory(&value))?;
-                self.answer.take(value.to_string().len())?;
+                self.budget.take(value.to_string().len())?;
                 return Ok(Outcome::Value(value));
             }
             Statement::Declare(declaration) => {

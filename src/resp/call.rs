@@ -186,7 +186,7 @@ impl RespCall<'_> {
 
     /// Waits until memory is reserved for `bytes` of this command's reply, and for the replies before it within EXEC.
     pub async fn reserve(&self, bytes: usize) {
-        let (total, limit) = (self.bytes_before() + bytes, self.shared.config.answer_bytes);
+        let (total, limit) = (self.bytes_before() + bytes, self.shared.config.reply_bytes);
         self.peer.reservation().grow_to(total, limit).await;
     }
 
@@ -198,8 +198,8 @@ impl RespCall<'_> {
     }
 
     /// Maximum size of this command's reply.
-    pub fn answer_bytes(&self) -> usize {
-        self.shared.config.answer_bytes.saturating_sub(self.bytes_before())
+    pub fn reply_bytes(&self) -> usize {
+        self.shared.config.reply_bytes.saturating_sub(self.bytes_before())
     }
 
     /// The topic of a key, if the caller has the right to `action`; `None` if it does not exist and the caller may know

@@ -16,7 +16,7 @@ pub struct RespConfig {
     /// Limits of the port's connections and of their memory.
     pub port: PortLimits,
     /// Maximum size of the entries in a response. XREAD returns the first entry whatever its size. Default 16 MiB.
-    pub answer_bytes: usize,
+    pub reply_bytes: usize,
     /// Maximum size of the commands between MULTI and EXEC. Default 16 MiB.
     pub transaction_bytes: usize,
     /// Maximum number of unanswered XADDs per connection. Default 64, minimum 1.
@@ -33,7 +33,7 @@ impl Default for RespConfig {
                 arguments: 65_536,
             },
             port: PortLimits::default(),
-            answer_bytes: 16 << 20,
+            reply_bytes: 16 << 20,
             transaction_bytes: 16 << 20,
             pipeline: 64,
         }

@@ -58,7 +58,7 @@ pub(crate) enum RespEnd {
 
 /// An unanswered XADD.
 struct PendingAppend {
-    answer: BoxFuture<'static, Reply>,
+    response: BoxFuture<'static, Reply>,
     start: CommandStart,
     _held: BytePermit,
 }
@@ -139,7 +139,7 @@ impl RespConnection<'_> {
                     }
                     Ok(None) => break,
                     Err(malformed) => {
-                        self.answer_all().await?;
+                        self.reply_to_all().await?;
                         if !matches!(malformed, ProtocolError::Tls) {
                             let refusal = RespError::invalid(format!("Protocol error: {malformed}"));
                             Reply::from(refusal).write(self.session.protocol, &mut self.out);
@@ -152,7 +152,7 @@ impl RespConnection<'_> {
             }
             self.flush().await?;
             if let Some(end) = self.reason_to_end() {
-                self.answer_all().await?;
+                self.reply_to_all().await?;
                 self.flush().await?;
                 return Ok(end);
             }
@@ -174,12 +174,12 @@ impl RespConnection<'_> {
             };
             self.pending = pending;
             if let Some(reply) = reply {
-                self.answered(reply);
+                self.push_reply(reply);
             }
             if got? == 0 {
                 self.activity.input_ended();
                 // Answer what was sent before the client disconnected.
-                self.answer_all().await?;
+                self.reply_to_all().await?;
                 self.flush().await?;
                 return Ok(RespEnd::Closed);
             }
@@ -254,7 +254,7 @@ impl RespConnection<'_> {
         };
         self.activity.request_arrived();
         if let Err(above) = self.admit(&request) {
-            self.answer_all().await?;
+            self.reply_to_all().await?;
             if let Some(transaction) = &mut self.session.transaction {
                 transaction.refuse();
             }
@@ -272,18 +272,18 @@ impl RespConnection<'_> {
             }
         }
         let mut held = BytePermit::default();
-        self.while_answering(peer.budget().memory.grow(&mut held, weight))
+        self.while_replying(peer.budget().memory.grow(&mut held, weight))
             .await?;
         if request.is_append() {
-            let answer = self.while_answering(dispatch::begin(peer, &request)).await?;
+            let response = self.while_replying(dispatch::begin(peer, &request)).await?;
             self.pending.push_back(PendingAppend {
-                answer,
+                response,
                 start,
                 _held: held,
             });
             return Ok(());
         }
-        self.answer_all().await?;
+        self.reply_to_all().await?;
         let _counted = self.activity.hold_request(weight);
         self.activity
             .set_long_poll(request.duration() == CommandDuration::MayBlock);
@@ -350,7 +350,7 @@ impl RespConnection<'_> {
     async fn wait_for_quota(&mut self) -> io::Result<()> {
         if !self.throttle.is_zero() && self.session.transaction.is_none() {
             let delay = std::mem::take(&mut self.throttle);
-            self.answer_all().await?;
+            self.reply_to_all().await?;
             self.flush().await?;
             let waited = self.activity.throttle(delay);
             self.shared.stopping.run_until_cancelled(waited).await;
@@ -372,7 +372,7 @@ impl RespConnection<'_> {
             // Its metrics are counted when it runs.
             Ok(()) => {
                 Reply::Simple("QUEUED").write(self.session.protocol, &mut self.out);
-                self.activity.request_answered();
+                self.activity.request_completed();
             }
         }
         if self.out.len() >= WRITE_BATCH_BYTES {
@@ -410,7 +410,7 @@ impl RespConnection<'_> {
     }
 
     /// Awaits `doing` and keeps answering pending XADDs: `doing` may wait for the memory that they hold.
-    async fn while_answering<F: Future>(&mut self, doing: F) -> io::Result<F::Output> {
+    async fn while_replying<F: Future>(&mut self, doing: F) -> io::Result<F::Output> {
         let (activity, doing) = (self.activity.clone(), pin!(doing));
         let mut doing = pin!(activity.watching_disconnect(doing));
         loop {
@@ -419,13 +419,13 @@ impl RespConnection<'_> {
                 output = &mut doing => return Ok(output),
                 reply = front(&mut self.pending), if !self.pending.is_empty() => reply,
             };
-            self.answered(reply);
+            self.push_reply(reply);
             self.flush().await?;
         }
     }
 
     /// The first pending XADD is complete. Takes further completed ones with it.
-    fn answered(&mut self, reply: Reply) {
+    fn push_reply(&mut self, reply: Reply) {
         let mut next = Some(reply);
         while let Some(reply) = next.take() {
             let Some(first) = self.pending.pop_front() else { return };
@@ -437,10 +437,10 @@ impl RespConnection<'_> {
     }
 
     /// Waits until nothing is pending.
-    async fn answer_all(&mut self) -> io::Result<()> {
+    async fn reply_to_all(&mut self) -> io::Result<()> {
         while !self.pending.is_empty() {
             let reply = self.activity.watching_disconnect(front(&mut self.pending)).await;
-            self.answered(reply);
+            self.push_reply(reply);
             if self.out.len() >= WRITE_BATCH_BYTES {
                 self.flush().await?;
             }
@@ -456,7 +456,7 @@ impl RespConnection<'_> {
             reply => reply.write(self.session.protocol, &mut self.out),
         }
         count_done(&self.shared.metrics, start.number, start.since, word);
-        self.activity.request_answered();
+        self.activity.request_completed();
     }
 
     /// Writes the completed responses.
@@ -498,7 +498,7 @@ fn make_room(buffer: &mut BytesMut, bytes: usize) {
 /// Resolves with the response to the first pending XADD, which stays in the queue.
 fn front(pending: &mut VecDeque<PendingAppend>) -> impl Future<Output = Reply> + '_ {
     poll_fn(|cx| match pending.front_mut() {
-        Some(first) => first.answer.poll_unpin(cx),
+        Some(first) => first.response.poll_unpin(cx),
         None => Poll::Pending,
     })
 }

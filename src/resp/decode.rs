@@ -153,7 +153,7 @@ impl CommandDecoder {
                         return Ok(None);
                     };
                     if count <= 0 {
-                        // Empty commands are skipped without an answer.
+                        // Empty commands are skipped without a response.
                         let _ = buffer.split_to(parsed);
                         continue;
                     }

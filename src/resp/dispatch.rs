@@ -114,7 +114,9 @@ pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'stat
     match xadd(peer, request).await {
         Ok(Some(entry)) => {
             let stored = append(&peer.shared, vec![entry]).await;
-            stored.map(|mut answers| answers.pop().unwrap_or(Reply::Null)).boxed()
+            stored
+                .map(|mut responses| responses.pop().unwrap_or(Reply::Null))
+                .boxed()
         }
         Ok(None) => ready(Reply::Null).boxed(),
         Err(refusal) => ready(refusal.into()).boxed(),

@@ -161,7 +161,7 @@ impl<'c> StreamGroup<'c> {
     }
 }
 
-/// The records of an answer as entries.
+/// The records of a response as entries.
 struct Encoded {
     /// With their ids.
     entries: Vec<(EntryId, Vec<u8>)>,

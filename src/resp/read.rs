@@ -92,7 +92,7 @@ pub(crate) async fn xrange(call: &RespCall<'_>, command: &Command) -> Result<Rep
         .lower_bound(&call.shared.broker, min_id)
         .await?
         .max(now.log_start);
-    let bytes = call.answer_bytes();
+    let bytes = call.reply_bytes();
     let span = EntryRange {
         from,
         to,
@@ -151,7 +151,7 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
         to: end,
         min_id: id::MIN,
         count: 1,
-        bytes: call.answer_bytes(),
+        bytes: call.reply_bytes(),
         first_whole: true,
     };
     let first = stream.read_entries(call, one, 0).await?;

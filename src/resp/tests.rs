@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Reads as many bytes as expected and compares. Spaces in `expected` stand for line ends, and `#` for a digit.
-    async fn answer(&mut self, expected: &str) {
+    async fn expect_reply(&mut self, expected: &str) {
         let expected = expected.replace(' ', "\r\n") + "\r\n";
         let mut got: Vec<u8> = Vec::new();
         let read = async {
@@ -86,7 +86,7 @@ impl Client {
 
     async fn ask(&mut self, command: &str, expected: &str) {
         self.send(command).await;
-        self.answer(expected).await;
+        self.expect_reply(expected).await;
     }
 
     async fn is_closed(&mut self) {
@@ -158,7 +158,7 @@ async fn blocked_reads_wake_for_appends_on_any_member() {
         let key = format!("{}/{index}", topic.full_name());
         writer.ask(&format!("XADD {key} * a x"), &format!("$15 {id}")).await;
         let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&id, "x"));
-        reader.answer(&reported).await;
+        reader.expect_reply(&reported).await;
         until("no client waits", || {
             (1..=3).all(|member| trio.get(member).broker.local.waiting() == 0)
         })
@@ -187,12 +187,12 @@ async fn a_read_that_waits_ends_with_its_client_and_with_the_port() {
     stays.send(&wait).await;
     until("it waits", || broker.local.waiting() > 0).await;
     server.port.stop().await;
-    stays.answer("*-1").await;
+    stays.expect_reply("*-1").await;
     stays.is_closed().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_sent_together_are_stored_and_answered_in_order() {
+async fn appends_sent_together_are_stored_and_acknowledged_in_order() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
     let config = RespConfig {
@@ -210,16 +210,18 @@ async fn appends_sent_together_are_stored_and_answered_in_order() {
         client.send(&format!("XADD {key} 5-1 a x")).await;
         client.send(&format!("XLEN {key}")).await;
         for n in 1..=9 {
-            client.answer(&format!("$15 {TIME}-{n}")).await;
+            client.expect_reply(&format!("$15 {TIME}-{n}")).await;
         }
         let refusal = "-ERR the store assigns the ids: use * as the id of XADD\r\n";
         let mut reported = vec![0; refusal.len()];
         client.0.read_exact(&mut reported).await.unwrap();
         assert_eq!(String::from_utf8_lossy(&reported), refusal);
-        client.answer(":9").await;
+        client.expect_reply(":9").await;
         client.ask(&format!("XRANGE {key} - +"), "*9").await;
         for n in 1..=9 {
-            client.answer(&entry(&format!("{TIME}-{n}"), &n.to_string())).await;
+            client
+                .expect_reply(&entry(&format!("{TIME}-{n}"), &n.to_string()))
+                .await;
         }
     }
     server.port.stop().await;
@@ -290,9 +292,9 @@ async fn a_member_that_is_not_writable_neither_appends_nor_trims() {
     for command in [format!("XADD {key} * a x"), format!("XTRIM {key} MAXLEN 0")] {
         let mut client = Client::new(&server).await;
         client.send(&command).await;
-        let mut answer = String::new();
-        BufReader::new(client.0).read_line(&mut answer).await.unwrap();
-        assert!(answer.starts_with("-READONLY"), "{command}: {answer}");
+        let mut response = String::new();
+        BufReader::new(client.0).read_line(&mut response).await.unwrap();
+        assert!(response.starts_with("-READONLY"), "{command}: {response}");
     }
     Client::new(&server).await.ask(&format!("XLEN {key}"), ":1").await;
 }

@@ -124,7 +124,7 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
     if has_lock {
         Reply::Simple("OK").write(session.protocol, &mut out);
     }
-    let max_bytes = peer.shared.config.answer_bytes;
+    let max_bytes = peer.shared.config.reply_bytes;
     for run in within.chunk_by(|one, next| one.is_append() && next.is_append()) {
         let since = Instant::now();
         let replies = if run[0].is_append() {
@@ -166,6 +166,6 @@ async fn append_together(peer: &RespPeer, commands: &[Request]) -> Vec<Reply> {
         });
     }
     let mut stored = append(&peer.shared, entries).await.await.into_iter();
-    let answered = replies.into_iter().map(|reply| reply.or_else(|| stored.next()));
-    answered.map(|reply| reply.unwrap_or(Reply::Null)).collect()
+    let responded = replies.into_iter().map(|reply| reply.or_else(|| stored.next()));
+    responded.map(|reply| reply.unwrap_or(Reply::Null)).collect()
 }

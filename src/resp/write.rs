@@ -132,13 +132,13 @@ pub(crate) async fn append(
     let shared = shared.clone();
     async move {
         let mut trims = Vec::new();
-        let mut answers = Vec::with_capacity(targets.len());
+        let mut responses = Vec::with_capacity(targets.len());
         for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
             // After any error, a repeat may succeed without a line of its own.
             if let Some(entry) = audit {
                 entry.finish(&appended, |_| true);
             }
-            answers.push(match appended {
+            responses.push(match appended {
                 Ok(appended) => {
                     trims.extend(trim.map(|trim| (stream, trim, appended)));
                     entry_id(appended.id_ms, appended.base_offset).into()
@@ -149,11 +149,12 @@ pub(crate) async fn append(
         if !trims.is_empty() {
             Box::pin(trim_after_append(&shared.broker, trims)).await;
         }
-        answers
+        responses
     }
 }
 
-/// Trims each stream once. The entries are stored, so a failure is no error of their XADD. The next one repeats the trim.
+/// Trims each stream once. The entries are stored, so a failure is no error of their XADD. The next one repeats the
+/// trim.
 async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, Appended)>) {
     let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
     for (stream, trim, appended) in trims {

@@ -235,7 +235,7 @@ async fn read<'c>(
 ) -> Result<Vec<(&'c [u8], EncodedEntries)>, RespError> {
     let mut found: Vec<(&[u8], EncodedEntries)> = Vec::new();
     let shared = call.shared;
-    let max_bytes = call.answer_bytes();
+    let max_bytes = call.reply_bytes();
     let mut size = 0;
     let count = cursors.len();
     for (at, cursor) in cursors.iter_mut().enumerate() {

@@ -33,7 +33,7 @@ impl Shell {
     }
 }
 
-/// The number of messages in the answer of INFO FOR TOPIC; `None` if a partition has no leader.
+/// The number of messages in the response of INFO FOR TOPIC; `None` if a partition has no leader.
 fn messages(info: &ql::Value) -> Option<i64> {
     let counts =
         info.field("each")

@@ -1,8 +1,8 @@
 //! `READ FROM .. FOLLOW`: shows the last messages, then new ones as they arrive. The shell repeats
 //! `READ .. AFTER [..] WAIT ..` for it.
 
-use super::answer::{Part, ReadAnswer, parts};
 use super::place::split_span;
+use super::response::{JsonResponse, Part, parts};
 use super::store::JSON;
 use super::table::message;
 use super::text::{harmless, shown};
@@ -139,24 +139,24 @@ impl Shell {
             remote.open_session();
         }
         // Only JSON has the positions where the next read continues.
-        let mut answer = self.execute(JSON, &follow.first)?;
+        let mut response = self.execute(JSON, &follow.first)?;
         loop {
             let unknown =
                 || StoreError::Failed("the node sent a response that this shell does not understand".to_owned());
-            let read = ReadAnswer::from_json(&answer).ok_or_else(unknown)?;
+            let read = JsonResponse::from_json(&response).ok_or_else(unknown)?;
             let text = self.lines(&read.text);
             if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
                 return Ok(());
             }
             let next = follow.continued_at(&read.next.ok_or_else(unknown)?);
             for script in std::iter::once(&next).chain(&follow.take) {
-                answer = self.until_answered(script, errors)?;
+                response = self.retry_read(script, errors)?;
             }
         }
     }
 
     /// Repeats a read while its errors may pass, such as those of a member that restarts.
-    fn until_answered(&mut self, script: &str, errors: &mut impl Write) -> Result<String, StoreError> {
+    fn retry_read(&mut self, script: &str, errors: &mut impl Write) -> Result<String, StoreError> {
         let mut reported = false;
         loop {
             let error = match self.execute(JSON, script) {
@@ -166,7 +166,7 @@ impl Shell {
                     let what = split_span(&message).map(|(what, _)| what.to_owned());
                     return Err(StoreError::Failed(what.unwrap_or(message)));
                 }
-                answer => return answer,
+                response => return response,
             };
             if !reported {
                 let _ = writeln!(errors, "{}; trying again", harmless(&error.to_string()));
@@ -182,9 +182,9 @@ impl Shell {
     }
 
     /// Messages for a reader, each in a line.
-    fn lines(&self, answer: &str) -> String {
+    fn lines(&self, response: &str) -> String {
         if !self.view.tables || self.view.expanded {
-            return self.view.show(answer);
+            return self.view.show(response);
         }
         let line = |part: Part<'_>| match part {
             Part::Message(fields) => {
@@ -197,7 +197,7 @@ impl Shell {
             Part::Value(value) => shown(&value),
             Part::Other(text) => text.to_owned(),
         };
-        let lines = parts(answer).map(|part| harmless(&line(part)).trim_end().to_owned() + "\n");
+        let lines = parts(response).map(|part| harmless(&line(part)).trim_end().to_owned() + "\n");
         lines.collect()
     }
 }

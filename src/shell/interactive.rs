@@ -6,7 +6,7 @@ use super::interrupt::Interrupts;
 use super::names::Names;
 use super::store::TEXT;
 use super::text::{harmless, shown};
-use super::{ScriptTarget, Shell, ShellOutcome, StoreError, answer};
+use super::{ScriptTarget, Shell, ShellOutcome, StoreError, response};
 use cluster::catalog::identifier::Identifier;
 use ql::{SourceWordKind, Value, source_words};
 use rustyline::error::ReadlineError;
@@ -84,10 +84,10 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
         let questions = shell.questions(&input);
         shell.interrupts = None;
         editor.set_helper(None);
-        let mut answers = questions
+        let mut responses = questions
             .iter()
             .map(|question| editor.readline(question).unwrap_or_default());
-        if !answers.all(|answer| matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")) {
+        if !responses.all(|response| matches!(response.trim().to_lowercase().as_str(), "y" | "yes")) {
             println!("Nothing was run.");
             continue;
         }
@@ -183,8 +183,8 @@ impl Shell {
         for name in namespaces.iter().filter_map(Value::as_str) {
             script += &format!("USE NAMESPACE {}; INFO FOR NAMESPACE; ", Identifier(name));
         }
-        let answer = self.ask(TEXT, &script)?;
-        Ok(format!("{}\n", Value::Array(answer::values(&answer).collect())))
+        let response = self.ask(TEXT, &script)?;
+        Ok(format!("{}\n", Value::Array(response::values(&response).collect())))
     }
 }
 

@@ -8,7 +8,6 @@
 //! The entry points are [`Shell::run`], [`Shell::status`] and [`Shell::form`]. They block, and drive a local store
 //! through its runtime's handle.
 
-mod answer;
 mod command;
 mod confirm;
 mod editor;
@@ -21,6 +20,7 @@ mod names;
 mod place;
 mod prompt;
 mod remote;
+mod response;
 mod selection;
 mod status;
 mod store;
@@ -49,7 +49,7 @@ use view::View;
 
 /// How often a wrong password can be corrected.
 const MAX_SIGN_IN_ATTEMPTS: usize = 3;
-/// How long the first answer may take. A frozen node accepts connections, and never answers.
+/// How long the first response may take. A frozen node accepts connections, and never answers.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a run, as the exit status of the process.
@@ -124,10 +124,10 @@ impl Shell {
                 Err(StoreError::Interrupted) => Ok(()),
                 ended => ended,
             },
-            None => self.execute(TEXT, script).map(|answer| {
+            None => self.execute(TEXT, script).map(|response| {
                 // Ignore write errors: the reader of the output may have exited, but the script was executed.
                 let _ = out
-                    .write_all(self.view.show(&answer).as_bytes())
+                    .write_all(self.view.show(&response).as_bytes())
                     .and_then(|()| out.flush());
             }),
         };
@@ -144,11 +144,11 @@ impl Shell {
     /// Runs a script with the selection of the previous one.
     fn execute(&mut self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         let prefix = self.selected.prefix();
-        let answer = self.ask(accept, &format!("{prefix}{script}"));
-        if answer.is_ok() {
+        let response = self.ask(accept, &format!("{prefix}{script}"));
+        if response.is_ok() {
             self.selected.follow(script, &self.parameters);
         }
-        answer.map_err(|error| match error {
+        response.map_err(|error| match error {
             StoreError::Failed(message) => StoreError::Failed(self.selected.explain(message, prefix.len())),
             StoreError::Temporary(message) => StoreError::Temporary(self.selected.explain(message, prefix.len())),
             error => error,
@@ -169,13 +169,13 @@ impl Shell {
                 );
                 Err(StoreError::Unusable(message))
             }
-            Some(answer) => self.signed_in(answer, TEXT, "").map(drop),
+            Some(response) => self.signed_in(response, TEXT, "").map(drop),
         }
     }
 
-    /// The answer to an `INFO` statement.
+    /// The response to an `INFO` statement.
     fn info(&self, script: &str) -> Result<ql::Value, StoreError> {
-        Ok(answer::values(&self.ask(TEXT, script)?).next().unwrap_or_default())
+        Ok(response::values(&self.ask(TEXT, script)?).next().unwrap_or_default())
     }
 
     /// Runs a script as it is. Asks for a password if the store wants one and there is a terminal.
@@ -183,20 +183,20 @@ impl Shell {
         self.signed_in(self.send(accept, script), accept, script)
     }
 
-    /// The answer to a script, or that to the same script after a sign-in.
+    /// The response to a script, or that to the same script after a sign-in.
     fn signed_in(
         &self,
-        mut answer: Result<String, StoreError>,
+        mut response: Result<String, StoreError>,
         accept: &'static str,
         script: &str,
     ) -> Result<String, StoreError> {
         for _ in 0..MAX_SIGN_IN_ATTEMPTS {
-            match &answer {
-                Err(StoreError::NotSignedIn(why)) if self.sign_in(why) => answer = self.send(accept, script),
+            match &response {
+                Err(StoreError::NotSignedIn(why)) if self.sign_in(why) => response = self.send(accept, script),
                 _ => break,
             }
         }
-        answer
+        response
     }
 
     fn send(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
@@ -204,13 +204,13 @@ impl Shell {
             None => self.store.execute(accept, script, &self.parameters),
             Some(interrupts) => {
                 let (store, parameters, script) = (self.store.clone(), self.parameters.clone(), script.to_owned());
-                let answer = interrupts.run(move || store.execute(accept, &script, &parameters));
-                answer.unwrap_or(Err(StoreError::Interrupted))
+                let response = interrupts.run(move || store.execute(accept, &script, &parameters));
+                response.unwrap_or(Err(StoreError::Interrupted))
             }
         }
     }
 
-    /// Asks for a name, if none is known, and for a password. False if there is no answer.
+    /// Asks for a name, if none is known, and for a password. False if there is no response.
     fn sign_in(&self, why: &str) -> bool {
         let ScriptTarget::Remote(remote) = &self.store else {
             return false;

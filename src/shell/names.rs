@@ -1,7 +1,7 @@
 //! Names that exist in the store, for completion.
 
-use super::answer;
 use super::interrupt::run_within;
+use super::response;
 use super::selection::Selection;
 use super::store::{ScriptTarget, TEXT};
 use cluster::catalog::identifier::Identifier;
@@ -9,7 +9,7 @@ use ql::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a completion may take. Without an answer, there is none.
+/// How long a completion may take. Without a response, there is none.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks up names.
@@ -75,14 +75,14 @@ impl Names {
         texts(self.ask(script).field(field).items().iter())
     }
 
-    /// The answer to an `INFO` statement. `NONE` after an error, such as a missing right.
+    /// The response to an `INFO` statement. `NONE` after an error, such as a missing right.
     fn ask(&self, script: &str) -> Value {
         let (store, script) = (self.store.clone(), format!("{}{script}", self.selected.prefix()));
-        let answer = run_within(COMPLETION_TIMEOUT, move || {
+        let response = run_within(COMPLETION_TIMEOUT, move || {
             store.execute(TEXT, &script, &BTreeMap::new())
         });
-        answer
-            .and_then(|answer| answer::values(&answer.ok()?).next())
+        response
+            .and_then(|response| response::values(&response.ok()?).next())
             .unwrap_or_default()
     }
 }

@@ -40,7 +40,7 @@ fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
     // With this capacity, no copy of a password is left behind.
     let mut typed = Zeroizing::new(Vec::with_capacity(MAX_PASSWORD));
     let mut byte = [0];
-    let answered = loop {
+    let responded = loop {
         terminal.read_exact(&mut byte).ok()?;
         match byte[0] {
             b'\r' | b'\n' => break true,
@@ -63,7 +63,7 @@ fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
         }
     };
     terminal.write_all(b"\n").ok()?;
-    let text = std::str::from_utf8(&typed).ok().filter(|_| answered)?;
+    let text = std::str::from_utf8(&typed).ok().filter(|_| responded)?;
     Some(Zeroizing::new(text.to_owned()))
 }
 

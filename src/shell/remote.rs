@@ -15,10 +15,10 @@ use zeroize::Zeroizing;
 
 /// Deadline for the readiness check, and for the end of a session.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximal size of a script's answer, in bytes. It may be larger than the messages in it: bytes are written with two
+/// Maximal size of a script's response, in bytes. It may be larger than the messages in it: bytes are written with two
 /// hex digits each.
-const MAX_ANSWER_BYTES: u64 = 1 << 30;
-/// The start of a node's answer to a client without TLS.
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
+/// The start of a node's response to a client without TLS.
 const NEEDS_TLS: &str = "this port needs TLS";
 
 /// A node at an HTTP address.
@@ -28,7 +28,7 @@ pub struct Remote {
     scheme: &'static str,
     user: Mutex<SignIn>,
     /// Whether the node has answered. Until then, the address may be wrong.
-    answered: AtomicBool,
+    responded: AtomicBool,
 }
 
 /// How requests sign in.
@@ -96,7 +96,7 @@ impl Remote {
             address: address.to_owned(),
             scheme: if authority.is_some() { "https" } else { "http" },
             user: Mutex::default(),
-            answered: AtomicBool::new(false),
+            responded: AtomicBool::new(false),
         };
         match user {
             Some((name, Some(password))) => remote.sign_in(name, password),
@@ -174,22 +174,22 @@ impl Remote {
         let request = self.agent.get(format!("{}://{address}/formed", self.scheme));
         let request = request.query_pairs(members.iter().cloned()).config();
         match self.read(request.timeout_global(Some(CONTROL_TIMEOUT)).build().call()) {
-            Ok(answer) if answer.field("status").as_deref() == Some("formed") => Formation::Formed,
-            Ok(answer) if answer.status == 409 => Formation::Undeclared,
+            Ok(response) if response.field("status").as_deref() == Some("formed") => Formation::Formed,
+            Ok(response) if response.status == 409 => Formation::Undeclared,
             Ok(_) | Err(_) => Formation::Unknown,
         }
     }
 
     fn probe(&self, path: &str) -> Result<(), StoreError> {
         let request = self.agent.get(self.url(path)).config();
-        let answer = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
-        let answer = self.read(answer)?;
-        if answer.status == 200 {
+        let response = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
+        let response = self.read(response)?;
+        if response.status == 200 {
             return Ok(());
         }
-        Err(match answer.field("reason") {
+        Err(match response.field("reason") {
             Some(reason) => self.unusable(format_args!("not ready: {reason}")),
-            None => self.unusable(format_args!("not ready ({})", answer.status)),
+            None => self.unusable(format_args!("not ready ({})", response.status)),
         })
     }
 
@@ -201,22 +201,22 @@ impl Remote {
         accept: &str,
     ) -> Result<String, StoreError> {
         let body = serde_json::json!({ "script": script, "parameters": parameters }).to_string();
-        let mut answer = self.send("script", &body, accept)?;
-        if answer.status == 401 && self.user.lock().session.take().is_some() {
+        let mut response = self.send("script", &body, accept)?;
+        if response.status == 401 && self.user.lock().session.take().is_some() {
             // The session has ended. Nothing was done.
-            answer = self.send("script", &body, accept)?;
+            response = self.send("script", &body, accept)?;
         }
-        if answer.status == 200 {
-            return Ok(answer.text);
+        if response.status == 200 {
+            return Ok(response.text);
         }
-        Err(match (answer.field("error"), answer.field("code").as_deref()) {
+        Err(match (response.field("error"), response.field("code").as_deref()) {
             (Some(error), Some("unauthenticated")) if self.user().is_none() => StoreError::NotSignedIn(format!(
                 "{error} (--user NAME, with the password in TESSARIDB_PASSWORD)"
             )),
             (Some(error), Some("unauthenticated")) => StoreError::NotSignedIn(error),
             (Some(error), Some("retry" | "unavailable")) => StoreError::Temporary(error),
             (Some(error), _) => StoreError::Failed(error),
-            (None, _) => self.unusable(format_args!("not a tessaridb node ({})", answer.status)),
+            (None, _) => self.unusable(format_args!("not a tessaridb node ({})", response.status)),
         })
     }
 
@@ -240,26 +240,37 @@ impl Remote {
         self.read(request.send(body))
     }
 
-    fn read(&self, answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<NodeResponse, StoreError> {
-        let mut answer = answer.map_err(|error| self.explain(&error))?;
-        let text = answer.body_mut().with_config().limit(MAX_ANSWER_BYTES).read_to_string();
-        let answer = NodeResponse {
-            status: answer.status().as_u16(),
+    fn read(
+        &self,
+        response: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+    ) -> Result<NodeResponse, StoreError> {
+        let mut response = response.map_err(|error| self.explain(&error))?;
+        let text = response
+            .body_mut()
+            .with_config()
+            .limit(MAX_RESPONSE_BYTES)
+            .read_to_string();
+        let response = NodeResponse {
+            status: response.status().as_u16(),
             text: text.map_err(|error| self.explain(&error))?,
         };
-        if answer.status == 400 && answer.field("error").is_some_and(|error| error.starts_with(NEEDS_TLS)) {
+        if response.status == 400
+            && response
+                .field("error")
+                .is_some_and(|error| error.starts_with(NEEDS_TLS))
+        {
             let advice = "it needs TLS: add --tls-authority with its CA certificate";
             return Err(self.unusable(advice));
         }
-        self.answered.store(true, Ordering::Relaxed);
-        Ok(answer)
+        self.responded.store(true, Ordering::Relaxed);
+        Ok(response)
     }
 
     fn unusable(&self, error: impl Display) -> StoreError {
         StoreError::Unusable(format!("{}: {error}", self.address))
     }
 
-    /// Why there is no answer, and what to do.
+    /// Why there is no response, and what to do.
     fn explain(&self, error: &ureq::Error) -> StoreError {
         let io = match error {
             ureq::Error::Io(io) => Some(io),
@@ -275,7 +286,7 @@ impl Remote {
             _ if matches!(tls, Some(rustls::Error::InvalidCertificate(_))) => {
                 "its certificate is for another host, or not from the CA in --tls-authority"
             }
-            _ if self.answered.load(Ordering::Relaxed) => {
+            _ if self.responded.load(Ordering::Relaxed) => {
                 "the connection broke, so it is not known whether this was done"
             }
             ureq::Error::Io(_) | ureq::Error::Protocol(_) if self.scheme == "https" => {

@@ -59,9 +59,9 @@ impl From<ql::Error> for StoreError {
 /// Parameter values as TessariQL literals, by name.
 pub(super) type ParameterSources = BTreeMap<String, String>;
 
-/// The media type of answers in TessariQL.
+/// The media type of responses in TessariQL.
 pub(super) const TEXT: &str = "text/plain";
-/// That of answers in JSON, which has more about reads and less about types.
+/// That of responses in JSON, which has more about reads and less about types.
 pub(super) const JSON: &str = "application/json";
 
 impl ScriptTarget {

@@ -1,6 +1,6 @@
 //! Answers as tables, or as lists where a table would not fit.
 
-use super::answer::{Part, parts};
+use super::response::{Part, parts};
 use super::text::{harmless, headers, shown, width};
 use ql::{Object, Value};
 use std::fmt::Alignment;
@@ -24,10 +24,10 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// An answer for a reader.
-    pub(super) fn show(self, answer: &str) -> String {
+    /// A response for a reader.
+    pub(super) fn show(self, response: &str) -> String {
         let (mut out, mut messages) = (String::new(), Vec::new());
-        for part in parts(answer) {
+        for part in parts(response) {
             if !matches!(part, Part::Message(_)) {
                 self.flush(&mut out, &mut messages);
             }
@@ -268,13 +268,13 @@ mod tests {
 
     #[test]
     fn records_of_kafka_clients_are_a_table_with_their_text() {
-        let answer = "0:5: { appended: 1, partition: 0, position: 5, \
+        let response = "0:5: { appended: 1, partition: 0, position: 5, \
              value: { headers: [], key: 0x632d3137, timestamp: 1, value: 0x3132302e3030 } }\n\
              1:7: { appended: 2, partition: 1, position: 7, \
              value: { headers: [], key: NULL, timestamp: 1, value: 0x00ff } }\n\
              -- lapsed: 3\n";
         assert_eq!(
-            WIDE.show(answer),
+            WIDE.show(response),
             " partition | position | appended | key  | value\n\
              -----------+----------+----------+------+--------\n         \
              0 |        5 |        1 | c-17 | 120.00\n         \
@@ -285,19 +285,19 @@ mod tests {
 
     #[test]
     fn a_topic_is_a_list_and_a_table_of_its_partitions() {
-        let answer = "{ each: [{ leader: 'a7', leader_name: 'one', partition: 0 }], name: 't', partitions: 1 }\n";
+        let response = "{ each: [{ leader: 'a7', leader_name: 'one', partition: 0 }], name: 't', partitions: 1 }\n";
         assert_eq!(
-            WIDE.show(answer),
+            WIDE.show(response),
             "name       | t\npartitions | 1\n\n partition | leader\n-----------+--------\n         0 | one\n(1 row)\n"
         );
     }
 
     #[test]
     fn the_topics_of_a_group_have_a_row_for_each_partition() {
-        let answer =
+        let response =
             "{ state: 'Stable', topics: [{ each: [{ lag: 4, partition: 0 }, { partition: 1 }], name: 't' }] }\n";
         assert_eq!(
-            WIDE.show(answer),
+            WIDE.show(response),
             "state | Stable\n\ntopics:\n name | partition | lag\n------+-----------+-----\n t    |         0 |   4\n \
              t    |         1 |\n(2 rows)\n"
         );
@@ -305,21 +305,21 @@ mod tests {
 
     #[test]
     fn what_is_too_wide_for_the_terminal_is_a_list() {
-        let answer = "[{ load: { memory: 7 }, name: 'one', node: 'a7' }]\n";
+        let response = "[{ load: { memory: 7 }, name: 'one', node: 'a7' }]\n";
         let list = format!(
             "-[ 1 ]{}\nname        | one\nload.memory | 7\n(1 row)\n",
             "-".repeat(20)
         );
         let narrow = Layout { width: 10, ..WIDE };
         let expanded = Layout { expanded: true, ..WIDE };
-        assert_eq!(narrow.show(answer), list);
-        assert_eq!(expanded.show(answer), list);
+        assert_eq!(narrow.show(response), list);
+        assert_eq!(expanded.show(response), list);
         assert_eq!(WIDE.show("[]\n"), "(0 rows)\n");
     }
 
     #[test]
     fn names_and_values_cannot_command_the_terminal() {
-        for answer in [
+        for response in [
             "[{ name: 'a\u{1b}[2J' }]\n",
             "{ 'b\u{1b}[2J': 1 }\n",
             "'c\u{1b}[2J'\n",
@@ -327,7 +327,7 @@ mod tests {
             "-- e\u{1b}[2J\n",
             "f\u{1b}[2J\n",
         ] {
-            let shown = WIDE.show(answer);
+            let shown = WIDE.show(response);
             assert!(shown.contains("\\u{1b}[2J") && !shown.contains('\u{1b}'), "{shown}");
         }
     }

@@ -26,7 +26,7 @@ impl Scripts for Fake {
     fn execute(&self, _: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
         Box::pin(async move {
             self.scripts.lock().push(String::from_utf8_lossy(&script).into_owned());
-            let answer = |located: ql::ast::LocatedStatement| match located.statement {
+            let response = |located: ql::ast::LocatedStatement| match located.statement {
                 Statement::Info(_) => Ok(Outcome::Value(located.statement.to_string().into())),
                 Statement::Declare(Declaration::DropTopic(name)) => {
                     Err(ErrorKind::InvalidValue(format!("{} is not a topic", name.plain())).at(located.span))
@@ -37,7 +37,7 @@ impl Scripts for Fake {
                 }
                 _ => Ok(Outcome::Done),
             };
-            parse_bytes(&script, &parameters)?.into_iter().map(answer).collect()
+            parse_bytes(&script, &parameters)?.into_iter().map(response).collect()
         })
     }
 }
@@ -112,7 +112,7 @@ fn run(shell: &mut Shell, script: &str) -> (ShellOutcome, String, String) {
 }
 
 #[test]
-fn a_local_store_and_a_node_answer_alike() {
+fn a_local_store_and_a_node_respond_alike() {
     let (runtime, fake, stop) = (runtime(), Arc::default(), CancellationToken::new());
     for store in stores(&runtime, &fake, &stop) {
         let mut shell = Shell::new(store, [("g".to_owned(), "'a b'".to_owned())]);

@@ -21,7 +21,7 @@ pub(super) struct View {
     pub(super) tables: bool,
     /// Lists in place of tables.
     pub(super) expanded: bool,
-    /// Whether a terminal shows the answers.
+    /// Whether a terminal shows the responses.
     terminal: bool,
     /// Whether errors show their place in the script.
     places: bool,
@@ -39,11 +39,14 @@ impl View {
         }
     }
 
-    pub(super) fn show(self, answer: &str) -> String {
+    pub(super) fn show(self, response: &str) -> String {
         match (self.tables, self.terminal) {
-            (true, _) => self.layout().show(answer),
-            (false, true) => answer.lines().map(|line| harmless(line).into_owned() + "\n").collect(),
-            (false, false) => answer.to_owned(),
+            (true, _) => self.layout().show(response),
+            (false, true) => response
+                .lines()
+                .map(|line| harmless(line).into_owned() + "\n")
+                .collect(),
+            (false, false) => response.to_owned(),
         }
     }
 

@@ -274,12 +274,12 @@ impl Cluster {
         }
     }
 
-    /// Waits until the answer to `INFO FOR NODE` on each of `nodes` meets the condition.
+    /// Waits until the response to `INFO FOR NODE` on each of `nodes` meets the condition.
     pub fn wait(&self, what: &str, nodes: &[usize], as_it_should: impl Fn(&str) -> bool) {
         self.wait_for(what, nodes, "INFO FOR NODE", as_it_should);
     }
 
-    /// Waits until the answer to a script on each of `nodes` meets the condition.
+    /// Waits until the response to a script on each of `nodes` meets the condition.
     pub fn wait_for(&self, what: &str, nodes: &[usize], script: &str, as_it_should: impl Fn(&str) -> bool) {
         for number in nodes {
             // A node restarts when it joins the store, so it may not answer.
@@ -350,17 +350,17 @@ impl Cluster {
             .collect()
     }
 
-    /// Runs a script on any of `nodes` and returns the answer. Retries until the deadline, as members refuse requests
+    /// Runs a script on any of `nodes` and returns the response. Retries until the deadline, as members refuse requests
     /// while leaders change, which can happen at any time on a busy machine.
     pub fn anywhere(&self, nodes: &[usize], script: &str) -> String {
         eventually(script, || {
-            let answers: Vec<_> = nodes.iter().map(|n| self.nodes[*n].ask(script)).collect();
-            let taken = answers.iter().flatten().find(|(status, _)| *status == 200);
-            taken.map(|(_, answer)| answer.clone()).ok_or(answers)
+            let responses: Vec<_> = nodes.iter().map(|n| self.nodes[*n].ask(script)).collect();
+            let taken = responses.iter().flatten().find(|(status, _)| *status == 200);
+            taken.map(|(_, response)| response.clone()).ok_or(responses)
         })
     }
 
-    /// The final answer of a node to a script that may fail. Retries while the answer is a retriable error.
+    /// The final answer of a node to a script that may fail. Retries while the response is a retriable error.
     pub fn verdict(&self, node: usize, script: &str) -> (u16, String) {
         eventually(script, || match self.nodes[node].ask(script) {
             Some((status, text)) if status != 503 && !text.contains("\"retry\"") => Ok((status, text)),
@@ -368,7 +368,7 @@ impl Cluster {
         })
     }
 
-    /// Drops a member. It may already be gone, if the answer to an earlier attempt was lost.
+    /// Drops a member. It may already be gone, if the response to an earlier attempt was lost.
     pub fn drop_member(&self, node: usize, member: usize) {
         let (status, why) = self.verdict(node, &format!("DROP REPLICA m{member}"));
         let reported = self.anywhere(&[node], "INFO FOR NODE");
@@ -394,8 +394,8 @@ pub fn metadata(wire: &mut Wire, topic: &str) -> MetadataResponseTopic {
     let name = TopicName(StrBytes::from_string(topic.to_owned()));
     let requested = MetadataRequestTopic::default().with_name(Some(name));
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
-    let mut answer: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
-    answer.topics.remove(0)
+    let mut response: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
+    response.topics.remove(0)
 }
 
 /// Leader and epoch of each of a topic's four partitions.

@@ -1,4 +1,5 @@
-//! Breaks links between the members of a [`Cluster`], with nftables in a network namespace of the test's own. Needs root.
+//! Breaks links between the members of a [`Cluster`], with nftables in a network namespace of the test's own. Needs
+//! root.
 //!
 //! All processes share one loopback device. Each member runs with its own group id, by which the firewall marks the
 //! connections that it opens.
@@ -81,10 +82,10 @@ impl Firewall {
         let mut filters = Vec::new();
         for &(from, to) in links {
             let calls = format!("ct mark & 255 == {} tcp dport {}", from + 1, cluster.peers[to]);
-            let answers = format!("ct mark & 255 == {} tcp sport {}", to + 1, cluster.peers[from]);
+            let responses = format!("ct mark & 255 == {} tcp sport {}", to + 1, cluster.peers[from]);
             match loss {
-                Loss::Everything => filters.extend([calls, answers]),
-                Loss::LargePackets => filters.extend([calls, answers].map(|all| all + " meta length > 1400")),
+                Loss::Everything => filters.extend([calls, responses]),
+                Loss::LargePackets => filters.extend([calls, responses].map(|all| all + " meta length > 1400")),
                 Loss::NewConnections => filters.push(format!("{calls} ct mark >= {}", self.generation)),
                 Loss::OpenConnections => filters.push(format!("{calls} ct mark < {}", self.generation)),
             }
@@ -92,8 +93,8 @@ impl Firewall {
         self.drop_packets(&filters);
     }
 
-    /// Limits the traffic between a member and all others to `kilobits` per second in each direction. Excess packets wait
-    /// for up to 400 ms, and are then dropped. A test can call this once.
+    /// Limits the traffic between a member and all others to `kilobits` per second in each direction. Excess packets
+    /// wait for up to 400 ms, and are then dropped. A test can call this once.
     pub fn throttle(&self, cluster: &Cluster, member: usize, kilobits: u32) {
         let tc = |arguments: &str| run(Command::new("tc").args(arguments.split(' ')));
         // The queues must see packets of the size that a wire has.

@@ -1,4 +1,4 @@
-//! The answer to `INFO FOR NODE`, as far as tests read it.
+//! The response to `INFO FOR NODE`, as far as tests read it.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -22,9 +22,9 @@ pub struct MemberInfo {
 }
 
 impl NodeInfo {
-    pub(crate) fn parse(answer: &str) -> Self {
-        let answer: Value = serde_json::from_str(answer).expect("JSON");
-        Self::deserialize(&answer["results"][0]["value"]).expect("the members")
+    pub(crate) fn parse(response: &str) -> Self {
+        let response: Value = serde_json::from_str(response).expect("JSON");
+        Self::deserialize(&response["results"][0]["value"]).expect("the members")
     }
 
     /// The number of members that vote wherever they should.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 
-/// The media types of a script's answer.
+/// The media types of a script's response.
 const TEXT: &str = "text/plain";
 const JSON: &str = "application/json";
 
@@ -197,7 +197,7 @@ impl Process {
         self.certificates.as_ref().expect("a node under TLS")
     }
 
-    /// Sends a GET request, with TLS if the node has it. Returns status and body; `None` if there is no answer.
+    /// Sends a GET request, with TLS if the node has it. Returns status and body; `None` if there is no response.
     pub fn get(&self, path: &str) -> Option<(u16, String)> {
         self.http(&format!(
             "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
@@ -320,7 +320,7 @@ impl Process {
         until_some("the node ends", || child.exit_status())
     }
 
-    /// The answer to `INFO FOR NODE`; `None` if the node gives none.
+    /// The response to `INFO FOR NODE`; `None` if the node gives none.
     pub fn node_info(&self) -> Option<NodeInfo> {
         let (status, body) = self.ask_as(None, JSON, "INFO FOR NODE")?;
         (status == 200).then(|| NodeInfo::parse(&body))
@@ -350,7 +350,7 @@ impl Process {
         self.ask_as(user, TEXT, script).expect("the node answers")
     }
 
-    /// [`Process::try_script`]; `None` if there is no answer.
+    /// [`Process::try_script`]; `None` if there is no response.
     pub fn ask(&self, script: &str) -> Option<(u16, String)> {
         self.ask_as(None, TEXT, script)
     }
@@ -395,7 +395,7 @@ pub fn peak_memory_kib(pid: u32) -> u64 {
         .expect("a number")
 }
 
-/// Sends a GET request. Returns status and body; `None` if there is no answer.
+/// Sends a GET request. Returns status and body; `None` if there is no response.
 pub fn http_get(port: u16, path: &str) -> Option<(u16, String)> {
     http(
         port,
@@ -403,7 +403,7 @@ pub fn http_get(port: u16, path: &str) -> Option<(u16, String)> {
     )
 }
 
-/// Sends an HTTP request. Returns status and body; `None` if there is no answer.
+/// Sends an HTTP request. Returns status and body; `None` if there is no response.
 pub fn http(port: u16, request: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
@@ -412,10 +412,10 @@ pub fn http(port: u16, request: &str) -> Option<(u16, String)> {
 
 fn exchange(stream: &mut (impl Read + Write), request: &str) -> Option<(u16, String)> {
     stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let status = answer.split(' ').nth(1)?.parse().ok()?;
-    let body = answer.split_once("\r\n\r\n")?.1;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let status = response.split(' ').nth(1)?.parse().ok()?;
+    let body = response.split_once("\r\n\r\n")?.1;
     Some((status, body.to_owned()))
 }
 

@@ -246,7 +246,7 @@ impl Options {
     }
 }
 
-type Answer = Result<Json<Value>, Response>;
+type RegistryResult = Result<Json<Value>, Response>;
 
 fn not_found(code: i32, what: &str) -> Response {
     let body = json!({"error_code": code, "message": format!("{what} not found.")});
@@ -277,7 +277,7 @@ async fn guard(State(state): State<Shared>, request: Request, next: Next) -> Res
 }
 
 /// As in Confluent's registry: the context in which the subject has this id, else the default one.
-async fn by_id(State(state): State<Shared>, Path(id): Path<usize>, Query(options): Query<Options>) -> Answer {
+async fn by_id(State(state): State<Shared>, Path(id): Path<usize>, Query(options): Query<Options>) -> RegistryResult {
     let state = state.lock();
     let owners = state.subjects.iter().filter_map(|(subject, versions)| {
         let at = versions
@@ -291,7 +291,7 @@ async fn by_id(State(state): State<Shared>, Path(id): Path<usize>, Query(options
     Ok(Json(state.describe(id, Some(owner))))
 }
 
-async fn by_guid(State(state): State<Shared>, Path(wanted): Path<Uuid>) -> Answer {
+async fn by_guid(State(state): State<Shared>, Path(wanted): Path<Uuid>) -> RegistryResult {
     let state = state.lock();
     match state
         .schemas
@@ -314,7 +314,7 @@ async fn subjects(State(state): State<Shared>) -> Json<Vec<String>> {
     Json(live.map(|(subject, _)| subject.clone()).collect())
 }
 
-async fn versions(State(state): State<Shared>, Path(subject): Path<String>) -> Answer {
+async fn versions(State(state): State<Shared>, Path(subject): Path<String>) -> RegistryResult {
     let state = state.lock();
     let versions = state
         .subjects
@@ -328,7 +328,7 @@ async fn version(
     State(state): State<Shared>,
     Path((subject, version)): Path<(String, String)>,
     Query(options): Query<Options>,
-) -> Answer {
+) -> RegistryResult {
     let state = state.lock();
     let versions = state
         .subjects
@@ -345,7 +345,11 @@ async fn version(
     Ok(Json(state.describe(found.id, Some((&subject, number)))))
 }
 
-async fn register(State(state): State<Shared>, Path(subject): Path<String>, Json(schema): Json<Schema>) -> Answer {
+async fn register(
+    State(state): State<Shared>,
+    Path(subject): Path<String>,
+    Json(schema): Json<Schema>,
+) -> RegistryResult {
     let mut state = state.lock();
     let id = state.register(&subject, schema);
     let number = state.subjects[&subject]
@@ -356,7 +360,11 @@ async fn register(State(state): State<Shared>, Path(subject): Path<String>, Json
     Ok(Json(state.describe(id, Some((&subject, number)))))
 }
 
-async fn look_up(State(state): State<Shared>, Path(subject): Path<String>, Json(schema): Json<Schema>) -> Answer {
+async fn look_up(
+    State(state): State<Shared>,
+    Path(subject): Path<String>,
+    Json(schema): Json<Schema>,
+) -> RegistryResult {
     let state = state.lock();
     let versions = state
         .subjects
@@ -369,7 +377,7 @@ async fn look_up(State(state): State<Shared>, Path(subject): Path<String>, Json(
     Ok(Json(state.describe(versions[found].id, Some((&subject, found + 1)))))
 }
 
-async fn delete(State(state): State<Shared>, Path(subject): Path<String>) -> Answer {
+async fn delete(State(state): State<Shared>, Path(subject): Path<String>) -> RegistryResult {
     match state.lock().delete(&subject) {
         versions if versions.is_empty() => Err(not_found(40401, "Subject")),
         versions => Ok(Json(json!(versions))),

@@ -52,7 +52,7 @@ impl SeaweedFs {
         }
         let mut process = Daemon::spawn(&mut command, &dir.path().join("log"))?;
         let endpoint = format!("http://127.0.0.1:{port}");
-        // The answer to the first request may be lost, and a second one fails. So only the object counts.
+        // The response to the first request may be lost, and a second one fails. So only the object counts.
         process.until_ready(|| {
             put(&format!("{endpoint}/backup"), "");
             put(&format!("{endpoint}/backup/ready"), "ok")

@@ -55,17 +55,17 @@ impl Wire {
 
     /// The next answer, which must be to `correlation` and hold nothing else.
     pub fn receive<R: Decodable>(&mut self, key: ApiKey, version: i16, correlation: i32) -> R {
-        let answer = self.receive_or_close(key, version, correlation);
-        answer.unwrap_or_else(|| panic!("{key:?} v{version}: closed"))
+        let response = self.receive_or_close(key, version, correlation);
+        response.unwrap_or_else(|| panic!("{key:?} v{version}: closed"))
     }
 
     /// As [`Wire::receive`]; `None`: the node closed the connection instead.
     pub fn receive_or_close<R: Decodable>(&mut self, key: ApiKey, version: i16, correlation: i32) -> Option<R> {
-        let answer = self.0.receive(key, version, correlation, TIMEOUT);
-        answer.unwrap_or_else(|error| panic!("{key:?} v{version}: {error:#}"))
+        let response = self.0.receive(key, version, correlation, TIMEOUT);
+        response.unwrap_or_else(|error| panic!("{key:?} v{version}: {error:#}"))
     }
 
-    /// Sends a request, and receives its answer.
+    /// Sends a request, and receives its response.
     pub fn call<Q: Encodable, R: Decodable>(&mut self, key: ApiKey, version: i16, request: &Q) -> R {
         let correlation = self.send(key, version, request);
         self.receive(key, version, correlation)
@@ -80,12 +80,12 @@ impl Wire {
     /// Connects and signs in.
     pub fn signed_in(port: u16, user: &str, password: &str) -> Self {
         let mut wire = Self::connect(port);
-        let answer = wire.sign_in(user, password);
-        assert_eq!(answer.error_code, 0, "{user}: {:?}", answer.error_message);
+        let response = wire.sign_in(user, password);
+        assert_eq!(response.error_code, 0, "{user}: {:?}", response.error_message);
         wire
     }
 
-    /// Signs in by SASL PLAIN: the answer to the token.
+    /// Signs in by SASL PLAIN: the response to the token.
     pub fn sign_in(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
         let agreed: SaslHandshakeResponse = self.call(ApiKey::SaslHandshake, 1, &handshake);

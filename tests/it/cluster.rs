@@ -20,5 +20,5 @@ mod moves;
 mod opening;
 mod racks;
 #[cfg(target_os = "linux")]
-mod stale_answers;
+mod stale_responses;
 mod upkeep;

@@ -23,9 +23,9 @@ fn node() -> Process {
 
 /// Reads `jobs` for the group `g`. Returns the position and the deliveries of each message.
 fn take(node: &Process, clauses: &str) -> Vec<(u64, u64)> {
-    let answer = node.script(&format!("READ FROM jobs FOR CONSUMER 'g' {clauses}"));
+    let response = node.script(&format!("READ FROM jobs FOR CONSUMER 'g' {clauses}"));
     let field = |line: &str, name| line.split(name).nth(1)?.split(',').next()?.parse().ok();
-    answer
+    response
         .lines()
         .map(|line| field(line, "position: ").zip(field(line, "deliveries: ")).expect(line))
         .collect()

@@ -48,7 +48,7 @@ impl Catalog {
         Err(ProposeError::NotLeader { range, leader }.into())
     }
 
-    /// The state behind a read barrier. Only this view and later ones may give an answer that a client takes as final.
+    /// The state behind a read barrier. Only this view and later ones may give a response that a client takes as final.
     ///
     /// # Errors
     /// See [`Self::read_barrier`].

@@ -103,7 +103,7 @@ impl Catalog {
     /// The same, and returns the command's index in the catalog's log.
     pub async fn propose_at(&self, command: CatalogCommand) -> Result<(LogIndex, CatalogReply), CatalogFailure> {
         let command = command.encode()?;
-        let Applied { index, answer } = match self.forward.load().upgrade() {
+        let Applied { index, response } = match self.forward.load().upgrade() {
             Some(forward) => {
                 let deadline = Instant::now() + LEADER_TIMEOUT;
                 forward.propose(SYSTEM_RANGE, command, deadline).await?
@@ -113,7 +113,7 @@ impl Catalog {
         if timeout(LOCAL_APPLY_TIMEOUT, self.wait_applied(index)).await.is_err() {
             tracing::warn!(?index, "this node's catalog lags behind the leader's");
         }
-        let outcome: CatalogResult = serde_json::from_slice(&answer)
+        let outcome: CatalogResult = serde_json::from_slice(&response)
             .map_err(|_| ProposeError::Unknown("the catalog's response cannot be read"))?;
         Ok((index, outcome?))
     }

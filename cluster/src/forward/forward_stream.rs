@@ -30,7 +30,7 @@ const COMMAND_OVERHEAD: usize = 1 << 10;
 /// Most commands that are passed to the connection before it can send them. They count as sent.
 const MAX_QUEUED_COMMANDS: usize = 4;
 
-/// The caller that waits for a command's answer.
+/// The caller that waits for a command's response.
 struct Waiter {
     ticket: proto::Ticket,
     to: oneshot::Sender<Result<Applied, ProposeError>>,
@@ -104,9 +104,9 @@ impl ForwardStream {
     /// Appends a command once there is capacity for it. Returns the command if the stream has ended.
     pub async fn submit(&self, command: Payload, ticket: Ticket) -> Result<PendingOutcome, Payload> {
         match self.enqueue(command, ticket.id()).await {
-            Ok(answer) => Ok(Box::pin(async move {
+            Ok(response) => Ok(Box::pin(async move {
                 let closed = ProposeError::Unknown("the connection to the leader was closed");
-                let outcome = answer.await.unwrap_or(Err(closed));
+                let outcome = response.await.unwrap_or(Err(closed));
                 if !matches!(outcome, Err(ProposeError::Unknown(_))) {
                     ticket.close();
                 }
@@ -124,10 +124,10 @@ impl ForwardStream {
         let Ok(_bytes) = self.capacity.clone().acquire_many_owned(size).await else {
             return Err(command);
         };
-        let (to, answer) = oneshot::channel();
+        let (to, response) = oneshot::channel();
         let sent = self.commands.send((command, Waiter { ticket, to, _bytes }));
         sent.map_err(|mpsc::error::SendError((command, _))| command)?;
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -140,21 +140,21 @@ async fn run(
     capacity: Arc<Semaphore>,
 ) {
     let range = RangeId(open.range);
-    let mut unanswered = VecDeque::new();
+    let mut in_flight = VecDeque::new();
     let end = tokio::select! {
-        end = drive(open, leader, &peers, &mut waiting, &mut unanswered) => end,
+        end = drive(open, leader, &peers, &mut waiting, &mut in_flight) => end,
         why = given_up => Err(PeerError::Unreachable(why.into())),
     };
     capacity.close();
     waiting.close();
     if let Err(error) = &end
-        && unanswered.len() + waiting.len() > 0
+        && in_flight.len() + waiting.len() > 0
     {
-        let (sent, waiting) = (unanswered.len(), waiting.len());
+        let (sent, waiting) = (in_flight.len(), waiting.len());
         tracing::info!(%range, %leader, sent, waiting, %error, "a forwarding stream ended with unanswered commands");
     }
     let refused = || ProposeError::NotLeader { range, leader: None };
-    for waiter in unanswered {
+    for waiter in in_flight {
         waiter.resolve(Err(match end {
             Ok(()) => refused(),
             Err(_) => ProposeError::Unknown("the connection to the leader broke"),
@@ -165,13 +165,13 @@ async fn run(
     }
 }
 
-/// Sends commands and hands out their answers. `Ok`: the leader has proposed none of the unanswered commands.
+/// Sends commands and hands out their responses. `Ok`: the leader has proposed none of the unanswered commands.
 async fn drive(
     open: OpenForwardStream,
     leader: NodeId,
     peers: &Peers,
     waiting: &mut Commands,
-    unanswered: &mut VecDeque<Waiter>,
+    in_flight: &mut VecDeque<Waiter>,
 ) -> Result<(), PeerError> {
     let range = RangeId(open.range);
     let broken = |why: &str| PeerError::Unreachable(why.into());
@@ -183,22 +183,22 @@ async fn drive(
     };
     // The channel is empty. No command follows before the leader has accepted the stream: it might get lost.
     let _ = outgoing.try_send(request(Request::Open(open), None));
-    let mut answers = client.propose(ReceiverStream::new(requests)).await?.into_inner();
+    let mut responses = client.propose(ReceiverStream::new(requests)).await?.into_inner();
     let mut more = true;
-    while more || !unanswered.is_empty() {
+    while more || !in_flight.is_empty() {
         tokio::select! {
             next = async { Some((outgoing.reserve().await.ok()?, waiting.recv().await?)) }, if more => match next {
                 Some((slot, (Payload { head, parts, .. }, waiter))) => {
                     let command = Request::Command(proto::Command { head, parts: parts.to_vec() });
                     slot.send(request(command, Some(waiter.ticket)));
-                    unanswered.push_back(waiter);
+                    in_flight.push_back(waiter);
                 }
                 None => more = false,
             },
-            answer = answers.message() => {
-                let outcome = match answer?.ok_or_else(|| broken("the leader ended the stream"))?.message {
+            response = responses.message() => {
+                let outcome = match response?.ok_or_else(|| broken("the leader ended the stream"))?.message {
                     Some(Response::Closed(_)) => return Ok(()),
-                    Some(Response::Applied(proto::Applied { answer, index })) => Ok(Applied { index: LogIndex(index), answer }),
+                    Some(Response::Applied(proto::Applied { response, index })) => Ok(Applied { index: LogIndex(index), response }),
                     Some(Response::NotLeader(_)) => Err(ProposeError::NotLeader { range, leader: None }),
                     Some(Response::NoSpace(_)) => Err(ProposeError::NoSpace),
                     Some(Response::Revoked(_)) => Err(ProposeError::Late),
@@ -207,7 +207,7 @@ async fn drive(
                         Err(ProposeError::Unknown("the leader lost track of the command"))
                     }
                 };
-                let waiter = unanswered.pop_front();
+                let waiter = in_flight.pop_front();
                 waiter.ok_or_else(|| broken("a response without a command"))?.resolve(outcome);
             }
         }
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_is_not_closed_while_a_command_is_unanswered() {
+    async fn a_stream_is_not_closed_while_a_command_is_in_flight() {
         let (commands, mut waiting) = mpsc::unbounded_channel();
         let capacity = Arc::new(Semaphore::new(STREAM_BYTES));
         let leader = NodeId(1);
@@ -247,12 +247,12 @@ mod tests {
             capacity,
         };
         let command = Payload::head(vec![1_u8]);
-        let answer = stream.enqueue(command.clone(), Default::default()).await.unwrap();
+        let response = stream.enqueue(command.clone(), Default::default()).await.unwrap();
         assert!(!stream.close_if_idle());
         assert!(stream.is_open_to(leader));
         let (_, waiter) = waiting.recv().await.unwrap();
         waiter.resolve(Err(ProposeError::NoSpace));
-        assert_eq!(answer.await, Ok(Err(ProposeError::NoSpace)));
+        assert_eq!(response.await, Ok(Err(ProposeError::NoSpace)));
         assert!(stream.close_if_idle());
         assert!(stream.close_if_idle(), "again");
         assert_eq!(

@@ -17,7 +17,7 @@ impl Forward {
         let leader = || routes.table().range(range).map(|leader| (leader.node, leader.epoch));
         while self.has_majority() {
             let asked = leader();
-            let answered = async {
+            let responded = async {
                 loop {
                     if let Some((node, _)) = asked
                         && let Some(index) = self.read_index_at(node, range).await
@@ -35,7 +35,7 @@ impl Forward {
             };
             tokio::select! {
                 biased;
-                index = answered => return Some(index),
+                index = responded => return Some(index),
                 replaced = replaced => replaced?,
             }
         }

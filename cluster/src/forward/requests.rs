@@ -1,19 +1,20 @@
 //! Requests to the member that must answer them.
 //!
 //! ```text
-//!   Forward::request(node, request) --Request--> the handler of its endpoint --> parts of the answer, as it produces them
+//!   Forward::request(node, request) --Request--> the handler of its endpoint --> parts of the response, as it produces them
 //! ```
 //!
 //! `proto/` defines the requests and answers. A handler that can't answer says so; it never forwards a request again.
 //!
-//! A request that may change data has a [ticket](crate::lease), so that it is not executed after its sender has given up.
+//! A request that may change data has a [ticket](crate::lease), so that it is not executed after its sender has given
+//! up.
 
 use super::{Forward, MAX_MESSAGE};
 use crate::lease::{Origin, Ticket, renewal_interval};
 use crate::peer::proto::forward_client::ForwardClient;
-use crate::peer::proto::peer_answer::Part;
 use crate::peer::proto::peer_request::Request;
-use crate::peer::proto::{PeerAnswer, PeerRequest};
+use crate::peer::proto::peer_response::Part;
+use crate::peer::proto::{PeerRequest, PeerResponse};
 use crate::peer::{Class, PeerError};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
@@ -26,7 +27,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// For how many renewals a request waits for a lease. A member that has just started or returned grants it at the first.
+/// For how many renewals a request waits for a lease. A member that has just started or returned grants it at the
+/// first.
 const LEASE_WAIT_RENEWALS: u32 = 2;
 
 /// The module that answers a request.
@@ -58,24 +60,24 @@ impl ForwardEndpoint {
 
 /// Answers the requests for an endpoint. Dropped when the caller no longer waits.
 pub(super) type Handler =
-    Arc<dyn Fn(Request, AnswerSender) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
+    Arc<dyn Fn(Request, ResponseSender) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
 
 /// The handler can't answer. The text is for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct HandlerError(pub String);
 
-/// Sends the parts of an answer.
+/// Sends the parts of a response.
 #[derive(Clone)]
-pub struct AnswerSender(mpsc::Sender<Result<PeerAnswer, Status>>);
+pub struct ResponseSender(mpsc::Sender<Result<PeerResponse, Status>>);
 
-impl AnswerSender {
+impl ResponseSender {
     /// Sends a part, once the connection has capacity for it.
     pub async fn send(&self, part: Part) {
         // The handler may itself have forwarded a change, and given it up.
         Origin::current().wait_for_fences().await;
         // If the caller is gone, the handler will be dropped.
-        let _ = self.0.send(Ok(PeerAnswer { part: Some(part) })).await;
+        let _ = self.0.send(Ok(PeerResponse { part: Some(part) })).await;
     }
 }
 
@@ -91,8 +93,8 @@ pub enum ForwardError {
 }
 
 impl ForwardError {
-    /// The answer is not one to the request. A newer member may have sent it.
-    pub fn unexpected_answer() -> Self {
+    /// The response is not one to the request. A newer member may have sent it.
+    pub fn unexpected_response() -> Self {
         Self::Unknown("the response can't be read".into())
     }
 
@@ -109,47 +111,47 @@ impl From<PeerError> for ForwardError {
             | PeerError::Address { .. }
             | PeerError::Refused(_)
             | PeerError::Dropped(_) => Self::NotSent(error.to_string()),
-            PeerError::Unreachable(_) | PeerError::Answer(_) => Self::Unknown(error.to_string()),
+            PeerError::Unreachable(_) | PeerError::InvalidResponse(_) => Self::Unknown(error.to_string()),
         }
     }
 }
 
-/// What ends the wait for an answer.
-struct AnswerLimit {
+/// What ends the wait for a response.
+struct ResponseLimit {
     deadline: Instant,
     lease_expiry: CancellationToken,
 }
 
-impl AnswerLimit {
-    async fn wait_for<T>(&self, answer: impl Future<Output = Result<T, Status>>) -> Result<T, ForwardError> {
+impl ResponseLimit {
+    async fn wait_for<T>(&self, response: impl Future<Output = Result<T, Status>>) -> Result<T, ForwardError> {
         tokio::select! {
             biased;
-            answer = answer => Ok(answer.map_err(PeerError::from)?),
+            response = response => Ok(response.map_err(PeerError::from)?),
             () = self.lease_expiry.cancelled() => Err(ForwardError::Unknown("the member is silent".into())),
             () = sleep_until(self.deadline) => Err(ForwardError::late()),
         }
     }
 }
 
-/// An answer being received. Dropping it cancels the request.
-pub struct AnswerStream {
-    parts: Streaming<PeerAnswer>,
-    limit: AnswerLimit,
+/// A response being received. Dropping it cancels the request.
+pub struct ResponseStream {
+    parts: Streaming<PeerResponse>,
+    limit: ResponseLimit,
     ticket: Option<Ticket>,
 }
 
-impl AnswerStream {
+impl ResponseStream {
     /// The next part, or `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Part>, ForwardError> {
-        let answer = self.limit.wait_for(self.parts.message()).await?;
-        if answer.is_none()
+        let response = self.limit.wait_for(self.parts.message()).await?;
+        if response.is_none()
             && let Some(ticket) = self.ticket.take()
         {
             ticket.close();
         }
-        match answer {
-            Some(PeerAnswer { part: None }) => Err(ForwardError::unexpected_answer()),
-            answer => Ok(answer.and_then(|answer| answer.part)),
+        match response {
+            Some(PeerResponse { part: None }) => Err(ForwardError::unexpected_response()),
+            response => Ok(response.and_then(|response| response.part)),
         }
     }
 }
@@ -159,20 +161,20 @@ impl Forward {
     pub fn open<F>(
         &self,
         endpoint: ForwardEndpoint,
-        handler: impl Fn(Request, AnswerSender) -> F + Send + Sync + 'static,
+        handler: impl Fn(Request, ResponseSender) -> F + Send + Sync + 'static,
     ) where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        let handler: Handler = Arc::new(move |request, answer| Box::pin(handler(request, answer)));
+        let handler: Handler = Arc::new(move |request, response| Box::pin(handler(request, response)));
         self.inner.handlers.write().insert(endpoint, handler);
     }
 
-    /// Sends a request and waits for its answer of one part.
+    /// Sends a request and waits for its response of one part.
     pub async fn request(&self, to: NodeId, request: Request, within: Duration) -> Result<Part, ForwardError> {
-        let mut answer = self.request_stream(to, request, within).await?;
-        let part = answer.next().await?.ok_or_else(ForwardError::unexpected_answer)?;
+        let mut response = self.request_stream(to, request, within).await?;
+        let part = response.next().await?.ok_or_else(ForwardError::unexpected_response)?;
         // Reads the end, too. Otherwise the call would be cancelled instead of completed.
-        let _ = answer.next().await;
+        let _ = response.next().await;
         Ok(part)
     }
 
@@ -182,7 +184,7 @@ impl Forward {
         to: NodeId,
         request: Request,
         within: Duration,
-    ) -> Result<AnswerStream, ForwardError> {
+    ) -> Result<ResponseStream, ForwardError> {
         let mut client = ForwardClient::new(self.peers()?.channel(to, Class::Forward)?)
             .max_encoding_message_size(MAX_MESSAGE)
             .max_decoding_message_size(MAX_MESSAGE);
@@ -200,9 +202,9 @@ impl Forward {
             ticket: ticket.as_ref().map(Ticket::id),
             request: Some(request),
         };
-        let limit = AnswerLimit { deadline, lease_expiry };
+        let limit = ResponseLimit { deadline, lease_expiry };
         let parts = limit.wait_for(Box::pin(client.request(request))).await?.into_inner();
-        Ok(AnswerStream { parts, limit, ticket })
+        Ok(ResponseStream { parts, limit, ticket })
     }
 
     async fn wait_for_ticket(&self, to: NodeId) -> Result<Ticket, ForwardError> {
@@ -223,11 +225,11 @@ impl Forward {
     }
 
     /// Answers a request of another member.
-    pub(super) fn answer(
+    pub(super) fn respond(
         &self,
         from: NodeId,
         request: PeerRequest,
-    ) -> Result<BoxStream<'static, Result<PeerAnswer, Status>>, Status> {
+    ) -> Result<BoxStream<'static, Result<PeerResponse, Status>>, Status> {
         let PeerRequest { ticket, request } = request;
         let request = request.ok_or_else(|| Status::unimplemented("this version does not know the request"))?;
         let endpoint = ForwardEndpoint::of(&request);
@@ -242,16 +244,16 @@ impl Forward {
             ));
         }
         let (sender, parts) = mpsc::channel(1);
-        let answer = AnswerSender(sender.clone());
+        let response = ResponseSender(sender.clone());
         tokio::spawn(async move {
-            let answering = origin.scope(async {
-                let answered = handler(request, answer).await;
+            let responding = origin.scope(async {
+                let responded = handler(request, response).await;
                 Origin::current().wait_for_fences().await;
-                answered.map_err(|HandlerError(why)| Status::aborted(why))
+                responded.map_err(|HandlerError(why)| Status::aborted(why))
             });
             tokio::select! {
                 () = sender.closed() => {}
-                answered = answering => if let Err(status) = answered {
+                responded = responding => if let Err(status) = responded {
                     // The caller may be gone.
                     let _ = sender.send(Err(status)).await;
                 }

@@ -5,7 +5,7 @@
 use super::{Forward, ForwardError, MAX_MESSAGE};
 use crate::peer::proto::salvage_client::SalvageClient;
 use crate::peer::proto::salvage_server::{Salvage, SalvageServer};
-use crate::peer::proto::{ChunkQuery, SalvageReply, SalvageRequest};
+use crate::peer::proto::{ChunkQuery, SalvageRequest, SalvageResponse};
 use crate::peer::{PeerError, PeerServer};
 use bytes::Bytes;
 use std::io;
@@ -29,7 +29,7 @@ struct Service(SalvageSource);
 
 #[tonic::async_trait]
 impl Salvage for Service {
-    async fn read(&self, request: Request<SalvageRequest>) -> Result<Response<SalvageReply>, Status> {
+    async fn read(&self, request: Request<SalvageRequest>) -> Result<Response<SalvageResponse>, Status> {
         let SalvageRequest { store, query } = request.into_inner();
         let (Ok(store), Some(query)) = (Uuid::from_slice(&store), query) else {
             return Err(Status::invalid_argument("the request needs a store and a query"));
@@ -38,7 +38,7 @@ impl Salvage for Service {
         let read = threads::blocking(move || source(store, query)).await;
         let chunk = read.map_err(io::Error::other).flatten();
         let chunk = chunk.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        Ok(Response::new(SalvageReply { chunk }))
+        Ok(Response::new(SalvageResponse { chunk }))
     }
 }
 

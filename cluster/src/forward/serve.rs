@@ -7,8 +7,8 @@ use crate::peer::proto::forward_server::{Forward as ForwardRpc, ForwardServer};
 use crate::peer::proto::propose_request::Message as RequestMessage;
 use crate::peer::proto::propose_response::Message as ResponseMessage;
 use crate::peer::proto::{
-    self, HandOverReply, HandOverRequest, OpenForwardStream, PeerAnswer, PeerRequest, ProposeRequest, ProposeResponse,
-    RenewReply, RenewRequest,
+    self, HandOverRequest, HandOverResponse, OpenForwardStream, PeerRequest, PeerResponse, ProposeRequest,
+    ProposeResponse, RenewRequest, RenewResponse,
 };
 use crate::raft::{Applied, ProposeError};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Most unanswered commands of one forwarding stream. The range limits their bytes.
-const MAX_UNANSWERED: usize = 8 << 10;
+const MAX_IN_FLIGHT: usize = 8 << 10;
 
 /// The service that receives forwarded commands and requests.
 pub(super) fn server(forward: Forward) -> ForwardServer<impl ForwardRpc> {
@@ -44,8 +44,8 @@ fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
 #[tonic::async_trait]
 impl ForwardRpc for Service {
     type ProposeStream = BoxStream<'static, Result<ProposeResponse, Status>>;
-    type RenewStream = BoxStream<'static, Result<RenewReply, Status>>;
-    type RequestStream = BoxStream<'static, Result<PeerAnswer, Status>>;
+    type RenewStream = BoxStream<'static, Result<RenewResponse, Status>>;
+    type RequestStream = BoxStream<'static, Result<PeerResponse, Status>>;
 
     async fn propose(
         &self,
@@ -58,7 +58,7 @@ impl ForwardRpc for Service {
         };
         let session = self.0.accept(from, &open);
         let session = session.ok_or_else(|| Status::aborted("a later forwarding stream was opened"))?;
-        let (answers, proposed) = mpsc::channel(MAX_UNANSWERED);
+        let (responses, proposed) = mpsc::channel(MAX_IN_FLIGHT);
         let stop = session.stop.clone();
         tokio::spawn(propose(
             self.0.clone(),
@@ -66,31 +66,31 @@ impl ForwardRpc for Service {
             RangeId(open.range),
             session,
             commands,
-            answers,
+            responses,
         ));
         Ok(Response::new(outcomes(proposed, stop)))
     }
 
     async fn request(&self, request: Request<PeerRequest>) -> Result<Response<Self::RequestStream>, Status> {
         let from = caller(&request)?;
-        Ok(Response::new(self.0.answer(from, request.into_inner())?))
+        Ok(Response::new(self.0.respond(from, request.into_inner())?))
     }
 
     async fn read_index(
         &self,
         request: Request<proto::ReadIndexRequest>,
-    ) -> Result<Response<proto::ReadIndexReply>, Status> {
+    ) -> Result<Response<proto::ReadIndexResponse>, Status> {
         let range = RangeId(request.into_inner().range);
         let index = self.0.read_index_at(self.0.inner.parts.node, range).await;
         let index = index.ok_or_else(|| Status::aborted("no majority confirms this member as the leader"))?;
-        Ok(Response::new(proto::ReadIndexReply { index: index.0 }))
+        Ok(Response::new(proto::ReadIndexResponse { index: index.0 }))
     }
 
-    async fn hand_over(&self, request: Request<HandOverRequest>) -> Result<Response<HandOverReply>, Status> {
+    async fn hand_over(&self, request: Request<HandOverRequest>) -> Result<Response<HandOverResponse>, Status> {
         let HandOverRequest { range, to } = request.into_inner();
         let transfer = self.0.hand_over_local(RangeId(range), proto::node_id(&to)?);
         transfer.await.map_err(Status::aborted)?;
-        Ok(Response::new(HandOverReply {}))
+        Ok(Response::new(HandOverResponse {}))
     }
 
     async fn renew(&self, request: Request<Streaming<RenewRequest>>) -> Result<Response<Self::RenewStream>, Status> {
@@ -167,7 +167,7 @@ async fn propose(
     id: RangeId,
     session: ForwardSession,
     mut commands: Streaming<ProposeRequest>,
-    answers: mpsc::Sender<Option<PendingOutcome>>,
+    responses: mpsc::Sender<Option<PendingOutcome>>,
 ) {
     let proposing = async {
         // Waits until the previous stream has proposed its last command.
@@ -183,14 +183,14 @@ async fn propose(
             ticket: Some(ticket),
         })) = commands.message().await
         {
-            let Ok(slot) = answers.reserve().await else { return };
-            let answer = forward
+            let Ok(slot) = responses.reserve().await else { return };
+            let response = forward
                 .submit_forwarded(from, ticket, id, Payload::new(head, parts))
                 .await;
             // The stream carries the commands of many clients. One that has given up must not disturb the others.
-            let refused = answer.as_ref().is_err_and(|error| *error != ProposeError::Late);
+            let refused = response.as_ref().is_err_and(|error| *error != ProposeError::Late);
             slot.send(Some(
-                answer.unwrap_or_else(|error| std::future::ready(Err(error)).boxed()),
+                response.unwrap_or_else(|error| std::future::ready(Err(error)).boxed()),
             ));
             if refused {
                 return;
@@ -204,7 +204,7 @@ async fn propose(
         () = proposing => {}
     }
     // The caller may be gone.
-    let _ = answers.send(None).await;
+    let _ = responses.send(None).await;
 }
 
 /// Sends the outcomes of proposed commands in order.
@@ -216,7 +216,7 @@ fn outcomes(
     stream::unfold(open, |open| async move {
         let (mut proposed, stop) = open?;
         let (message, open) = match proposed.recv().await {
-            Some(Some(answer)) => (encode_outcome(answer.await), Some((proposed, stop))),
+            Some(Some(response)) => (encode_outcome(response.await), Some((proposed, stop))),
             Some(None) => (ResponseMessage::Closed(proto::Closed {}), None),
             None => return Some((Err(Status::aborted("the forwarding stream broke")), None)),
         };
@@ -231,7 +231,10 @@ fn outcomes(
 
 fn encode_outcome(outcome: Result<Applied, ProposeError>) -> ResponseMessage {
     match outcome {
-        Ok(Applied { index, answer }) => ResponseMessage::Applied(proto::Applied { answer, index: index.0 }),
+        Ok(Applied { index, response }) => ResponseMessage::Applied(proto::Applied {
+            response,
+            index: index.0,
+        }),
         Err(ProposeError::NoSpace) => ResponseMessage::NoSpace(proto::NoSpace {}),
         Err(ProposeError::Late) => ResponseMessage::Revoked(proto::Revoked {}),
         // The sender checks the size itself.

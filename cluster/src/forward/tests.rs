@@ -1,8 +1,8 @@
 //! Commands and requests sent to members that don't lead, over real sockets.
 
 use super::*;
-use crate::peer::proto::peer_answer::Part;
 use crate::peer::proto::peer_request::Request;
+use crate::peer::proto::peer_response::Part;
 use crate::peer::proto::{GroupQuery, KafkaRequest, PeerRequest};
 use crate::raft::tests::cluster::{RANGE, RaftCluster, Way as Relayed, config, numbers, until};
 use crate::raft::{HostConfig, Start};
@@ -54,14 +54,14 @@ struct Sent {
     number: u64,
     /// Earlier commands that were still unanswered when this one got its position.
     ahead: Vec<u64>,
-    answer: PendingOutcome,
+    response: PendingOutcome,
     fate: Option<Fate>,
 }
 
 impl Sent {
     fn look(&mut self) -> bool {
         if self.fate.is_none() {
-            self.fate = (&mut self.answer).now_or_never().map(fate);
+            self.fate = (&mut self.response).now_or_never().map(fate);
         }
         self.fate.is_some()
     }
@@ -76,7 +76,7 @@ async fn client(forward: Forward, first: u64, bulk: usize, stop: CancellationTok
         tokio::task::yield_now().await;
         if on_their_way.len() < 8 && !stop.is_cancelled() {
             let submitted = forward.submit(RANGE, command(number, bulk), soon()).await;
-            let answer = submitted.unwrap_or_else(|error| std::future::ready(Err(error)).boxed());
+            let response = submitted.unwrap_or_else(|error| std::future::ready(Err(error)).boxed());
             let open = on_their_way
                 .iter_mut()
                 .filter_map(|sent| (!sent.look()).then_some(sent.number));
@@ -84,14 +84,14 @@ async fn client(forward: Forward, first: u64, bulk: usize, stop: CancellationTok
             on_their_way.push_back(Sent {
                 number,
                 ahead,
-                answer,
+                response,
                 fate: None,
             });
             number += 1;
         } else if let Some(sent) = on_their_way.pop_front() {
             let fate = match sent.fate {
                 Some(fate) => fate,
-                None => fate(sent.answer.await),
+                None => fate(sent.response.await),
             };
             fates.insert(sent.number, (fate, sent.ahead));
         }
@@ -192,25 +192,25 @@ async fn a_silent_leader_is_sent_at_most_stream_bytes() {
     forward.propose(RANGE, command(0, 10), soon()).await.unwrap();
     cut_replication(&cluster, 1, Relayed::Cut);
     const BULK: usize = 1 << 20;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for number in 1..100u64 {
         let submitted = forward.submit(RANGE, command(number, BULK), soon());
         match tokio::time::timeout(Duration::from_secs(1), submitted).await {
-            Ok(answer) => answers.push(answer.unwrap()),
+            Ok(response) => responses.push(response.unwrap()),
             Err(_) => break,
         }
     }
-    assert!(!answers.is_empty());
+    assert!(!responses.is_empty());
     assert!(
-        answers.len() * BULK <= STREAM_BYTES,
+        responses.len() * BULK <= STREAM_BYTES,
         "{} are on their way",
-        answers.len()
+        responses.len()
     );
     assert!(forward.is_busy(RANGE));
     cut_replication(&cluster, 1, Relayed::Open);
     let mut last = 0;
-    for answer in answers {
-        let index = answer.await.unwrap().index;
+    for response in responses {
+        let index = response.await.unwrap().index;
         assert!(index.0 > last);
         last = index.0;
     }
@@ -231,15 +231,15 @@ async fn a_broken_stream_leaves_sent_commands_unknown_and_rejects_the_rest() {
     // The leader's side no longer reads. Only some of the commands fit on the connection.
     let way = &cluster.relays[&(NodeId(2), NodeId(1))].way;
     way.send_replace(Relayed::Narrow);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for number in 1..16u64 {
-        answers.push(forward.submit(RANGE, command(number, 1 << 20), soon()).await.unwrap());
+        responses.push(forward.submit(RANGE, command(number, 1 << 20), soon()).await.unwrap());
     }
     tokio::time::sleep(Duration::from_millis(300)).await;
     way.send_replace(Relayed::Cut);
     let mut fates = Vec::new();
-    for answer in answers {
-        fates.push(fate(answer.await));
+    for response in responses {
+        fates.push(fate(response.await));
     }
     let sent = fates.iter().take_while(|fate| **fate == Fate::Unknown).count();
     assert!(fates[sent..].iter().all(|fate| *fate == Fate::Rejected), "{fates:?}");
@@ -275,20 +275,20 @@ async fn a_later_stream_ends_the_previous_one() {
         )
     };
     let old = stream(4);
-    let answer = old.submit(command(0, 0), ticket()).await.unwrap().await;
-    assert_eq!(fate(answer), Fate::Applied);
+    let response = old.submit(command(0, 0), ticket()).await.unwrap().await;
+    assert_eq!(fate(response), Fate::Applied);
     let new = stream(5);
     assert_eq!(
         fate(new.submit(command(1, 0), ticket()).await.unwrap().await),
         Fate::Applied
     );
     match old.submit(command(2, 0), ticket()).await {
-        Ok(answer) => assert_eq!(fate(answer.await), Fate::Rejected),
+        Ok(response) => assert_eq!(fate(response.await), Fate::Rejected),
         Err(back) => assert_eq!(back, command(2, 0)),
     }
     let older = stream(3);
-    let answer = older.submit(command(3, 0), ticket()).await.unwrap().await;
-    assert_eq!(fate(answer), Fate::Rejected);
+    let response = older.submit(command(3, 0), ticket()).await.unwrap().await;
+    assert_eq!(fate(response), Fate::Rejected);
     assert_eq!(
         fate(new.submit(command(4, 0), ticket()).await.unwrap().await),
         Fate::Applied
@@ -298,7 +298,7 @@ async fn a_later_stream_ends_the_previous_one() {
 
 /// A node that no longer leads may still refuse commands that it accepted as the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_are_not_forwarded_while_local_ones_are_unanswered() {
+async fn commands_are_not_forwarded_while_local_ones_are_in_flight() {
     let cluster = RaftCluster::formed(3, still(), None).await;
     let forward = forward(&cluster, 1);
     forward.propose(RANGE, command(0, 10), soon()).await.unwrap();
@@ -351,7 +351,7 @@ async fn a_command_finds_the_leader_once_there_is_one() {
 /// Answers with the request's body and the number of its version; or only with half of that, or never completely.
 fn echo(forward: &Forward, stopped: &Arc<watch::Sender<bool>>) {
     let stopped = stopped.clone();
-    forward.open(ForwardEndpoint::Kafka, move |request, answer| {
+    forward.open(ForwardEndpoint::Kafka, move |request, response| {
         let stopped = Stopped(stopped.clone());
         async move {
             let Request::Kafka(request) = request else {
@@ -359,16 +359,16 @@ fn echo(forward: &Forward, stopped: &Arc<watch::Sender<bool>>) {
             };
             match &request.body[..] {
                 b"never" => {
-                    answer.send(Part::Kafka(Bytes::new())).await;
+                    response.send(Part::Kafka(Bytes::new())).await;
                     std::future::pending::<()>().await;
                 }
                 b"no" => {
-                    answer.send(Part::Kafka(Bytes::from_static(b"half"))).await;
+                    response.send(Part::Kafka(Bytes::from_static(b"half"))).await;
                     return Err(HandlerError("no".into()));
                 }
                 _ => {
-                    answer.send(Part::Kafka(request.body)).await;
-                    answer.send(Part::Available(request.api_version as u64)).await;
+                    response.send(Part::Kafka(request.body)).await;
+                    response.send(Part::Available(request.api_version as u64)).await;
                 }
             }
             drop(stopped);
@@ -393,11 +393,11 @@ fn kafka(body: &'static [u8]) -> Request {
     })
 }
 
-/// All parts of the answer of member 1 to member 2.
+/// All parts of the response of member 1 to member 2.
 async fn ask(two: &Forward, request: Request, within: Duration) -> Result<Vec<Part>, ForwardError> {
-    let mut answer = two.request_stream(NodeId(1), request, within).await?;
+    let mut response = two.request_stream(NodeId(1), request, within).await?;
     let mut parts = Vec::new();
-    while let Some(part) = answer.next().await? {
+    while let Some(part) = response.next().await? {
         parts.push(part);
     }
     Ok(parts)
@@ -406,7 +406,7 @@ async fn ask(two: &Forward, request: Request, within: Duration) -> Result<Vec<Pa
 const LONG: Duration = Duration::from_secs(100);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_answers_requests_of_other_members() {
+async fn a_handler_serves_requests_of_other_members() {
     let cluster = RaftCluster::formed(3, still(), None).await;
     let (one, two) = (forward(&cluster, 1), forward(&cluster, 2));
     let closed = ask(&two, kafka(b"hello"), LONG).await;
@@ -444,8 +444,8 @@ async fn abandoned_requests_are_not_executed() {
     let cluster = RaftCluster::formed(3, still(), None).await;
     let (one, two) = (forward(&cluster, 1), forward(&cluster, 2));
     echo(&one, &Arc::new(watch::Sender::new(false)));
-    let answer = two.request(NodeId(1), kafka(b"hello"), LONG).await.unwrap();
-    assert_eq!(answer, Part::Kafka(Bytes::from_static(b"hello")));
+    let response = two.request(NodeId(1), kafka(b"hello"), LONG).await.unwrap();
+    assert_eq!(response, Part::Kafka(Bytes::from_static(b"hello")));
 
     let client = Origin::client(Tenures::default().current());
     let given_up = async { two.leases().ticket(NodeId(1)).unwrap().id() };
@@ -454,7 +454,7 @@ async fn abandoned_requests_are_not_executed() {
         request: Some(kafka(b"hello")),
     };
     client.wait_for_fences().await;
-    let refused = one.answer(NodeId(2), late).map(drop).unwrap_err();
+    let refused = one.respond(NodeId(2), late).map(drop).unwrap_err();
     assert!(refused.message().contains("revoked"), "{refused}");
 }
 
@@ -462,7 +462,7 @@ async fn abandoned_requests_are_not_executed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_requests_are_refused() {
     let cluster = RaftCluster::formed(1, still(), None).await;
-    let unknown = forward(&cluster, 1).answer(NodeId(2), PeerRequest::default());
+    let unknown = forward(&cluster, 1).respond(NodeId(2), PeerRequest::default());
     let refused = crate::peer::PeerError::from(unknown.map(drop).unwrap_err());
     assert!(matches!(ForwardError::from(refused), ForwardError::NotSent(_)));
 }

@@ -1,7 +1,8 @@
-//! The sender's side: the lease that this node holds from one member, and the tickets of the changes that it sends there.
+//! The sender's side: the lease that this node holds from one member, and the tickets of the changes that it sends
+//! there.
 
 use super::{Origin, validity};
-use crate::peer::proto::{self, RenewReply, RenewRequest};
+use crate::peer::proto::{self, RenewRequest, RenewResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ struct HeldState {
 struct Renewal {
     sent: Instant,
     received: Instant,
-    reply: RenewReply,
+    reply: RenewResponse,
 }
 
 /// The permission to execute one forwarded change. Dropping it revokes that permission.
@@ -69,7 +70,8 @@ impl HeldLease {
         origin.note_receiver(&self, None);
         let mut state = self.state.lock();
         let last = state.last.filter(|last| last.sent.elapsed() < self.duration)?;
-        // The check is under the lock. Otherwise a request could pass it, stall, and then get a ticket of a newer lease.
+        // The check is under the lock. Otherwise a request could pass it, stall, and then get a ticket of a newer
+        // lease.
         if origin.is_late() {
             return None;
         }
@@ -106,7 +108,7 @@ impl HeldLease {
     }
 
     /// Whether much more time has passed at the grantor than here. A suspended virtual machine sees no other sign.
-    pub fn shows_stopped_clock(&self, reply: RenewReply) -> bool {
+    pub fn shows_stopped_clock(&self, reply: RenewResponse) -> bool {
         let last = self.state.lock().last.filter(|last| last.reply.run == reply.run);
         last.is_some_and(|last| {
             let there = Duration::from_millis(reply.clock_ms.saturating_sub(last.reply.clock_ms));
@@ -116,7 +118,7 @@ impl HeldLease {
         })
     }
 
-    pub fn renewed(&self, sequence: u64, sent: Instant, reply: RenewReply) {
+    pub fn renewed(&self, sequence: u64, sent: Instant, reply: RenewResponse) {
         let mut state = self.state.lock();
         let received = Instant::now();
         state.last = Some(Renewal { sent, received, reply });

@@ -40,8 +40,8 @@ impl Tenures {
         Tenure(self.0.load_full())
     }
 
-    /// Reports that the node has failed a health check. A load balancer may now close its connections at once, and their
-    /// clients continue elsewhere.
+    /// Reports that the node has failed a health check. A load balancer may now close its connections at once, and
+    /// their clients continue elsewhere.
     pub fn note_not_ready(&self) {
         *self.0.load().not_ready_at.write() = Some(Instant::now());
     }
@@ -129,7 +129,7 @@ impl TenureKeeper {
         }
     }
 
-    /// The expiry never moves back, so a new voter has time for its first answer.
+    /// The expiry never moves back, so a new voter has time for its first response.
     fn extend_from(&self, renewed: Instant) {
         let (tenure, lease) = (self.tenures.current(), self.lease);
         let mut limit = tenure.0.limit.write();

@@ -89,7 +89,7 @@ async fn a_delayed_renewal_does_not_keep_a_ticket_beyond_its_fence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenure_lasts_while_a_majority_answers_and_ends_with_a_freeze() {
+async fn a_tenure_lasts_while_a_majority_responds_and_ends_with_a_freeze() {
     let pair = Pair::new();
     let client = pair.connect();
     let ticket = pair.ticket(&client).unwrap();
@@ -160,7 +160,12 @@ async fn a_disconnect_after_a_failed_health_check_makes_requests_late() {
 async fn a_call_from_before_the_first_renewal_ends_with_the_lease() {
     let leases = Leases::new(SENDER, LEASE, Tenures::default());
     let expiry = leases.expiry(RECEIVER);
-    leases.accept(&leases.add_member(RECEIVER), 1, Instant::now(), RenewReply::default());
+    leases.accept(
+        &leases.add_member(RECEIVER),
+        1,
+        Instant::now(),
+        RenewResponse::default(),
+    );
     advance(LEASE).await;
     leases.check_expiries();
     assert!(expiry.is_cancelled());

@@ -35,10 +35,10 @@ async fn search(identity: &Identity, peers: &Peers) {
         let at = at.clone();
         async move { peers.hello(&at, None).await.ok().map(|greeting| (at, greeting)) }
     };
-    let answers = join_all(candidates.into_iter().map(ask)).await;
+    let responses = join_all(candidates.into_iter().map(ask)).await;
     let store = identity.node_status().borrow().store;
     for (node, used) in silent {
-        let own = answers
+        let own = responses
             .iter()
             .flatten()
             .filter(|(_, greeting)| greeting.node == *node && greeting.store == store);

@@ -115,7 +115,7 @@ impl Identity {
     async fn confirm_address(&self, peers: &Peers, mut reached: watch::Receiver<bool>) {
         let calls = async {
             while let Some(address) = peers.unconfirmed_address() {
-                // The answer may come from another process with this id.
+                // The response may come from another process with this id.
                 let _ = peers.hello(&address, Some(self.node)).await;
                 tokio::time::sleep(SEARCH_INTERVAL).await;
             }
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_uncommitted_address_is_used_only_if_the_node_answers_there() {
+    async fn an_uncommitted_address_is_used_only_if_the_node_responds_there() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let there = listener.local_addr().unwrap().to_string();
         let other_address = "127.0.0.1:2";

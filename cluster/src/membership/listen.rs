@@ -69,8 +69,8 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
             if std::mem::take(&mut silent) {
                 tracing::info!(peer = %node, "a peer responds again");
             }
-            routes.member_answers(node);
-            host.member_answers(node).await;
+            routes.member_responds(node);
+            host.member_responds(node).await;
             while let Some(leaders) = reports.next().await {
                 for LeaderReport { range, term, leader } in leaders? {
                     routes.hear(range, term, leader);
@@ -104,7 +104,7 @@ async fn follow_lease(store: StoreHandles, node: NodeId) {
         let returned = async {
             // `store` keeps the sender alive.
             let _ = silent.wait_for(|silent| !silent.contains(&node)).await;
-            store.routes.member_answers(node);
+            store.routes.member_responds(node);
             store.host.member_is_up(node);
         };
         tokio::join!(store.host.member_is_down(node), returned);

@@ -8,7 +8,7 @@ use crate::peer::proto::adoption_client::AdoptionClient;
 use crate::peer::proto::adoption_server::{Adoption, AdoptionServer};
 use crate::peer::proto::gossip_client::GossipClient;
 use crate::peer::proto::gossip_server::{Gossip, GossipServer};
-use crate::peer::proto::{self, AdoptReply, AdoptRequest, HostPort, WatchStatusRequest, node_bytes, node_id};
+use crate::peer::proto::{self, AdoptRequest, AdoptResponse, HostPort, WatchStatusRequest, node_bytes, node_id};
 use crate::peer::{CallingNode, Class, FolderState, Greeting, PeerError, PeerServer, Peers};
 use crate::raft::StateDigest;
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use storage::machine::RangeUsage;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// Time limit for an answer to an adoption.
+/// Time limit for a response to an adoption.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most ranges in one status report; far more than a store has.
 const MAX_RANGES: usize = 4096;
@@ -65,12 +65,12 @@ impl Gossip for Membership {
 
 #[tonic::async_trait]
 impl Adoption for Membership {
-    async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<AdoptReply>, Status> {
+    async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<AdoptResponse>, Status> {
         let AdoptRequest { store, replaces } = request.into_inner();
         let store = Uuid::from_slice(&store).map_err(|_| Status::invalid_argument("a store id must have 16 bytes"))?;
         let node_status = self.inner.identity.node_status().borrow().clone();
         if node_status.store == Some(store) {
-            return Ok(Response::new(AdoptReply {}));
+            return Ok(Response::new(AdoptResponse {}));
         }
         let may_be_emptied = match node_status.folder {
             FolderState::Empty => replaces.is_none(),
@@ -88,7 +88,7 @@ impl Adoption for Membership {
                 "another store has already adopted the node",
             ));
         }
-        Ok(Response::new(AdoptReply {}))
+        Ok(Response::new(AdoptResponse {}))
     }
 }
 
@@ -101,8 +101,8 @@ impl Peers {
             store: Bytes::copy_from_slice(store.as_bytes()),
             replaces: greeting.folder.former_ids().map(|ids| ids.encode()),
         });
-        let answer = tokio::time::timeout(ADOPT_TIMEOUT, call).await;
-        answer.map_err(|_| PeerError::Unreachable(format!("{address} did not respond in {ADOPT_TIMEOUT:?}")))??;
+        let response = tokio::time::timeout(ADOPT_TIMEOUT, call).await;
+        response.map_err(|_| PeerError::Unreachable(format!("{address} did not respond in {ADOPT_TIMEOUT:?}")))??;
         Ok(())
     }
 

@@ -93,7 +93,7 @@ pub enum PeerError {
         /// The reason.
         why: String,
     },
-    /// No connection, a broken connection, or no answer in time.
+    /// No connection, a broken connection, or no response in time.
     #[error("the peer can't be reached: {0}")]
     Unreachable(String),
     /// Surely not executed: the peer refuses this node, because it expects another store, node or version.
@@ -102,9 +102,9 @@ pub enum PeerError {
     /// Surely not executed, and never will be: this node was dropped from the peer's store.
     #[error("the peer refused the call: {0}")]
     Dropped(String),
-    /// The peer's answer is invalid.
+    /// The peer's response is invalid.
     #[error("the peer's response can't be read: {0}")]
-    Answer(String),
+    InvalidResponse(String),
 }
 
 impl From<Status> for PeerError {
@@ -114,7 +114,7 @@ impl From<Status> for PeerError {
             Code::FailedPrecondition | Code::Unimplemented => Self::Refused(why),
             // Only the check for dropped nodes uses this code.
             Code::PermissionDenied => Self::Dropped(why),
-            Code::InvalidArgument => Self::Answer(why),
+            Code::InvalidArgument => Self::InvalidResponse(why),
             _ => Self::Unreachable(why),
         }
     }
@@ -356,7 +356,7 @@ impl Peers {
             match self.listens(&address).await {
                 Some(false) => return true,
                 Some(true) => {}
-                // No answer: the machine or the network may be down, and the process may still run.
+                // No response: the machine or the network may be down, and the process may still run.
                 None => return false,
             }
         }

@@ -6,7 +6,7 @@ use super::leadership::LeadershipFeed;
 use super::node_status::{FolderState, store_bytes, store_id};
 use super::proto::membership_client::MembershipClient;
 use super::proto::membership_server::Membership;
-use super::proto::{HelloReply, HelloRequest, LeadershipNews, WatchLeadershipRequest, node_bytes, node_id};
+use super::proto::{HelloRequest, HelloResponse, LeadershipNews, WatchLeadershipRequest, node_bytes, node_id};
 use futures::stream::BoxStream;
 use std::time::Duration;
 use storage::ids::NodeId;
@@ -14,10 +14,10 @@ use storage::version::SUPPORTED_STORE_VERSION;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// Time limit for an answer to Hello.
+/// Time limit for a response to Hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The answer to Hello.
+/// The response to Hello.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
     /// The store version in the node's catalog; 0 if it has none yet.
@@ -47,7 +47,7 @@ impl Peers {
             .into_inner();
         Ok(Greeting {
             store_version: reply.store_version,
-            node: node_id(&reply.node).map_err(|status| PeerError::Answer(status.message().into()))?,
+            node: node_id(&reply.node).map_err(|status| PeerError::InvalidResponse(status.message().into()))?,
             store: store_id(&reply.store)?,
             build: reply.build,
             folder: FolderState::decode(reply.folder)?,
@@ -67,11 +67,11 @@ pub(super) struct Service {
 impl Membership for Service {
     type WatchLeadershipStream = BoxStream<'static, Result<LeadershipNews, Status>>;
 
-    async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
+    async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
         let caller = request.extensions().get::<CallingNode>().copied();
         let node_status = self.caller_check.node_status.borrow();
         let observed = caller.and_then(|CallingNode(node)| node_status.observed.get(&node));
-        Ok(Response::new(HelloReply {
+        Ok(Response::new(HelloResponse {
             store_version: node_status.store_version,
             node: node_bytes(self.caller_check.node),
             store: store_bytes(node_status.store),

@@ -1,6 +1,6 @@
 //! What a node tells its peers about itself, and what it knows of their identities.
 
-use super::proto::{self, hello_reply, node_bytes, node_id};
+use super::proto::{self, hello_response, node_bytes, node_id};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub struct NodeStatus {
     pub folder: FolderState,
     /// A random number for this run of the node. A node on a copy of its folder has the same id, but another number.
     pub process: u64,
-    /// Its declared address, until a call from its store reaches this process. A node on a copy of a member's folder gets
-    /// no such call, so a node asks for no votes while this is set.
+    /// Its declared address, until a call from its store reaches this process. A node on a copy of a member's folder
+    /// gets no such call, so a node asks for no votes while this is set.
     pub unconfirmed_address: Option<String>,
     /// One entry for each other member that has reported since this node's start.
     pub observed: BTreeMap<NodeId, ObservedPeer>,
@@ -90,21 +90,21 @@ impl FolderState {
         }
     }
 
-    pub(super) fn encode(self) -> Option<hello_reply::Folder> {
+    pub(super) fn encode(self) -> Option<hello_response::Folder> {
         match self {
             Self::Empty => None,
-            Self::Occupied => Some(hello_reply::Folder::Occupied(true)),
-            Self::Unchecked => Some(hello_reply::Folder::Unchecked(true)),
-            Self::Damaged(ids) => Some(hello_reply::Folder::Damaged(ids.encode())),
+            Self::Occupied => Some(hello_response::Folder::Occupied(true)),
+            Self::Unchecked => Some(hello_response::Folder::Unchecked(true)),
+            Self::Damaged(ids) => Some(hello_response::Folder::Damaged(ids.encode())),
         }
     }
 
-    pub(super) fn decode(folder: Option<hello_reply::Folder>) -> Result<Self, Status> {
+    pub(super) fn decode(folder: Option<hello_response::Folder>) -> Result<Self, Status> {
         Ok(match folder {
             None => Self::Empty,
-            Some(hello_reply::Folder::Occupied(_)) => Self::Occupied,
-            Some(hello_reply::Folder::Unchecked(_)) => Self::Unchecked,
-            Some(hello_reply::Folder::Damaged(ids)) => Self::Damaged(FormerIds {
+            Some(hello_response::Folder::Occupied(_)) => Self::Occupied,
+            Some(hello_response::Folder::Unchecked(_)) => Self::Unchecked,
+            Some(hello_response::Folder::Damaged(ids)) => Self::Damaged(FormerIds {
                 store: store_id(&ids.store)?,
                 node: (!ids.node.is_empty()).then(|| node_id(&ids.node)).transpose()?,
             }),

@@ -4,7 +4,7 @@ use super::links::{LinkState, Path};
 use super::padding::FULL;
 use super::proto::links_client::LinksClient;
 use super::proto::links_server::{Links, LinksServer};
-use super::proto::{self, ProbeReply, ProbeRequest, node_bytes, node_id};
+use super::proto::{self, ProbeRequest, ProbeResponse, node_bytes, node_id};
 use super::relay::Relay;
 use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers};
 use bytes::Bytes;
@@ -84,8 +84,8 @@ impl Peers {
             } else {
                 self.links().padding(node).of_probe(number)
             };
-            let answer = timeout(DOWN_AFTER, self.probe_link(node, padding, was_down)).await;
-            match answer.unwrap_or_else(|_| Err(PeerError::Unreachable("no response in time".into()))) {
+            let response = timeout(DOWN_AFTER, self.probe_link(node, padding, was_down)).await;
+            match response.unwrap_or_else(|_| Err(PeerError::Unreachable("no response in time".into()))) {
                 Ok(state) => {
                     failing_since = None;
                     if std::mem::take(&mut was_down) {
@@ -130,7 +130,7 @@ impl Peers {
             let Some(route) = self.links().direct_route(node, class) else {
                 continue;
             };
-            let fails = |class| self.probe(node, class, &[]).map(|answer| answer.is_err());
+            let fails = |class| self.probe(node, class, &[]).map(|response| response.is_err());
             // The second failure shows that the member has not just restarted.
             let test = async { fails(class).await && !fails(Class::Urgent).await && fails(class).await };
             if let Some(is_blocked) = route.ended.run_until_cancelled(test).await
@@ -145,12 +145,12 @@ impl Peers {
     async fn probe(&self, node: NodeId, class: Class, padding: &'static [u8]) -> Result<LinkState, PeerError> {
         let mut probe = pin!(send_probe(self.direct_channel(node, class)?, padding));
         loop {
-            let answer = timeout(SLOW_AFTER, &mut probe).await;
-            if !matches!(answer, Ok(Ok(_))) {
+            let response = timeout(SLOW_AFTER, &mut probe).await;
+            if !matches!(response, Ok(Ok(_))) {
                 self.links().padding(node).enlarge();
             }
-            if let Ok(answer) = answer {
-                return answer;
+            if let Ok(response) = response {
+                return response;
             }
         }
     }
@@ -170,7 +170,7 @@ async fn send_probe(channel: PeerChannel, padding: &'static [u8]) -> Result<Link
 
 #[tonic::async_trait]
 impl Links for Peers {
-    async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeReply>, Status> {
+    async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
         let encode = |path: Path| proto::Path {
             nodes: path.into_iter().map(node_bytes).collect(),
         };
@@ -178,7 +178,7 @@ impl Links for Peers {
         let padding = caller
             .map(|CallingNode(node)| self.links().padding(*node))
             .unwrap_or_default();
-        Ok(Response::new(ProbeReply {
+        Ok(Response::new(ProbeResponse {
             padding: Bytes::from_static(padding.of_reply(&request.get_ref().padding)),
             paths: self.links().paths().into_iter().map(encode).collect(),
         }))

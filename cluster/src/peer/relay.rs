@@ -92,7 +92,7 @@ fn path_ended() -> Status {
     Status::unavailable("the link is down, or calls take another path now")
 }
 
-/// An answer that fails when its path is given up.
+/// A response that fails when its path is given up.
 struct RoutedBody {
     body: Body,
     ended: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -155,9 +155,9 @@ impl Service<http::Request<Body>> for Relay {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let answer = self.clone().pass_on(request);
-        answer
-            .map(|answer| Ok(answer.unwrap_or_else(Status::into_http)))
+        let response = self.clone().pass_on(request);
+        response
+            .map(|response| Ok(response.unwrap_or_else(Status::into_http)))
             .boxed()
     }
 }

@@ -24,7 +24,7 @@ pub trait SimulatedNetwork: Debug + Send + Sync {
         request: http::Request<Body>,
     ) -> BoxFuture<'static, Result<http::Response<Body>, Status>>;
 
-    /// Whether a connection to `to` is accepted (`true`) or refused; `None` without any answer.
+    /// Whether a connection to `to` is accepted (`true`) or refused; `None` without any response.
     fn listens(&self, from: NodeId, to: &str) -> Option<bool>;
 }
 
@@ -34,7 +34,7 @@ pub struct SimulatedServer(pub(super) Routes);
 
 impl SimulatedServer {
     /// Handles a call, within the node's runtime.
-    pub async fn answer(mut self, request: http::Request<Body>) -> http::Response<Body> {
+    pub async fn respond(mut self, request: http::Request<Body>) -> http::Response<Body> {
         let Ok(response) = self.0.call(request).await;
         response
     }

@@ -82,7 +82,7 @@ pub struct MemberProgress {
     pub matched: Option<u64>,
     /// Bytes of commands it lacks, as far as the leader's log has them. After a snapshot, more remains to be fetched.
     pub lag_bytes: u64,
-    /// Time since its last answer; `None` if it has not answered since this node leads. Zero for the leader.
+    /// Time since its last response; `None` if it has not answered since this node leads. Zero for the leader.
     pub silent_for: Option<Duration>,
 }
 

@@ -124,8 +124,8 @@ impl RaftNetworkV2<Types> for RangeClient {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let request = convert::append_to(self.network.range, rpc).map_err(invalid_message)?;
         let sent = self.network.heartbeats.send(self.peers()?, self.target, request);
-        let answer = within(option, sent).await?;
-        Ok(convert::appended_from(answer).map_err(invalid_message)?.into())
+        let response = within(option, sent).await?;
+        Ok(convert::appended_from(response).map_err(invalid_message)?.into())
     }
 
     fn stream_append<'s, S>(
@@ -146,8 +146,8 @@ impl RaftNetworkV2<Types> for RangeClient {
         } else {
             Box::pin(commit_delay::delay_commits(input))
         };
-        let answers = session::open(client, self.network.range, self.network.floor.clone(), input);
-        Box::pin(ready(Ok(answers)))
+        let responses = session::open(client, self.network.range, self.network.floor.clone(), input);
+        Box::pin(ready(Ok(responses)))
     }
 
     async fn vote(
@@ -179,11 +179,11 @@ impl RaftNetworkV2<Types> for RangeClient {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let mut client = self.grpc(Class::Bulk)?;
         let request = convert::snapshot_to(self.network.range, &vote, snapshot).map_err(invalid_message)?;
-        let answer = tokio::select! {
-            answer = client.snapshot(request) => answer.map_err(unreachable)?.into_inner(),
+        let response = tokio::select! {
+            response = client.snapshot(request) => response.map_err(unreachable)?.into_inner(),
             closed = cancel => return Err(closed.into()),
         };
-        let vote = convert::vote_from(answer.vote).map_err(invalid_message)?;
+        let vote = convert::vote_from(response.vote).map_err(invalid_message)?;
         Ok(SnapshotResponse::new(vote))
     }
 
@@ -199,22 +199,22 @@ impl RaftNetworkV2<Types> for RangeClient {
             to: proto::node_bytes(*req.to_node_id()),
             last: convert::log_id_to(req.last_log_id().copied()),
         };
-        let answer = within(option, client.transfer_leader(request)).await?.into_inner();
-        if !answer.refused.is_empty() {
-            return Err(unreachable(PeerError::Refused(answer.refused)));
+        let response = within(option, client.transfer_leader(request)).await?.into_inner();
+        if !response.refused.is_empty() {
+            return Err(unreachable(PeerError::Refused(response.refused)));
         }
         Ok(Ok(()))
     }
 }
 
-/// Waits for an answer for the time that openraft allows.
+/// Waits for a response for the time that openraft allows.
 async fn within<T>(
     option: RPCOption,
     call: impl Future<Output = Result<T, impl Into<PeerError>>>,
 ) -> Result<T, RPCError<Types>> {
     let ttl = option.hard_ttl();
     match tokio::time::timeout(ttl, call).await {
-        Ok(answer) => answer.map_err(unreachable),
+        Ok(response) => response.map_err(unreachable),
         Err(_) => Err(unreachable(PeerError::Unreachable(format!("no response in {ttl:?}")))),
     }
 }

@@ -31,7 +31,7 @@ pub const MAX_COMMAND: usize = 512 << 20;
 
 /// A range is stalled if it applies nothing for this long while commands wait. It then refuses commands.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a leader transfer waits for the answers to earlier commands.
+/// How long a leader transfer waits for the responses to earlier commands.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Why a command failed. Each variant names its outcome class.
@@ -82,8 +82,8 @@ pub struct Leadership {
 pub struct Applied {
     /// Its index in the range's log.
     pub index: LogIndex,
-    /// The state machine's answer.
-    pub answer: Bytes,
+    /// The state machine's response.
+    pub response: Bytes,
 }
 
 /// Delivers the result of a command to its proposer, and then frees the command's bytes in flight. If dropped unused,
@@ -123,7 +123,7 @@ struct Inner {
     shortage: Mutex<Option<u64>>,
     /// The last term in which another member is known to have replaced this node as the leader.
     replaced_in: AtomicU64,
-    /// Ends the waits for the answers to commands.
+    /// Ends the waits for the responses to commands.
     abandoned: Arc<Notify>,
     /// The last term in which this node has resigned because it was isolated.
     resigned_in: AtomicU64,
@@ -279,7 +279,7 @@ impl Range {
         if Origin::current().is_late() {
             return Err(ProposeError::Late);
         }
-        let (to, answer) = oneshot::channel();
+        let (to, response) = oneshot::channel();
         let reply = ReplySender {
             to,
             _bytes: bytes,
@@ -291,14 +291,14 @@ impl Range {
         }
         Ok(wait(
             self.inner.clone(),
-            answer,
+            response,
             inner.abandoned.clone().notified_owned(),
         ))
     }
 
-    /// Submits a command and waits for the state machine's answer.
+    /// Submits a command and waits for the state machine's response.
     pub async fn propose(&self, command: Payload) -> Result<Bytes, ProposeError> {
-        Ok(self.submit(command).await?.await?.answer)
+        Ok(self.submit(command).await?.await?.response)
     }
 
     /// Asks for a checkpoint of this copy, and does not wait for it. Does nothing while one is being written.
@@ -384,8 +384,8 @@ impl Range {
         self.read_index().await.map(drop)
     }
 
-    /// Whether this copy is current without a read index. A sole voter can't be replaced, and it sends no answer before
-    /// the command is applied.
+    /// Whether this copy is current without a read index. A sole voter can't be replaced, and it sends no response
+    /// before the command is applied.
     pub(crate) fn leads_alone(&self) -> bool {
         self.inner.check_leads().is_ok_and(|now| now.serves_here) && self.inner.is_sole_voter()
     }
@@ -477,18 +477,18 @@ impl Inner {
 
 async fn wait(
     inner: Arc<Inner>,
-    answer: oneshot::Receiver<ClientWriteResult<Types>>,
+    response: oneshot::Receiver<ClientWriteResult<Types>>,
     abandoned: OwnedNotified,
 ) -> Result<Applied, ProposeError> {
-    let answer = tokio::select! {
+    let response = tokio::select! {
         biased;
-        answer = answer => answer,
+        response = response => response,
         () = abandoned => return Err(ProposeError::Unknown("this node is cut off, or its disk or link is too slow")),
     };
-    match answer {
-        Ok(Ok(response)) => Ok(Applied {
-            index: LogIndex(response.log_id.index),
-            answer: response.data,
+    match response {
+        Ok(Ok(written)) => Ok(Applied {
+            index: LogIndex(written.log_id.index),
+            response: written.data,
         }),
         // Refused before it was appended.
         Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),

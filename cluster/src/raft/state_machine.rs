@@ -188,7 +188,7 @@ impl StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin,
     {
-        let (mut answers, mut run, mut bytes) = (Vec::new(), 0, 0);
+        let (mut responses, mut run, mut bytes) = (Vec::new(), 0, 0);
         let (mut deadline, mut commit_is_synced) = (None, false);
         while let Some(item) = entries.next().await {
             let (mut entry, responder) = item?;
@@ -213,18 +213,18 @@ impl StateMachine {
                     command.stored = stored.ok().flatten();
                 }
             }
-            let answer = self.apply_entry(entry)?;
-            answers.extend(responder.map(|responder| (responder, answer)));
+            let response = self.apply_entry(entry)?;
+            responses.extend(responder.map(|responder| (responder, response)));
             run += 1;
             if run >= MAX_RUN_ENTRIES {
-                self.finish(bytes, &mut answers)?;
+                self.finish(bytes, &mut responses)?;
                 (run, bytes) = (0, 0);
             }
         }
-        self.finish(bytes, &mut answers)
+        self.finish(bytes, &mut responses)
     }
 
-    /// Applies an entry and returns the proposer's answer.
+    /// Applies an entry and returns the proposer's response.
     fn apply_entry(&mut self, entry: Entry) -> io::Result<Bytes> {
         let at = EntryPosition {
             index: LogIndex(entry.log_id.index),
@@ -235,12 +235,12 @@ impl StateMachine {
             let follows = entry.log_id.index == last.index + 1 && at.term >= last.leader_id.term;
             assert!(follows, "entry {} is applied after {last}", entry.log_id);
         }
-        let mut answer = Bytes::new();
+        let mut response = Bytes::new();
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(command) => {
                 if let Some((at, command)) = planted::tamper(self.group.id(), at, command) {
-                    answer = self.apply_command(at, command)?;
+                    response = self.apply_command(at, command)?;
                 }
             }
             EntryPayload::Membership(membership) => self.set_position(SnapshotMeta {
@@ -252,7 +252,7 @@ impl StateMachine {
         if at.index.0.is_multiple_of(DIGEST_INTERVAL) {
             self.take_digest();
         }
-        Ok(answer)
+        Ok(response)
     }
 
     fn apply_command(&mut self, at: EntryPosition, command: Payload) -> io::Result<Bytes> {
@@ -264,17 +264,17 @@ impl StateMachine {
             })
     }
 
-    /// Publishes what was applied, `bytes` of commands, and then sends the answers, so that a client reads its own
+    /// Publishes what was applied, `bytes` of commands, and then sends the responses, so that a client reads its own
     /// write.
-    fn finish(&mut self, bytes: u64, answers: &mut Vec<(ApplyResponder<Types>, Bytes)>) -> io::Result<()> {
+    fn finish(&mut self, bytes: u64, responses: &mut Vec<(ApplyResponder<Types>, Bytes)>) -> io::Result<()> {
         self.catch_panic(|machine| machine.applied())?;
         let next = self.raft_applied.map_or(0, |applied| applied.index + 1);
         self.group.applied(next);
         self.note_split();
         let is_due = self.machine.get_mut().needs_checkpoint() || self.space.bytes() >= RESERVATION_LIMIT;
         self.state.applied(next, bytes, is_due);
-        for (responder, answer) in answers.drain(..) {
-            responder.send(answer);
+        for (responder, response) in responses.drain(..) {
+            responder.send(response);
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Fast elections after a leader's process has ended or its lease has expired. Its followers don't wait for the election timeout.
+//! Fast elections after a leader's process has ended or its lease has expired. Its followers don't wait for the
+//! election timeout.
 //!
 //! ```text
 //!   connection breaks --> connections to the address are refused --> RangeHost::member_is_down, at each follower
@@ -79,7 +80,7 @@ impl RangeHost {
     }
 
     /// Reports that a member answers again: ranges no longer pause before they send to it.
-    pub async fn member_answers(&self, node: NodeId) {
+    pub async fn member_responds(&self, node: NodeId) {
         self.member_is_up(node);
         for range in self.running_ranges() {
             // An error means that the range is stopping.

@@ -60,16 +60,16 @@ fn whole(n: usize) -> Vec<u8> {
 
 /// Submits in order and waits for all.
 async fn propose(range: &Range, numbers: std::ops::Range<usize>) {
-    let mut answers = std::collections::VecDeque::new();
+    let mut responses = std::collections::VecDeque::new();
     for n in numbers {
-        answers.push_back((n, range.submit(command(n)).await.unwrap()));
-        if answers.len() > 200 {
-            let (n, answer) = answers.pop_front().unwrap();
-            assert_eq!(answer.await.unwrap().answer, (n + 1).to_string());
+        responses.push_back((n, range.submit(command(n)).await.unwrap()));
+        if responses.len() > 200 {
+            let (n, response) = responses.pop_front().unwrap();
+            assert_eq!(response.await.unwrap().response, (n + 1).to_string());
         }
     }
-    for (n, answer) in answers {
-        assert_eq!(answer.await.unwrap().answer, (n + 1).to_string());
+    for (n, response) in responses {
+        assert_eq!(response.await.unwrap().response, (n + 1).to_string());
     }
 }
 
@@ -265,10 +265,10 @@ async fn a_panic_in_a_machine_ends_all_writes() {
         .start(RangeId(1), MachineHistory::default().machine(), Start::Bootstrap)
         .await
         .unwrap();
-    let answer = range.propose(Payload::head(&b"panic"[..])).await;
+    let response = range.propose(Payload::head(&b"panic"[..])).await;
     assert!(
-        matches!(answer, Err(ProposeError::Unknown(_) | ProposeError::Fatal(_))),
-        "{answer:?}"
+        matches!(response, Err(ProposeError::Unknown(_) | ProposeError::Fatal(_))),
+        "{response:?}"
     );
     let why = host.fatal().wait_for(Option::is_some).await.unwrap().clone();
     assert!(why.unwrap().contains("panicked"));
@@ -452,7 +452,7 @@ async fn any_panic_while_entries_are_applied_ends_all_writes() {
     let host = open(&MemoryFs::new(13), small()).await;
     let machine = MachineHistory::default().machine();
     let range = host.start(RangeId(1), machine, Start::Bootstrap).await.unwrap();
-    let _answer = range.submit(Payload::head("panic before apply")).await.unwrap();
+    let _response = range.submit(Payload::head("panic before apply")).await.unwrap();
     until("the node has failed", || host.fatal().borrow().is_some()).await;
     assert!(host.failed().await.contains("panicked"));
 }

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hung_disk_is_slow_until_some_time_after_it_answers() {
+    fn a_hung_disk_is_slow_until_some_time_after_it_responds() {
         let (mut timing, now) = after(&[(1, 100)]);
         timing.begun = Some(now);
         assert!(!timing.is_slow(now + SLOW_RUN / 2) && timing.is_slow(now + SLOW_RUN));

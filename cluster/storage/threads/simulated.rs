@@ -142,9 +142,9 @@ pub(super) fn wait_here(until: impl Future<Output = ()>) {
 pub(super) fn wait_for<F: Future>(until: F) -> F::Output {
     let runs = RUNS.get();
     assert!(!runs.is_null(), "only a simulated thread may wait");
-    let mut answer = None;
+    let mut response = None;
     {
-        let waits = pin!(async { answer = Some(until.await) });
+        let waits = pin!(async { response = Some(until.await) });
         let waits: Pin<&mut dyn Future<Output = ()>> = waits;
         // SAFETY: only the address is taken. The future is not polled after it completed or after this stack was
         // unwound, so the erased lifetime holds.
@@ -154,7 +154,7 @@ pub(super) fn wait_for<F: Future>(until: F) -> F::Output {
         unsafe { &*runs }.suspend(waits);
         RUNS.set(runs);
     }
-    answer.expect("a coroutine goes on once what it waits for is there")
+    response.expect("a coroutine goes on once what it waits for is there")
 }
 
 /// Waits for a notification with the lock released. Returns whether the time limit was reached first.

@@ -47,12 +47,12 @@ fn threads_that_wait_for_each_other_run_on_one_thread_in_simulated_time() {
                     seen.lock().push("slept");
                     *ready.lock() = true;
                     signal.notify_all();
-                    let answer = wait(&Handle::current(), async {
+                    let response = wait(&Handle::current(), async {
                         tokio::time::sleep(Duration::from_secs(60)).await;
                         7
                     });
                     assert!(waits.unwrap().join());
-                    answer
+                    response
                 })
             };
             assert_eq!(rings.await.unwrap(), 7);

@@ -24,8 +24,8 @@ pub struct RegistryConfig {
     pub validate: Option<bool>,
 }
 
-/// Largest answer, in bytes. A schema and its references may take that much together, too.
-pub(crate) const MAX_ANSWER_BYTES: usize = 4 << 20;
+/// Largest response, in bytes. A schema and its references may take that much together, too.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// A schema as the registry describes it.
 #[derive(Debug, Deserialize)]
@@ -203,14 +203,14 @@ fn expect_ok(response: Response) -> Result<Response, SchemaFailure> {
 async fn body(mut response: Response) -> Result<Vec<u8>, SchemaFailure> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
-        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
+        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
             // A schema is a JSON object. Anything else is some web page.
             if body.first() != Some(&b'{') {
                 return Err(not_a_registry("the response is too long, and not a schema"));
             }
             return Err(SchemaFailure::Unusable(format!(
                 "it takes more than {} MiB",
-                MAX_ANSWER_BYTES >> 20
+                MAX_RESPONSE_BYTES >> 20
             )));
         }
         body.extend_from_slice(&chunk);

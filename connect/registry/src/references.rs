@@ -1,6 +1,6 @@
 //! Reads a schema with everything that it refers to.
 
-use super::client::{MAX_ANSWER_BYTES, Reference, Registered, RegistryClient, SchemaFailure};
+use super::client::{MAX_RESPONSE_BYTES, Reference, Registered, RegistryClient, SchemaFailure};
 use super::schema::SchemaSource;
 
 /// References of references.
@@ -71,8 +71,8 @@ impl Resolver<'_> {
                 read => read?,
             };
             self.bytes += read.schema.len();
-            if self.bytes > MAX_ANSWER_BYTES {
-                let limit = MAX_ANSWER_BYTES >> 20;
+            if self.bytes > MAX_RESPONSE_BYTES {
+                let limit = MAX_RESPONSE_BYTES >> 20;
                 return Err(SchemaFailure::Unusable(format!(
                     "it takes more than {limit} MiB with its references"
                 )));

@@ -27,7 +27,7 @@ pub(super) async fn run(config: &Deliver) -> Result<String, String> {
     for (name, value) in &config.headers {
         request = request.header(name, value.read().map_err(|e| e.to_string())?);
     }
-    answer(request).await
+    respond(request).await
 }
 
 /// Asks the registry which kinds of schemas it has.
@@ -39,11 +39,11 @@ pub(super) async fn registry(config: &RegistryConfig) -> Result<String, String> 
     }
 }
 
-/// Any answer shows that somebody listens. Only refused credentials and gateways without a server behind them are
+/// Any response shows that somebody listens. Only refused credentials and gateways without a server behind them are
 /// trouble: many servers do not know OPTIONS.
-async fn answer(request: RequestBuilder) -> Result<String, String> {
+async fn respond(request: RequestBuilder) -> Result<String, String> {
     match request.timeout(PROBE_TIMEOUT).send().await {
-        Ok(answer) => match answer.status() {
+        Ok(response) => match response.status() {
             status if matches!(status.as_u16(), 401 | 403 | 407) => {
                 Err(format!("responds with {status}: check deliver.headers"))
             }

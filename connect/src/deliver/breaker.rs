@@ -59,7 +59,7 @@ impl Breaker {
     }
 
     /// The run answered, whatever it said of the record. Returns whether the breaker was open.
-    pub fn answered(&mut self) -> bool {
+    pub fn on_response(&mut self) -> bool {
         self.failures = 0;
         self.open.take().is_some()
     }
@@ -142,7 +142,7 @@ mod tests {
         for _ in 0..4 {
             assert!(!breaker.failed(start, "503", Outage::Unavailable, None));
         }
-        assert!(!breaker.answered());
+        assert!(!breaker.on_response());
         for _ in 0..4 {
             breaker.failed(start, "503", Outage::Unavailable, None);
         }
@@ -154,7 +154,7 @@ mod tests {
         breaker.failed(start + SECOND, "503", Outage::Unavailable, None);
         assert_eq!(breaker.next_probe(), Some(start + SECOND * 2));
         assert!(breaker.admit(start + SECOND * 2));
-        assert!(breaker.answered());
+        assert!(breaker.on_response());
         assert!(breaker.admit(start + SECOND * 3));
     }
 

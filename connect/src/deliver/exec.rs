@@ -4,7 +4,7 @@
 //! `source.concurrency` allows. It is started at the first event, and again at the next event after it ended.
 //! If it ends or hangs with events unanswered, it gets those again one at a time, to find the cause.
 
-mod unanswered;
+mod pending_events;
 
 use super::Verdict;
 use super::verdict::any_text;
@@ -14,6 +14,7 @@ use crate::observe::Terminal;
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
+use pending_events::{Interrupted, PendingEvents, Reply};
 use serde::Deserialize;
 use std::future::poll_fn;
 use std::process::Stdio;
@@ -23,7 +24,6 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::codec::{FramedRead, LinesCodec};
-use unanswered::{Interrupted, Reply, Unanswered};
 
 /// Longest line that is read from a command, in bytes.
 const MAX_LINE_BYTES: usize = 1024 * 1024;
@@ -53,7 +53,7 @@ pub struct ExecRun {
 struct Request {
     id: String,
     line: Bytes,
-    answer: Reply,
+    response: Reply,
 }
 
 /// A line that the command prints for an event.
@@ -114,11 +114,11 @@ impl ExecRun {
             )
         };
         let requests = self.supervisor.lock().get_or_insert_with(start).0.clone();
-        let (answer, verdict) = oneshot::channel();
+        let (response, verdict) = oneshot::channel();
         let request = Request {
             id: event.id.clone(),
             line: event.body.clone(),
-            answer,
+            response,
         };
         // A request that can't be sent is dropped, which ends the wait below.
         let _ = requests.send(request).await;
@@ -137,14 +137,14 @@ async fn supervise(
 ) {
     let _guard = ExitOnPanic("the supervisor of the command");
     while let Some(first) = requests.recv().await {
-        if first.answer.is_closed() {
+        if first.response.is_closed() {
             continue;
         }
         let mut child = match start(&command, terminal.as_ref()) {
             Ok(child) => child,
             Err(e) => {
                 let _ = first
-                    .answer
+                    .response
                     .send(Ok(Verdict::misconfigured(format!("cannot start {}: {e}", command[0]))));
                 continue;
             }
@@ -152,7 +152,7 @@ async fn supervise(
         let (Some(input), Some(mut output)) = (child.stdin.take(), child.stdout.take()) else {
             continue;
         };
-        let waiting = Mutex::new(Unanswered::default());
+        let waiting = Mutex::new(PendingEvents::default());
         // Comes last, so that it watches the events that were just written.
         let cancelled = poll_fn(|context| waiting.lock().poll_cancelled(context));
         let reason = tokio::select! {
@@ -203,18 +203,18 @@ async fn write(
     mut input: ChildStdin,
     first: Request,
     requests: &mut mpsc::Receiver<Request>,
-    waiting: &Mutex<Unanswered>,
+    waiting: &Mutex<PendingEvents>,
 ) -> &'static str {
     let mut next = Some(first);
     while let Some(request) = next {
-        waiting.lock().push(request.id, request.answer, Instant::now());
+        waiting.lock().push(request.id, request.response, Instant::now());
         let written = async {
             input.write_all(&request.line).await?;
             input.write_all(b"\n").await?;
             input.flush().await
         };
         if written.await.is_err() {
-            // Its last answers may still be in the pipe.
+            // Its last responses may still be in the pipe.
             tokio::time::sleep(EXIT_TIMEOUT).await;
             return "closed its standard input";
         }
@@ -224,7 +224,7 @@ async fn write(
 }
 
 /// Hands answers to the deliveries that wait for them. Ends if the command ends or hangs.
-async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<Unanswered>) -> &'static str {
+async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<PendingEvents>) -> &'static str {
     let mut lines = FramedRead::new(output, LinesCodec::new_with_max_length(MAX_LINE_BYTES));
     loop {
         let deadline = waiting.lock().since().unwrap_or_else(Instant::now) + timeout;
@@ -240,11 +240,11 @@ async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<Unans
     }
 }
 
-fn take(line: &str, waiting: &Mutex<Unanswered>) {
+fn take(line: &str, waiting: &Mutex<PendingEvents>) {
     match serde_json::from_str(line) {
         Ok(VerdictLine { id, status, run, error }) => {
             let verdict = Verdict::of_status(status, &error.unwrap_or_default(), run, None);
-            waiting.lock().answer(&id, verdict, Instant::now());
+            waiting.lock().respond(&id, verdict, Instant::now());
         }
         Err(_) if line.trim().is_empty() => {}
         Err(e) => {

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tessaridb_registry::http_client::{self, root_cause};
 
-/// Bytes of an answer that are read. The rest is not needed.
-const MAX_ANSWER_BYTES: usize = 64 * 1024;
+/// Bytes of a response that are read. The rest is not needed.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// An HTTP endpoint that gets one POST per event.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct HttpRun {
     timeout: Duration,
 }
 
-/// What a run may say in the body of its answer.
+/// What a run may say in the body of its response.
 #[derive(Debug, Default, Deserialize)]
 struct ResponseBody {
     #[serde(default, deserialize_with = "any_text")]
@@ -67,8 +67,8 @@ impl HttpRun {
         let verdict = match request.body(event.body.clone()).send().await {
             Ok(response) => judge(response, &headers).await,
             Err(e) if e.is_connect() => Verdict::unavailable(root_cause(&e)),
-            Err(e) if e.is_timeout() => Verdict::no_answer(format!("no response within {:?}", self.timeout)),
-            Err(e) => Verdict::no_answer(root_cause(&e)),
+            Err(e) if e.is_timeout() => Verdict::no_response(format!("no response within {:?}", self.timeout)),
+            Err(e) => Verdict::no_response(root_cause(&e)),
         };
         if matches!(verdict.status(), Some(401 | 403 | 407)) {
             self.read_secrets_again().await;
@@ -105,23 +105,23 @@ async fn judge(mut response: Response, sent: &HeaderMap) -> Verdict {
         .and_then(|v| v.to_str().ok())
         .and_then(retry_after);
     let mut body = Vec::new();
-    // An answer that breaks off after an accepting status is still an accepting answer.
+    // A response that breaks off after an accepting status is still an accepting answer.
     while let Ok(Some(chunk)) = response.chunk().await {
-        let capacity = MAX_ANSWER_BYTES.saturating_sub(body.len());
+        let capacity = MAX_RESPONSE_BYTES.saturating_sub(body.len());
         body.extend_from_slice(&chunk[..chunk.len().min(capacity)]);
-        if body.len() >= MAX_ANSWER_BYTES {
+        if body.len() >= MAX_RESPONSE_BYTES {
             break;
         }
     }
-    let answer: ResponseBody = serde_json::from_slice(&body).unwrap_or_default();
-    let said = answer
+    let parsed: ResponseBody = serde_json::from_slice(&body).unwrap_or_default();
+    let said = parsed
         .error
         .unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
-    let run = answer.run.map(|run| redact(run, sent));
+    let run = parsed.run.map(|run| redact(run, sent));
     Verdict::of_status(status.as_u16(), &redact(said, sent), run, pause)
 }
 
-/// Removes the request's secrets from an answer that repeats them, with or without a scheme such as `Bearer`.
+/// Removes the request's secrets from a response that repeats them, with or without a scheme such as `Bearer`.
 fn redact(text: String, sent: &HeaderMap) -> String {
     let secrets = sent.values().filter(|value| value.is_sensitive());
     let words = secrets
@@ -135,13 +135,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_that_repeats_a_secret_is_shown_without_it() {
+    async fn a_response_that_repeats_a_secret_is_shown_without_it() {
         let token = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&token, "Bearer s3cret").unwrap();
         let file = token.path().into();
         let sent = read(&[("authorization".into(), Secret::File { file })].into()).unwrap();
-        let answer = axum::http::Response::builder().status(401).body("s3cret has expired");
-        let Verdict::Misconfigured(failure) = judge(answer.unwrap().into(), &sent).await else {
+        let response = axum::http::Response::builder().status(401).body("s3cret has expired");
+        let Verdict::Misconfigured(failure) = judge(response.unwrap().into(), &sent).await else {
             panic!("another verdict")
         };
         assert_eq!(failure.reason, "401 Unauthorized: [redacted] has expired");

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 /// Longest pause that a run may ask for with `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
-/// Characters of an answer that an error shows.
+/// Characters of a response that an error shows.
 const MAX_REASON_CHARS: usize = 300;
 
 /// What became of a delivery.
@@ -43,7 +43,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A failure without an answer of the run.
+    /// A failure without a response of the run.
     pub fn because(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
@@ -84,7 +84,7 @@ impl Verdict {
     }
 
     /// The run got the record and did not answer.
-    pub fn no_answer(reason: impl Into<String>) -> Self {
+    pub fn no_response(reason: impl Into<String>) -> Self {
         Self::Failed(Failure::because(reason))
     }
 
@@ -114,7 +114,7 @@ impl Verdict {
     }
 }
 
-/// Reads `run` or `error` of an answer. Any JSON will do: these fields are only shown to people.
+/// Reads `run` or `error` of a response. Any JSON will do: these fields are only shown to people.
 pub(super) fn any_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(match json_tree::deserialize(deserializer)? {
         Value::Null => None,
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_answer_about_the_record_blames_the_record() {
+    fn only_a_response_about_the_record_blames_the_record() {
         let table: [(&[u16], &str); 6] = [
             (&[200, 201, 202, 204], "accepted"),
             (&[400, 413, 418, 422, 451], "refused"),

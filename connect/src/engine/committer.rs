@@ -15,12 +15,12 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
 /// it.
 const REBALANCE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Sends commits, and takes their answers.
+/// Sends commits, and takes their responses.
 pub(super) struct Committer {
     consumer: Arc<ConnectorConsumer>,
     observer: Arc<Observer>,
     /// Commits that the cluster has not answered.
-    unanswered: usize,
+    in_flight: usize,
     due: Instant,
     /// Why offsets were not stored that can't be committed again, because their partitions are gone.
     lost: Option<String>,
@@ -31,7 +31,7 @@ impl Committer {
         Self {
             consumer,
             observer,
-            unanswered: 0,
+            in_flight: 0,
             due: Instant::now(),
             lost: None,
         }
@@ -39,7 +39,7 @@ impl Committer {
 
     /// Whether all commits are answered.
     pub fn is_idle(&self) -> bool {
-        self.unanswered == 0
+        self.in_flight == 0
     }
 
     /// Why a commit failed while there were no partitions, since the last call.
@@ -85,16 +85,16 @@ impl Committer {
         if offsets.count() == 0 {
             return;
         }
-        self.unanswered += 1;
+        self.in_flight += 1;
         if let Err(e) = group::commit(&self.consumer, &offsets) {
-            self.answered(Committed::Failed(e.to_string()), partitions);
+            self.on_response(Committed::Failed(e.to_string()), partitions);
         }
     }
 
-    /// Takes the answer to a commit. What was not stored is committed again, as long as the partitions are here.
-    pub fn answered(&mut self, answer: Committed, partitions: &mut Partitions) {
-        self.unanswered = self.unanswered.saturating_sub(1);
-        let reason = match answer {
+    /// Takes the response to a commit. What was not stored is committed again, as long as the partitions are here.
+    pub fn on_response(&mut self, response: Committed, partitions: &mut Partitions) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        let reason = match response {
             Committed::Stored => return,
             Committed::Rebalancing => {
                 self.due = self.due.min(Instant::now() + REBALANCE_PAUSE);

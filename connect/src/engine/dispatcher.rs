@@ -179,13 +179,13 @@ impl Dispatcher {
     }
 
     fn delivered(&mut self, mut item: Item, verdict: Verdict, partition: &mut Partition) {
-        let has_answered = matches!(
+        let has_responded = matches!(
             verdict,
             Verdict::Accepted { .. } | Verdict::Refused(_) | Verdict::Busy(_)
         );
-        if has_answered {
+        if has_responded {
             self.misconfigured = None;
-            if self.breaker.answered() {
+            if self.breaker.on_response() {
                 self.evidence.end_outage();
                 tracing::info!("the run responds again");
             }

@@ -148,7 +148,7 @@ impl Driver {
             Signal::Readable(assignment) => partitions.wake(assignment),
             Signal::Events => self.poll_due = Instant::now(),
             Signal::Rebalance(rebalance) => self.membership.enqueue(rebalance),
-            Signal::Committed(answer) => committer.answered(answer, partitions),
+            Signal::Committed(response) => committer.on_response(response, partitions),
             Signal::Trouble { code, reason } => {
                 check_fatal(code, &reason)?;
                 self.observer.cluster_trouble(&reason);

@@ -45,14 +45,14 @@ pub(super) enum Rebalance {
 impl Rebalance {
     /// Answers at once: gives the partitions up, or accepts none.
     pub fn dismiss(self, consumer: &ConnectorConsumer) {
-        let answered = match (self, consumer.rebalance_protocol()) {
+        let responded = match (self, consumer.rebalance_protocol()) {
             (Self::Assign(_), _) => accept(consumer, &TopicPartitionList::new()),
             (Self::Revoke(given) | Self::Lost(given), RebalanceProtocol::Cooperative) => {
                 consumer.incremental_unassign(&given)
             }
             _ => consumer.unassign(),
         };
-        if let Err(e) = answered {
+        if let Err(e) = responded {
             tracing::warn!("a rebalance could not be handled: {e}");
         }
     }
@@ -103,7 +103,8 @@ impl ClientContext for Callbacks {
 
     fn stats_raw(&self, json: &[u8]) {
         self.watchdog.heartbeat();
-        // librdkafka does not escape its strings, such as `client.id`. The driver needs the signal even without figures.
+        // librdkafka does not escape its strings, such as `client.id`. The driver needs the signal even without
+        // figures.
         let statistics = serde_json::from_slice(json).unwrap_or_else(|_| {
             let reason = "the client's statistics are unreadable, so the lag may be unknown".into();
             self.signal(Signal::Trouble { code: None, reason });
@@ -129,7 +130,7 @@ impl ConsumerContext for Callbacks {
 
     fn commit_callback(&self, result: KafkaResult<()>, offsets: &TopicPartitionList) {
         let each = || offsets.elements().iter().try_for_each(|p| p.error());
-        let answer = match result.and_then(|()| each()) {
+        let response = match result.and_then(|()| each()) {
             Ok(()) => Committed::Stored,
             Err(e) => match e.rdkafka_error_code() {
                 // There was nothing to commit.
@@ -141,11 +142,11 @@ impl ConsumerContext for Callbacks {
                 None => Committed::Failed(e.to_string()),
             },
         };
-        self.signal(Signal::Committed(answer));
+        self.signal(Signal::Committed(response));
     }
 }
 
-/// Commits offsets, and has the answer signalled. The asynchronous commit of `rdkafka` reports no answer.
+/// Commits offsets, and has the response signalled. The asynchronous commit of `rdkafka` reports no response.
 pub(super) fn commit(consumer: &ConnectorConsumer, offsets: &TopicPartitionList) -> KafkaResult<()> {
     let client = consumer.client().native_ptr();
     // SAFETY: the client lives as long as `consumer`, the list is copied, and the reference to the queue is given back.

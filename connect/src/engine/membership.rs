@@ -83,7 +83,7 @@ impl Membership {
         self.stopping
     }
 
-    /// Whether no rebalance waits for its answer.
+    /// Whether no rebalance waits for its response.
     pub fn is_settled(&self) -> bool {
         self.leaving.is_none() && self.rebalances.is_empty()
     }
@@ -121,7 +121,7 @@ impl Membership {
         {
             self.environment.observer.metrics.rebalances.inc();
             match rebalance {
-                // librdkafka waits for an answer before it closes.
+                // librdkafka waits for a response before it closes.
                 Rebalance::Assign(_) if self.stopping => self.accept(&TopicPartitionList::new())?,
                 Rebalance::Assign(assigned) => self.begin(assigned, pipeline)?,
                 Rebalance::Revoke(revoked) => self.drain(owned(&revoked, pipeline), Some(revoked), pipeline),

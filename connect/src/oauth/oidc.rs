@@ -54,8 +54,8 @@ impl OidcProvider {
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(ACCEPT, "application/json");
         let (server, requested) = (http_client::origin(self.url.as_str()), Timestamp::now());
-        let answer = fetch(request.body(form), &server).await?;
-        let (value, expires) = parse(&answer, requested).ok_or_else(|| {
+        let response = fetch(request.body(form), &server).await?;
+        let (value, expires) = parse(&response, requested).ok_or_else(|| {
             TokenError::Unavailable(format!("the response of {server} has no access_token with a lifetime"))
         })?;
         Ok(Token {
@@ -66,13 +66,13 @@ impl OidcProvider {
     }
 }
 
-/// The token of an answer, and when it expires: by `expires_in` or by the claim `exp` of a JWT, whichever is earlier.
-fn parse(answer: &[u8], requested: Timestamp) -> Option<(String, Timestamp)> {
-    let answer = json_tree::parse(answer).ok()?;
-    let token = answer["access_token"].as_str()?;
+/// The token of a response, and when it expires: by `expires_in` or by the claim `exp` of a JWT, whichever is earlier.
+fn parse(response: &[u8], requested: Timestamp) -> Option<(String, Timestamp)> {
+    let response = json_tree::parse(response).ok()?;
+    let token = response["access_token"].as_str()?;
     let announced = || {
         requested
-            .checked_add(SignedDuration::from_secs(answer["expires_in"].as_i64()?))
+            .checked_add(SignedDuration::from_secs(response["expires_in"].as_i64()?))
             .ok()
     };
     let claimed = || {

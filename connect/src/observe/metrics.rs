@@ -126,7 +126,7 @@ impl Metrics {
         self.dead_letters.get_or_create(&[("stage", stage)]).inc();
     }
 
-    /// Counts a record that a client wanted to publish, by the HTTP status of its answer.
+    /// Counts a record that a client wanted to publish, by the HTTP status of its response.
     pub fn published(&self, status: u16) {
         self.published.get_or_create(&[("status", status)]).inc();
     }

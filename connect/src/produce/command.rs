@@ -1,7 +1,7 @@
 //! `connect produce`: publishes the records of standard input.
 
 use super::encoder::Encoder;
-use super::{Answer, Publisher, lines};
+use super::{PublishResponse, Publisher, lines};
 use crate::check::{self, Needs};
 use crate::config::ConnectorConfig;
 use crate::engine::EngineError;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use tokio::sync::mpsc;
 
-/// Publishes each line of standard input to `topic`, and prints one answer for each: with `quiet`, for failed ones
+/// Publishes each line of standard input to `topic`, and prints one response for each: with `quiet`, for failed ones
 /// only.
 ///
 /// Ends with the input, or at a signal. Records that were read by then are answered first.
@@ -26,17 +26,17 @@ pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result
         Poll::Ready(()) => Poll::Ready(Some(Err(io::ErrorKind::Interrupted.into()))),
         Poll::Pending => chunks.poll_recv(context),
     });
-    let mut answers = Box::pin(lines::publish(publisher, encoder, topic.clone(), input));
+    let mut responses = Box::pin(lines::publish(publisher, encoder, topic.clone(), input));
     let (mut published, mut failed, mut denied) = (0u64, 0u64, false);
-    while let Some(answer) = answers.next().await {
-        match answer {
-            Answer::Stored { .. } => published += 1,
-            Answer::Failed { .. } => failed += 1,
+    while let Some(response) = responses.next().await {
+        match response {
+            PublishResponse::Stored { .. } => published += 1,
+            PublishResponse::Failed { .. } => failed += 1,
         }
-        denied |= answer.status() == 403;
-        if !quiet || answer.status() != 200 {
-            // Who reads the answers may have seen enough. The records are published all the same.
-            let _ = io::stdout().write_all(answer.line().as_bytes());
+        denied |= response.status() == 403;
+        if !quiet || response.status() != 200 {
+            // Who reads the responses may have seen enough. The records are published all the same.
+            let _ = io::stdout().write_all(response.line().as_bytes());
         }
     }
     let text = match failed {

@@ -3,7 +3,7 @@
 use super::encoder::Encoder;
 use super::repeats::Repeats;
 use super::token::BearerToken;
-use super::{Answer, PublishError, Publisher, cloud_event, lines};
+use super::{PublishError, PublishResponse, Publisher, cloud_event, lines};
 use crate::config::{ConfigError, ConnectorConfig, Produce};
 use crate::observe::Observer;
 use axum::Router;
@@ -126,7 +126,7 @@ impl PublishEndpoint {
         }
     }
 
-    async fn one(&self, topic: &str, form: Form, headers: &HeaderMap, body: Body) -> Answer {
+    async fn one(&self, topic: &str, form: Form, headers: &HeaderMap, body: Body) -> PublishResponse {
         let outcome = async {
             let body = self.read(body).await?;
             let record = match form {
@@ -145,26 +145,26 @@ impl PublishEndpoint {
                 None => submit()?.await,
             }
         };
-        Answer::new(topic, None, outcome.await)
+        PublishResponse::new(topic, None, outcome.await)
     }
 
     async fn many(self: Arc<Self>, topic: String, body: Body) -> Response {
         let Ok(place) = self.streams.clone().try_acquire_owned() else {
             discard(body).await;
-            return respond(&Answer::new(&topic, None, Err(PublishError::QueueFull)));
+            return respond(&PublishResponse::new(&topic, None, Err(PublishError::QueueFull)));
         };
         let input = body.into_data_stream().map_err(io::Error::other);
-        let answers = lines::publish(self.publisher.clone(), self.encoder.clone(), topic.clone(), input);
-        let mut answers = Box::pin(answers.peekable());
-        // The first answer comes before the head: by then a client that waits for "100 Continue" has got it.
-        if answers.as_mut().peek().await.is_none() {
+        let responses = lines::publish(self.publisher.clone(), self.encoder.clone(), topic.clone(), input);
+        let mut responses = Box::pin(responses.peekable());
+        // The first response comes before the head: by then a client that waits for "100 Continue" has got it.
+        if responses.as_mut().peek().await.is_none() {
             let empty = PublishError::Syntax("the stream has no record".into());
-            return respond(&Answer::new(&topic, None, Err(empty)));
+            return respond(&PublishResponse::new(&topic, None, Err(empty)));
         }
-        let lines = answers.map(move |answer| {
+        let lines = responses.map(move |response| {
             let _place = &place;
-            self.observer.metrics.published(answer.status());
-            Ok::<_, io::Error>(answer.line())
+            self.observer.metrics.published(response.status());
+            Ok::<_, io::Error>(response.line())
         });
         ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
     }
@@ -176,19 +176,19 @@ async fn publish(
     headers: HeaderMap,
     body: Body,
 ) -> Response {
-    let answer = match endpoint.admit(&topic, &headers).await {
+    let response = match endpoint.admit(&topic, &headers).await {
         Ok(Form::Records) => return endpoint.many(topic, body).await,
         Ok(form) => endpoint.one(&topic, form, &headers, body).await,
         Err(refusal) => {
             discard(body).await;
-            Answer::new(&topic, None, Err(refusal))
+            PublishResponse::new(&topic, None, Err(refusal))
         }
     };
-    endpoint.observer.metrics.published(answer.status());
-    respond(&answer)
+    endpoint.observer.metrics.published(response.status());
+    respond(&response)
 }
 
-/// Reads a body that is not needed, for a short time. Many clients lose an answer that comes while they still send.
+/// Reads a body that is not needed, for a short time. Many clients lose a response that comes while they still send.
 async fn discard(body: Body) {
     let read = body.into_data_stream().try_for_each(|_| future::ready(Ok(())));
     let _ = tokio::time::timeout(DISCARD_TIMEOUT, read).await;
@@ -222,11 +222,11 @@ fn is_local(headers: &HeaderMap) -> bool {
     name.is_some_and(|name| name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok())
 }
 
-fn respond(answer: &Answer) -> Response {
-    let status = StatusCode::from_u16(answer.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = (status, [(CONTENT_TYPE, "application/json")], answer.line()).into_response();
+fn respond(published: &PublishResponse) -> Response {
+    let status = StatusCode::from_u16(published.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = (status, [(CONTENT_TYPE, "application/json")], published.line()).into_response();
     let headers = response.headers_mut();
-    match answer.status() {
+    match published.status() {
         401 => headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
         429 | 503 => headers.insert(RETRY_AFTER, 1.into()),
         _ => None,

@@ -1,7 +1,7 @@
-//! A stream of records, one JSON document per line, and one answer for each.
+//! A stream of records, one JSON document per line, and one response for each.
 
 use super::encoder::Encoder;
-use super::{Answer, PublishError, Publisher};
+use super::{PublishError, PublishResponse, Publisher};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
 use std::io;
@@ -10,20 +10,20 @@ use tokio_util::codec::{Decoder, LinesCodec, LinesCodecError};
 
 /// Longest line, in bytes. Also the largest body of a single record.
 pub(super) const MAX_LINE_BYTES: usize = 8 * 1024 * 1024;
-/// Records of one stream that wait for the cluster's answer.
+/// Records of one stream that wait for the cluster's response.
 const MAX_IN_FLIGHT: usize = 10_000;
 
 /// Publishes each line of `input`, in order, and answers them in the same order.
 ///
-/// The stream takes more input only while its answers are read and the producer has room, so its memory is bounded. An
-/// error of `input` ends it, without the line that the error broke off. [`io::ErrorKind::Interrupted`] does so
+/// The stream takes more input only while its responses are read and the producer has room, so its memory is bounded.
+/// An error of `input` ends it, without the line that the error broke off. [`io::ErrorKind::Interrupted`] does so
 /// silently.
 pub(super) fn publish(
     publisher: Arc<Publisher>,
     encoder: Arc<Encoder>,
     topic: String,
     input: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
-) -> impl Stream<Item = Answer> + Send {
+) -> impl Stream<Item = PublishResponse> + Send {
     let submitted = lines(input).then({
         let topic = topic.clone();
         move |(number, line)| {
@@ -45,7 +45,7 @@ pub(super) fn publish(
             }
         })
         .buffered(MAX_IN_FLIGHT)
-        .map(move |(number, outcome)| Answer::new(&topic, Some(number), outcome))
+        .map(move |(number, outcome)| PublishResponse::new(&topic, Some(number), outcome))
 }
 
 /// Cuts `input` into lines and counts them from 1. Empty lines are counted and left out.

@@ -1,6 +1,6 @@
 //! An idempotent producer that is replaced when it fails for good.
 
-use super::answer::Persisted;
+use super::response::Persisted;
 use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
 use crate::engine::EngineError;
@@ -239,7 +239,7 @@ impl ClientContext for Callbacks {
 impl ProducerContext for Callbacks {
     type DeliveryOpaque = Box<oneshot::Sender<Outcome>>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, answer: Self::DeliveryOpaque) {
+    fn delivery(&self, result: &DeliveryResult<'_>, response: Self::DeliveryOpaque) {
         let outcome = match result {
             Ok(message) => {
                 *self.trouble.lock() = None;
@@ -269,7 +269,7 @@ impl ProducerContext for Callbacks {
             }
         };
         // The caller no longer waits for it.
-        let _ = answer.send(outcome);
+        let _ = response.send(outcome);
     }
 }
 

@@ -64,7 +64,7 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
         .kill_on_drop(true)
         .spawn();
     let mut child = child.expect("Python starts");
-    let mut answers = child.stdin.take().expect("a pipe");
+    let mut responses = child.stdin.take().expect("a pipe");
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
     while let Some(line) = lines.next_line().await.expect("a line") {
         let record: Value = serde_json::from_str(&line).expect("a record");
@@ -84,7 +84,7 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
             cluster: text("cluster").expect("a cluster").into(),
             group: text("group").expect("a group").into(),
         };
-        let answer = async {
+        let response = async {
             let key = decoder.decode(&read, Part::Key).await?.map(|key| key.json);
             let value = decoder.decode(&read, Part::Value).await?.expect("a value");
             let encoded = registry
@@ -93,9 +93,9 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
             let event = Event::new(&read, key.as_deref(), Some(value), &origin)?;
             Ok(json!({"event": STANDARD.encode(event.body), "bytes": STANDARD.encode(encoded)}))
         };
-        let answer = (answer.await).unwrap_or_else(|e: CodecError| json!({"error": e.to_string()}));
-        answers
-            .write_all(format!("{answer}\n").as_bytes())
+        let response = (response.await).unwrap_or_else(|e: CodecError| json!({"error": e.to_string()}));
+        responses
+            .write_all(format!("{response}\n").as_bytes())
             .await
             .expect("it reads");
     }

@@ -173,10 +173,10 @@ async fn stored_bytes(backup: &Backup, scope: Scope, mut partitions: Vec<Partiti
     loop {
         let mut failed = Vec::new();
         for queries in partitions.chunks(MAX_QUERIES) {
-            let answers = backup.broker.queries.query_offsets(queries.to_vec()).await;
-            for (query, answer) in queries.iter().zip(answers) {
-                match answer {
-                    Ok(answer) => bytes += answer.offsets.size,
+            let responses = backup.broker.queries.query_offsets(queries.to_vec()).await;
+            for (query, response) in queries.iter().zip(responses) {
+                match response {
+                    Ok(response) => bytes += response.offsets.size,
                     Err(_) => failed.push(query.clone()),
                 }
             }

@@ -2,9 +2,9 @@
 
 use super::{Copies, READ_LEASE};
 use crate::ranges::LocalRange;
-use cluster::forward::AnswerSender;
+use cluster::forward::ResponseSender;
 use cluster::peer::proto::commit_query::Purpose;
-use cluster::peer::proto::peer_answer::Part;
+use cluster::peer::proto::peer_response::Part;
 use cluster::peer::proto::{CommitQuery, RangeCommit, RangeCommits};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,10 +33,10 @@ impl GrantedReadLeases {
 
 impl Copies {
     /// Answers another member's query.
-    pub(crate) async fn answer(&self, query: &CommitQuery, answer: &AnswerSender) {
+    pub(crate) async fn respond(&self, query: &CommitQuery, response: &ResponseSender) {
         if query.purpose() != Purpose::Watch {
             let commits = self.commits(query).await;
-            return answer.send(Part::Commits(RangeCommits { commits })).await;
+            return response.send(Part::Commits(RangeCommits { commits })).await;
         }
         let Some(held) = query.ranges.first().and_then(|range| self.ranges.get(RangeId(*range))) else {
             return;
@@ -47,7 +47,7 @@ impl Copies {
             biased;
             () = deposed => {}
             () = self.stop.cancelled() => {}
-            () = push_commits(&held, answer) => {}
+            () = push_commits(&held, response) => {}
         }
     }
 
@@ -86,12 +86,12 @@ impl Copies {
 }
 
 /// Sends the last commit whenever it changes, until the range stops. A slow connection gets fewer of them.
-async fn push_commits(held: &LocalRange, answer: &AnswerSender) {
+async fn push_commits(held: &LocalRange, response: &ResponseSender) {
     let mut sent = LogIndex(0);
     while let Some(entry) = held.range.next_commit(sent).await {
         sent = LogIndex(entry.index);
         let commits = vec![to_message(held, entry)];
-        answer.send(Part::Commits(RangeCommits { commits })).await;
+        response.send(Part::Commits(RangeCommits { commits })).await;
     }
 }
 

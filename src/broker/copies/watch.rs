@@ -6,8 +6,8 @@ use super::Copies;
 use crate::ranges::LocalRange;
 use cluster::forward::ForwardError;
 use cluster::peer::proto::commit_query::Purpose;
-use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
+use cluster::peer::proto::peer_response::Part;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -34,8 +34,8 @@ pub(super) struct Watchers {
 pub struct CopyWatch(Vec<Arc<Watchers>>);
 
 impl Copies {
-    /// While the result is kept, the copies of these ranges learn of each commit at once. If one falls behind or loses its
-    /// leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one stream.
+    /// While the result is kept, the copies of these ranges learn of each commit at once. If one falls behind or loses
+    /// its leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one stream.
     pub fn watch(self: &Arc<Self>, ranges: &BTreeSet<RangeId>) -> CopyWatch {
         let mut watch = CopyWatch::default();
         for (leader, held) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {

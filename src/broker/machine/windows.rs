@@ -2,7 +2,7 @@
 
 use super::PartitionMachine;
 use crate::checkpoint::CheckpointRows;
-use crate::queues::{PartitionResponse, QueueError, WindowCommand};
+use crate::queues::{QueueError, QueuePartitionResponse, WindowCommand};
 use bytes::Bytes;
 use prost::Message;
 use storage::machine::EntryPosition;
@@ -20,7 +20,7 @@ impl PartitionMachine {
         };
         self.to_wake.push(id);
         self.parts.window_changes.send_replace(());
-        PartitionResponse::from(result).encode_to_vec().into()
+        QueuePartitionResponse::from(result).encode_to_vec().into()
     }
 
     /// Adds the windows that have changed since the last checkpoint.

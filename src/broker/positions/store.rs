@@ -1,7 +1,7 @@
 //! Reader positions: the interface for protocol servers and group coordinators.
 
 use crate::LeaderLocation;
-use crate::command::{PositionVerdict, RangeAnswer, RangeCommand};
+use crate::command::{PositionVerdict, RangeCommand, RangeResponse};
 use crate::positions::{Positions, StoredReader};
 use crate::ranges::Ranges;
 use crate::{BrokerParts, Position, PositionError, ReaderChange, RemoteReader, StoredPosition};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use storage::ids::{DatabaseId, PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
 
-/// A list of the positions in a topic ends with the reader that brings it to this size. No answer could show more.
+/// A list of the positions in a topic ends with the reader that brings it to this size. No response could show more.
 const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the positions of readers and consumer groups.
@@ -52,11 +52,11 @@ impl PositionStore {
             return Ok(());
         }
         let range = self.coordinator_range(database)?;
-        let answer = self
+        let response = self
             .ranges
             .propose(range, self.command(database, reader, changes, None))
             .await?;
-        changed(&answer)
+        changed(&response)
     }
 
     /// Like [`Self::change`], but only while this node leads the coordinator range in `term`. For callers
@@ -150,7 +150,8 @@ impl PositionStore {
         names.unwrap_or_default()
     }
 
-    /// What `select` takes from a reader, in this node's copy of the coordinator range. `None` if it has no such reader.
+    /// What `select` takes from a reader, in this node's copy of the coordinator range. `None` if it has no such
+    /// reader.
     pub fn local_reader<T>(
         &self,
         database: DatabaseId,
@@ -197,7 +198,8 @@ impl PositionStore {
     /// Positions in a topic that readers of these databases hold. Each coordinator range gets one request. The error
     /// says why some are missing, if any are.
     ///
-    /// A reader belongs to the topic's database. The exception is Kafka groups: they may read topics of other databases.
+    /// A reader belongs to the topic's database. The exception is Kafka groups: they may read topics of other
+    /// databases.
     pub async fn in_databases(
         &self,
         databases: &BTreeSet<DatabaseId>,
@@ -317,8 +319,8 @@ fn stored(row: PositionRow) -> StoredPosition {
     (DatabaseId(row.database), row.reader, row.index, position)
 }
 
-pub(crate) fn changed(answer: &[u8]) -> Result<(), PositionError> {
-    match RangeAnswer::decode(answer).positions {
+pub(crate) fn changed(response: &[u8]) -> Result<(), PositionError> {
+    match RangeResponse::decode(response).positions {
         Some(PositionVerdict::Changed) => Ok(()),
         Some(PositionVerdict::Moved) => Err(PositionError::Moved),
         Some(PositionVerdict::NoRoom) => Err(PositionError::NoRoom),

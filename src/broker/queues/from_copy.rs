@@ -2,9 +2,9 @@
 //!
 //! The leader has chosen the records after the request arrived, so the copy needs no proof that it is current.
 
-use super::proto::partition_response::Outcome;
+use super::proto::queue_partition_response::Outcome;
 use super::proto::queue_request::Operation;
-use super::proto::{PartitionResponse, QueueRequest, ReadRequest};
+use super::proto::{QueuePartitionResponse, QueueRequest, ReadRequest};
 use super::selection::Selection;
 use super::{AcquireLimits, Acquired, FoundRecords, QueueError, QueuePartition, QueueResult, Queues, Records};
 use crate::StoredBatch;
@@ -14,7 +14,7 @@ use storage::ids::{NodeId, PartitionId};
 use storage::threads;
 use tokio::time::{Instant, timeout_at};
 
-impl PartitionResponse {
+impl QueuePartitionResponse {
     pub(super) fn records(&mut self) -> Option<&mut Records> {
         match &mut self.outcome {
             Some(Outcome::Acquire(Acquired { records, .. }) | Outcome::Read(FoundRecords { records, .. })) => {
@@ -49,7 +49,7 @@ impl Queues {
         &self,
         node: NodeId,
         mut request: QueueRequest,
-    ) -> QueueResult<Vec<PartitionResponse>> {
+    ) -> QueueResult<Vec<QueuePartitionResponse>> {
         if !matches!(request.operation, Some(Operation::Acquire(_) | Operation::Read(_))) {
             return self.ask_member(node, &request).await;
         }
@@ -69,8 +69,8 @@ impl Queues {
         &self,
         node: NodeId,
         target: QueuePartition,
-        mut response: PartitionResponse,
-    ) -> PartitionResponse {
+        mut response: QueuePartitionResponse,
+    ) -> QueuePartitionResponse {
         let (Some(bytes), Some(records)) = (response.omitted_bytes, response.records()) else {
             return response;
         };
@@ -88,8 +88,8 @@ impl Queues {
         response
     }
 
-    /// The batches of these records. `None` if the copy lags, is damaged, or is compacted differently: it may lack a record,
-    /// or exceed the `max_bytes` of the leader's batches.
+    /// The batches of these records. `None` if the copy lags, is damaged, or is compacted differently: it may lack a
+    /// record, or exceed the `max_bytes` of the leader's batches.
     async fn read_copy(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
         let local = &self.leader.local;
         let (end, deadline) = (records.spans.last()?.end, Instant::now() + MAX_LAG);

@@ -3,7 +3,7 @@
 use super::led::{LedWindow, submit};
 use super::planner::Planner;
 use super::proto::queue_request::Operation;
-use super::proto::{PartitionResponse, QueueRequest, Ready, WaitRequest};
+use super::proto::{QueuePartitionResponse, QueueRequest, Ready, WaitRequest};
 use super::spans::ALL;
 use super::window::Window;
 use super::{
@@ -43,7 +43,7 @@ async fn until<T>(deadline: Instant, work: impl Future<Output = Result<T, QueueE
     timeout_at(deadline, work).await.unwrap_or(Err(QueueError::Unknown))
 }
 
-fn responses(results: Vec<impl Into<PartitionResponse>>) -> Vec<PartitionResponse> {
+fn responses(results: Vec<impl Into<QueuePartitionResponse>>) -> Vec<QueuePartitionResponse> {
     results.into_iter().map(Into::into).collect()
 }
 
@@ -53,7 +53,7 @@ impl QueueLeader {
     }
 
     /// Returns a response for each target.
-    pub async fn serve(&self, request: QueueRequest) -> Vec<PartitionResponse> {
+    pub async fn serve(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {
         let (targets, has_copy) = (request.targets.clone(), request.has_copy.clone());
         let mut responses = self.execute(request).await;
         for (place, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
@@ -66,7 +66,7 @@ impl QueueLeader {
         responses
     }
 
-    async fn execute(&self, request: QueueRequest) -> Vec<PartitionResponse> {
+    async fn execute(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let targets = request.targets;
         match request.operation {
@@ -113,17 +113,17 @@ impl QueueLeader {
             };
             submitted.push(until(deadline, planned).await);
         }
-        let mut answers = join_all(
+        let mut responses = join_all(
             submitted
                 .into_iter()
                 .map(|applied| async move { until(deadline, applied?).await }),
         )
         .await;
-        answers.resize_with(targets.len(), || Ok(Default::default()));
-        answers
+        responses.resize_with(targets.len(), || Ok(Default::default()));
+        responses
     }
 
-    /// The answers contain all changes that were confirmed before.
+    /// The responses contain all changes that were confirmed before.
     async fn inspect(
         &self,
         targets: &[QueuePartition],
@@ -131,9 +131,9 @@ impl QueueLeader {
         deadline: Instant,
     ) -> Vec<QueueResult<InspectedWindow>> {
         let mut barriers = BTreeMap::new();
-        let mut answers = Vec::with_capacity(targets.len());
+        let mut responses = Vec::with_capacity(targets.len());
         for target in targets {
-            let answer = async {
+            let response = async {
                 let led = self.find(*target, None)?;
                 if led.has_expired() {
                     // No timer notices a clock that is set back.
@@ -151,13 +151,14 @@ impl QueueLeader {
                     Err(QueueError::NotLeader)
                 }
             };
-            answers.push(answer.await);
+            responses.push(response.await);
             tokio::task::consume_budget().await;
         }
-        answers
+        responses
     }
 
-    /// Resolves when an acquisition may get records, or an error. The end of a lock is a command, so it wakes this, too.
+    /// Resolves when an acquisition may get records, or an error. The end of a lock is a command, so it wakes this,
+    /// too.
     async fn wait(&self, targets: &[QueuePartition], request: WaitRequest) -> Vec<QueueResult<Ready>> {
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
         if !request.workers.is_empty() {
@@ -219,8 +220,8 @@ impl QueueLeader {
         Ok(led.look(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
     }
 
-    /// Ends locks and delays when they are due, and deletes the windows of dropped queues. Runs until it is dropped. While
-    /// no record is held or delayed, it sets no timer.
+    /// Ends locks and delays when they are due, and deletes the windows of dropped queues. Runs until it is dropped.
+    /// While no record is held or delayed, it sets no timer.
     pub async fn run(&self) {
         let mut changes = self.changes.subscribe();
         let mut catalog = self.local.ranges.catalog.changed();

@@ -1,7 +1,7 @@
 //! One window, as the leader of its partition sees it.
 
 use super::messages::LeaderRequest;
-use super::proto::{Change, ChangeRequest, Changed, PartitionResponse, ReadRequest};
+use super::proto::{Change, ChangeRequest, Changed, QueuePartitionResponse, ReadRequest};
 use super::selection::Selection;
 use super::spans::ALL;
 use super::table::WindowTable;
@@ -165,11 +165,11 @@ impl LedWindow {
         if let Some(WindowChange::Reset(reset)) = &mut change {
             reset.to = reset.to.clamp(0, self.stored().end);
         }
-        let answer = self.submit(change).await?.await;
+        let response = self.submit(change).await?.await;
         if is_new {
             self.note_seen();
         }
-        answer
+        response
     }
 
     fn has_no_effect(&self, change: Option<&WindowChange>) -> bool {
@@ -187,7 +187,7 @@ impl LedWindow {
         query: ReadRequest,
         more: impl FnOnce(&mut Selection) + Send + 'static,
     ) -> QueueResult<FoundRecords> {
-        let mut answer = FoundRecords::default();
+        let mut response = FoundRecords::default();
         if let Some(log) = self.log() {
             let has_ids = self.command.worker.session.is_none();
             let read = threads::blocking(move || {
@@ -196,24 +196,24 @@ impl LedWindow {
                 more(&mut selection);
                 selection.finish()
             });
-            answer = read.await.map_err(|_| QueueError::Unreadable)??;
+            response = read.await.map_err(|_| QueueError::Unreadable)??;
         }
-        self.check_lead().map(|()| answer)
+        self.check_lead().map(|()| response)
     }
 
     pub fn inspect(&self, inspection: Inspection) -> QueueResult<InspectedWindow> {
         let stored = self.stored();
         let now_ms = self.command.now_ms;
-        let mut answer = self.look(|window, _| InspectedWindow {
+        let mut response = self.look(|window, _| InspectedWindow {
             summary: summary(window, stored, now_ms),
             ..list(window, inspection, now_ms)
         });
         // Any worker may have asked the last leader just before the election.
         let led_for = self.held.view.windows.lock().note_lead(self.command.term).elapsed();
-        for known in &mut answer.workers {
+        for known in &mut response.workers {
             known.seen_ms = known.seen_ms.max(now_ms - led_for.as_millis() as i64);
         }
-        self.check_lead().map(|()| answer)
+        self.check_lead().map(|()| response)
     }
 }
 
@@ -227,7 +227,7 @@ pub(super) async fn submit(
         .submit(Payload::head(RangeCommand::Window(command).encode()))
         .await?;
     Ok(async {
-        let response = PartitionResponse::decode(applied.await?.answer).map_err(|_| QueueError::Unknown)?;
+        let response = QueuePartitionResponse::decode(applied.await?.response).map_err(|_| QueueError::Unknown)?;
         ChangeRequest::result(response)
     })
 }
@@ -260,7 +260,7 @@ fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> Window
 
 /// The held records and the workers that an inspection asks for.
 fn list(window: &Window, inspection: Inspection, now_ms: i64) -> InspectedWindow {
-    let mut answer = InspectedWindow::default();
+    let mut response = InspectedWindow::default();
     let mut left = inspection.records.min(MAX_RECORDS as u64) as i64;
     for mut span in window.spans.held_from(inspection.from) {
         if left == 0 {
@@ -270,15 +270,15 @@ fn list(window: &Window, inspection: Inspection, now_ms: i64) -> InspectedWindow
         if is_idle && inspection.holder.is_none_or(|key| span.holder == Some(key)) {
             span.end = span.end.min(span.start + left);
             left -= span.records();
-            answer.spans.push(span);
+            response.spans.push(span);
         }
     }
     let workers = window.spans.workers();
     let keys: BTreeSet<u64> = if inspection.has_workers {
         workers.keys().copied().collect()
     } else {
-        answer.spans.iter().filter_map(|span| span.holder).collect()
+        response.spans.iter().filter_map(|span| span.holder).collect()
     };
-    answer.workers = keys.iter().filter_map(|key| workers.get(key).cloned()).collect();
-    answer
+    response.workers = keys.iter().filter_map(|key| workers.get(key).cloned()).collect();
+    response
 }

@@ -1,8 +1,9 @@
-//! Pairs each request to a partition's leader with its response. `proto/tessaridb/queues/v1/requests.proto` defines them.
+//! Pairs each request to a partition's leader with its response. `proto/tessaridb/queues/v1/requests.proto` defines
+//! them.
 
-use super::proto::partition_response::Outcome;
+use super::proto::queue_partition_response::Outcome;
 use super::proto::queue_request::Operation;
-use super::proto::{AcquireRequest, ChangeRequest, Changed, PartitionResponse, ReadRequest, Ready, WaitRequest};
+use super::proto::{AcquireRequest, ChangeRequest, Changed, QueuePartitionResponse, ReadRequest, Ready, WaitRequest};
 use super::{
     AcquireLimits, Acquired, FoundRecords, InspectedWindow, Inspection, QueueError, QueueResult, Records, Span,
     WindowSummary,
@@ -18,7 +19,7 @@ pub(super) trait LeaderRequest {
     fn into_operation(self) -> Operation;
 
     /// A response of another type counts as [`QueueError::Unknown`].
-    fn result(response: PartitionResponse) -> QueueResult<Self::Response>;
+    fn result(response: QueuePartitionResponse) -> QueueResult<Self::Response>;
 }
 
 macro_rules! leader_request {
@@ -30,7 +31,7 @@ macro_rules! leader_request {
                 Operation::$variant(self)
             }
 
-            fn result(response: PartitionResponse) -> QueueResult<$response> {
+            fn result(response: QueuePartitionResponse) -> QueueResult<$response> {
                 match response.outcome {
                     Some(Outcome::$variant(response)) => Ok(response),
                     Some(Outcome::Error(code)) => Err(QueueError::try_from(code).unwrap_or(QueueError::Unknown)),
@@ -39,7 +40,7 @@ macro_rules! leader_request {
             }
         }
 
-        impl From<QueueResult<$response>> for PartitionResponse {
+        impl From<QueueResult<$response>> for QueuePartitionResponse {
             fn from(result: QueueResult<$response>) -> Self {
                 let outcome = result.map_or_else(|error| Outcome::Error(error.into()), Outcome::$variant);
                 Self {
@@ -87,7 +88,7 @@ impl WindowSummary {
     }
 }
 
-/// A record of an answer.
+/// A record of a response.
 #[allow(missing_docs)]
 pub struct QueueRecord<'a> {
     pub record: RecordView<'a>,
@@ -115,8 +116,8 @@ impl Records {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// Decodes the records of its spans in order, until `visit` declines one. Returns the offsets from that one on. Can take
-    /// long.
+    /// Decodes the records of its spans in order, until `visit` declines one. Returns the offsets from that one on. Can
+    /// take long.
     ///
     /// # Errors
     /// A batch can't be decoded.

@@ -4,8 +4,8 @@
 //!   take the window's turn --> candidates --> read the log --> reserve, submit --> end the turn --> applied: answer
 //! ```
 //!
-//! The next worker plans behind the reserved offsets, so acquisitions share syncs. Reservations only avoid useless plans:
-//! the window checks each offset again.
+//! The next worker plans behind the reserved offsets, so acquisitions share syncs. Reservations only avoid useless
+//! plans: the window checks each offset again.
 
 use super::candidates::{Candidates, Reserved};
 use super::led::LedWindow;
@@ -60,7 +60,7 @@ impl Planner {
         (available + candidates.room.max(0)).max(led.has_expired().into())
     }
 
-    /// Submits an acquisition, and subtracts it from `limits`. The future gives its answer.
+    /// Submits an acquisition, and subtracts it from `limits`. The future gives its response.
     pub async fn acquire(
         &self,
         led: &LedWindow,

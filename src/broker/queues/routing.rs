@@ -3,10 +3,10 @@
 use super::leader::COMMIT_TIMEOUT;
 use super::messages::LeaderRequest;
 use super::proto::queue_request::Operation;
-use super::proto::{PartitionResponse, QueueRequest, QueueResponses};
+use super::proto::{QueuePartitionResponse, QueueRequest, QueueResponses};
 use super::{MAX_WAIT, QueueError, QueuePartition, QueueResult, Queues};
 use cluster::forward::ForwardError;
-use cluster::peer::proto::{peer_answer::Part, peer_request::Request};
+use cluster::peer::proto::{peer_request::Request, peer_response::Part};
 use futures::future::join_all;
 use prost::Message;
 use storage::ids::NodeId;
@@ -84,9 +84,13 @@ impl Queues {
         }
     }
 
-    pub(super) async fn ask_member(&self, node: NodeId, request: &QueueRequest) -> QueueResult<Vec<PartitionResponse>> {
+    pub(super) async fn ask_member(
+        &self,
+        node: NodeId,
+        request: &QueueRequest,
+    ) -> QueueResult<Vec<QueuePartitionResponse>> {
         let bytes = request.encode_to_vec().into();
-        let (encoded, within, unanswered) = match request.operation {
+        let (encoded, within, in_flight) = match request.operation {
             Some(Operation::Acquire(_) | Operation::Change(_)) => {
                 (Request::QueueChange(bytes), COMMIT_TIMEOUT, QueueError::Unknown)
             }
@@ -100,14 +104,14 @@ impl Queues {
         match self.forward.request(node, encoded, within).await {
             Ok(Part::Queues(bytes)) => match QueueResponses::decode(bytes) {
                 Ok(QueueResponses { responses }) if responses.len() == request.targets.len() => Ok(responses),
-                _ => Err(unanswered),
+                _ => Err(in_flight),
             },
             Err(ForwardError::NotSent(_)) => Err(QueueError::NotLeader),
-            Ok(_) | Err(ForwardError::Unknown(_)) => Err(unanswered),
+            Ok(_) | Err(ForwardError::Unknown(_)) => Err(in_flight),
         }
     }
 
-    pub(super) async fn answer_member(&self, request: Request) -> Option<Part> {
+    pub(super) async fn serve_member(&self, request: Request) -> Option<Part> {
         let (Request::QueueQuery(bytes) | Request::QueueChange(bytes)) = request else {
             return None;
         };

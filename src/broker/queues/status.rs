@@ -27,11 +27,11 @@ impl Broker {
             targets.extend(queue.partitions(topic).map(|index| QueuePartition::new(queue, index)));
             places.resize(targets.len(), place);
         }
-        let answers = self.queues.inspect(&targets, Inspection::default()).await;
+        let responses = self.queues.inspect(&targets, Inspection::default()).await;
         let mut statuses = vec![Some(QueueStatus::default()); queues.len()];
         let mut oldest = Vec::new();
-        for ((place, target), answer) in places.into_iter().zip(targets).zip(answers) {
-            let (Some(status), Ok(summary)) = (&mut statuses[place], answer.map(|answer| answer.summary)) else {
+        for ((place, target), response) in places.into_iter().zip(targets).zip(responses) {
+            let (Some(status), Ok(summary)) = (&mut statuses[place], response.map(|response| response.summary)) else {
                 statuses[place] = None;
                 continue;
             };

@@ -1,5 +1,5 @@
-//! The windows of a range. They are part of its applied state, so only its state machine changes them. The one exception
-//! is the time at which the leader has last seen a worker.
+//! The windows of a range. They are part of its applied state, so only its state machine changes them. The one
+//! exception is the time at which the leader has last seen a worker.
 
 use super::proto::Changed;
 use super::window::Window;
@@ -32,15 +32,15 @@ impl WindowTable {
         let (account, bytes) = window.charge();
         let growth = window.growth(command);
         let fits = (growth == 0 && !is_new) || bytes + growth <= self.charges.room(account, command.max_bytes);
-        let answer = if fits {
+        let response = if fits {
             window.apply(command)
         } else {
             Err(QueueError::NoRoom)
         };
-        if answer.is_ok() || !is_new {
+        if response.is_ok() || !is_new {
             self.insert(command.target, window);
         }
-        answer
+        response
     }
 
     pub fn get(&self, target: QueuePartition) -> Option<&Window> {

@@ -67,7 +67,7 @@ impl Fixture {
 
     fn acknowledge(&mut self, outcome: Acknowledgement, offsets: Range<i64>) -> Result<i64, QueueError> {
         self.apply(WindowChange::Acknowledge(Acknowledgements::of(outcome, Some(offsets))))
-            .map(|answer| answer.count)
+            .map(|response| response.count)
     }
 
     fn window(&self) -> &Window {

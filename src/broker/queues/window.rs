@@ -26,8 +26,8 @@ use storage::planted::{self, Bug};
 /// Approximate memory of an empty window.
 const WINDOW_BYTES: u64 = 1500;
 
-/// A command that is this much older than an earlier one shows that the clock was set back. A command that has only waited
-/// for its turn is at most half as old.
+/// A command that is this much older than an earlier one shows that the clock was set back. A command that has only
+/// waited for its turn is at most half as old.
 const SET_BACK_MS: i64 = 20_000;
 
 /// The progress of a queue in one partition.
@@ -122,21 +122,21 @@ impl Window {
         self.add_deadlines(command);
         self.expire(command);
         let worker = &command.worker;
-        let mut answer = Changed::default();
+        let mut response = Changed::default();
         match &command.change.kind {
-            Some(WindowChange::Acquire(acquisition)) => answer.spans = self.acquire(acquisition, command),
-            Some(WindowChange::Acknowledge(all)) => answer.count = self.acknowledge(all, command)?,
-            Some(WindowChange::Claim(claim)) => answer.spans = self.claim(claim, command),
+            Some(WindowChange::Acquire(acquisition)) => response.spans = self.acquire(acquisition, command),
+            Some(WindowChange::Acknowledge(all)) => response.count = self.acknowledge(all, command)?,
+            Some(WindowChange::Claim(claim)) => response.spans = self.claim(claim, command),
             Some(WindowChange::Reset(reset)) => self.reset(*reset),
             Some(WindowChange::EndSession(())) if self.known(worker) == Some(worker) => self.release_all(command),
             Some(WindowChange::AddWorker(())) if self.known(worker).is_none() => {
                 self.spans.add_worker(worker, None);
-                answer.count = 1;
+                response.count = 1;
             }
             Some(WindowChange::RemoveWorker(())) => {
                 for span in self.held_by(worker, ALL) {
                     self.spans.remove(span.offsets());
-                    answer.count += span.records();
+                    response.count += span.records();
                 }
                 self.spans.remove_worker(worker.key());
             }
@@ -148,8 +148,8 @@ impl Window {
         if storage::CHECKS_INVARIANTS {
             self.spans.assert_invariants();
         }
-        answer.count += answer.spans.iter().map(Span::records).sum::<i64>();
-        Ok(answer)
+        response.count += response.spans.iter().map(Span::records).sum::<i64>();
+        Ok(response)
     }
 
     fn select(&self, offsets: Range<i64>, matches: impl Fn(&Span) -> bool) -> Vec<Span> {

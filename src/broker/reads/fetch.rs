@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Consumers near the end of the log read from memory and stay on their worker. For one that meets cold data, the disk
-//! reads ahead while the answer is sent.
+//! reads ahead while the response is sent.
 
 use crate::reads::local::ServedPartition;
 use crate::{AccessError, LocalReader, PartitionOffsets};
@@ -41,7 +41,7 @@ pub struct FetchFrom {
     pub last_fetched_epoch: i32,
 }
 
-/// The answer for one partition.
+/// The response for one partition.
 #[derive(Clone)]
 pub struct Fetched {
     /// The high watermark is never below `slice.next`. It is above it only if a size limit ended the read.
@@ -93,11 +93,12 @@ impl ReadPass {
         }
     }
 
-    /// Reads one partition with `fetch`, within what is left of the limit. `None`: its data is on the disk, and the pass
-    /// will run again.
+    /// Reads one partition with `fetch`, within what is left of the limit. `None`: its data is on the disk, and the
+    /// pass will run again.
     ///
     /// # Errors
-    /// Those of `fetch`, and [`AccessError::NotLeader`] for a client that is ahead of a leader whose lead is not confirmed.
+    /// Those of `fetch`, and [`AccessError::NotLeader`] for a client that is ahead of a leader whose lead is not
+    /// confirmed.
     pub fn read(
         &mut self,
         partition: PartitionId,

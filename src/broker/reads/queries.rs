@@ -33,7 +33,7 @@ impl Queries {
             .map(|partition| (partition.id(), partition.query))
             .collect();
         let unconfirmed = self.local.unconfirmed(&by_id).await;
-        let answers = if slow {
+        let responses = if slow {
             let (local, all) = (self.local.clone(), queries.clone());
             let read = move || {
                 all.iter()
@@ -41,7 +41,7 @@ impl Queries {
                     .collect()
             };
             match storage::threads::blocking(read).await {
-                Ok(answers) => answers,
+                Ok(responses) => responses,
                 Err(error) => return all_failed(queries.len(), &error),
             }
         } else {
@@ -50,7 +50,7 @@ impl Queries {
                 .map(|partition| self.local.query_offset(partition, &unconfirmed))
                 .collect()
         };
-        self.remote.query_offsets(&queries, answers).await
+        self.remote.query_offsets(&queries, responses).await
     }
 
     /// [`Self::query_offsets`] for one partition.
@@ -65,8 +65,8 @@ impl Queries {
         {
             return Ok(found);
         }
-        let mut answers = self.query_offsets(vec![PartitionQuery::new(topic, index, query)]).await;
-        answers.pop().unwrap_or(Err(AccessError::NotLeader))
+        let mut responses = self.query_offsets(vec![PartitionQuery::new(topic, index, query)]).await;
+        responses.pop().unwrap_or(Err(AccessError::NotLeader))
     }
 
     /// The first offset whose id is at least `id`, if this node follows the partition and has such a record.
@@ -86,13 +86,13 @@ impl Queries {
         (is_served && offset < offsets.log_end).then_some(OffsetQueryResult { offsets, found })
     }
 
-    /// Runs reads on this node's copies, and the rest on the leaders, with one request to each of them. Returns the results
-    /// in order. Once a member has read more bytes than the reads ask for, the rest of them returns no batches, though there
-    /// are some.
+    /// Runs reads on this node's copies, and the rest on the leaders, with one request to each of them. Returns the
+    /// results in order. Once a member has read more bytes than the reads ask for, the rest of them returns no batches,
+    /// though there are some.
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
-        let answers = self.read_current(&queries).await;
-        self.local.count_runs(queries.iter().map(BatchQuery::id), &answers);
-        self.remote.read_batch_runs(&queries, answers).await
+        let responses = self.read_current(&queries).await;
+        self.local.count_runs(queries.iter().map(BatchQuery::id), &responses);
+        self.remote.read_batch_runs(&queries, responses).await
     }
 
     /// Reads the partitions that this node leads, and those whose copies are current enough.
@@ -102,23 +102,23 @@ impl Queries {
             .filter_map(|query| Some(self.local.ranges.followed(query.id())?.range.id()))
             .collect();
         if followed.iter().all(|range| self.copies.has_lease(*range)) {
-            let answers = self.read_here(queries, followed.clone()).await;
-            if followed.is_empty() || self.use_leases(queries, &answers) {
-                return answers;
+            let responses = self.read_here(queries, followed.clone()).await;
+            if followed.is_empty() || self.use_leases(queries, &responses) {
+                return responses;
             }
         }
         let current = Box::pin(self.copies.catch_up(&followed)).await;
-        let answers = self.read_here(queries, current).await;
+        let responses = self.read_here(queries, current).await;
         // The next reads of a backlog need no round trip then.
-        self.use_leases(queries, &answers);
-        answers
+        self.use_leases(queries, &responses);
+        responses
     }
 
-    /// Whether read leases cover all answers from followed copies. Requests those that are missing or old.
-    fn use_leases(&self, queries: &[BatchQuery], answers: &[Result<BatchRun, AccessError>]) -> bool {
+    /// Whether read leases cover all responses from followed copies. Requests those that are missing or old.
+    fn use_leases(&self, queries: &[BatchQuery], responses: &[Result<BatchRun, AccessError>]) -> bool {
         let mut is_covered = true;
-        for (query, answer) in queries.iter().zip(answers) {
-            let Ok(run) = answer else { continue };
+        for (query, response) in queries.iter().zip(responses) {
+            let Ok(run) = response else { continue };
             let led = self.local.offsets(&query.topic, query.index);
             if !led.is_ok_and(|led| led.leader_epoch == run.offsets.leader_epoch) {
                 is_covered &= self.copies.covers(query.id(), &run.offsets, run.end(query));
@@ -129,8 +129,8 @@ impl Queries {
 
     async fn read_here(&self, queries: &[BatchQuery], copies: BTreeSet<RangeId>) -> Vec<Result<BatchRun, AccessError>> {
         let (local, all) = (self.local.clone(), queries.iter().cloned().map(Ok).collect());
-        let answers = storage::threads::blocking(move || local.read_batch_runs(all, &copies)).await;
-        answers.unwrap_or_else(|error| all_failed(queries.len(), &error))
+        let responses = storage::threads::blocking(move || local.read_batch_runs(all, &copies)).await;
+        responses.unwrap_or_else(|error| all_failed(queries.len(), &error))
     }
 
     /// [`Self::read_batch_runs`] for the batches of one partition from `offset` on.
@@ -153,7 +153,7 @@ impl Queries {
     }
 }
 
-/// The answers to reads whose thread has panicked.
+/// The responses to reads whose thread has panicked.
 fn all_failed<T>(count: usize, error: &impl Display) -> Vec<Result<T, AccessError>> {
     let failed = || ReadError::Storage {
         file: "the partition's log".to_owned(),

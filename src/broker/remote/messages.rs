@@ -7,7 +7,7 @@ use crate::reads::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult};
 use crate::{AccessError, PartitionOffsets};
 use cluster::peer::proto::offset_query::Find;
 use cluster::peer::proto::read_failure::Reason;
-use cluster::peer::proto::{self, FoundOffset, PartitionAnswer, ReadFailure, RecordFetch};
+use cluster::peer::proto::{self, FoundOffset, PartitionResponse, ReadFailure, RecordFetch};
 use partition_log::Offset;
 use partition_log::{ReadError, Slice};
 use std::time::Duration;
@@ -147,37 +147,37 @@ impl From<ReadFailure> for AccessError {
 /// A result of a read in one partition, as sent to another member.
 pub(super) trait PartitionResult: Sized {
     /// The partition's offsets, and the message without them.
-    fn encode(&self) -> (&PartitionOffsets, PartitionAnswer);
-    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self;
+    fn encode(&self) -> (&PartitionOffsets, PartitionResponse);
+    fn decode(offsets: PartitionOffsets, response: PartitionResponse) -> Self;
 }
 
 /// Without the records, which are sent separately.
 impl PartitionResult for Fetched {
-    fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
+    fn encode(&self) -> (&PartitionOffsets, PartitionResponse) {
         let diverging = self.diverging.map(|(leader_epoch, offset)| FoundOffset {
             offset: offset.0,
             timestamp: None,
             leader_epoch: Some(leader_epoch),
         });
-        let answer = PartitionAnswer {
+        let response = PartitionResponse {
             found: diverging,
             offset: self.slice.next.0,
             bytes: self.slice.bytes as u64,
-            ..PartitionAnswer::default()
+            ..PartitionResponse::default()
         };
-        (&self.offsets, answer)
+        (&self.offsets, response)
     }
 
-    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self {
+    fn decode(offsets: PartitionOffsets, response: PartitionResponse) -> Self {
         Self {
             offsets,
-            diverging: answer
+            diverging: response
                 .found
                 .and_then(|found| Some((found.leader_epoch?, Offset(found.offset)))),
             slice: Slice {
                 pieces: Vec::new(),
-                bytes: size(answer.bytes),
-                next: Offset(answer.offset),
+                bytes: size(response.bytes),
+                next: Offset(response.offset),
                 is_next_cold: false,
             },
         }
@@ -185,21 +185,21 @@ impl PartitionResult for Fetched {
 }
 
 impl PartitionResult for OffsetQueryResult {
-    fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
+    fn encode(&self) -> (&PartitionOffsets, PartitionResponse) {
         let found = self.found.map(|found| FoundOffset {
             offset: found.offset.0,
             timestamp: found.timestamp,
             leader_epoch: found.leader_epoch,
         });
-        let answer = PartitionAnswer {
+        let response = PartitionResponse {
             found,
-            ..PartitionAnswer::default()
+            ..PartitionResponse::default()
         };
-        (&self.offsets, answer)
+        (&self.offsets, response)
     }
 
-    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self {
-        let found = answer.found;
+    fn decode(offsets: PartitionOffsets, response: PartitionResponse) -> Self {
+        let found = response.found;
         Self {
             offsets,
             found: found.map(|found| OffsetMatch {
@@ -212,51 +212,51 @@ impl PartitionResult for OffsetQueryResult {
 }
 
 impl PartitionResult for BatchRun {
-    fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
-        let answer = PartitionAnswer {
+    fn encode(&self) -> (&PartitionOffsets, PartitionResponse) {
+        let response = PartitionResponse {
             offset: self.from.0,
             batches: self.batches.clone(),
-            ..PartitionAnswer::default()
+            ..PartitionResponse::default()
         };
-        (&self.offsets, answer)
+        (&self.offsets, response)
     }
 
-    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self {
+    fn decode(offsets: PartitionOffsets, response: PartitionResponse) -> Self {
         Self {
             offsets,
-            from: Offset(answer.offset),
-            batches: answer.batches,
+            from: Offset(response.offset),
+            batches: response.batches,
         }
     }
 }
 
-pub(super) fn encode<T: PartitionResult>(result: &Result<T, AccessError>) -> PartitionAnswer {
+pub(super) fn encode<T: PartitionResult>(result: &Result<T, AccessError>) -> PartitionResponse {
     match result.as_ref().map(T::encode) {
-        Ok((offsets, answer)) => PartitionAnswer {
+        Ok((offsets, response)) => PartitionResponse {
             log_start: offsets.log_start.0,
             high_watermark: offsets.high_watermark.0,
             log_end: offsets.log_end.0,
             leader_epoch: offsets.leader_epoch,
             size: offsets.size,
-            ..answer
+            ..response
         },
-        Err(error) => PartitionAnswer {
+        Err(error) => PartitionResponse {
             failure: Some(error.into()),
-            ..PartitionAnswer::default()
+            ..PartitionResponse::default()
         },
     }
 }
 
-pub(super) fn decode<T: PartitionResult>(answer: PartitionAnswer) -> Result<T, AccessError> {
-    if let Some(failure) = answer.failure {
+pub(super) fn decode<T: PartitionResult>(response: PartitionResponse) -> Result<T, AccessError> {
+    if let Some(failure) = response.failure {
         return Err(failure.into());
     }
     let offsets = PartitionOffsets {
-        log_start: Offset(answer.log_start),
-        high_watermark: Offset(answer.high_watermark),
-        log_end: Offset(answer.log_end),
-        leader_epoch: answer.leader_epoch,
-        size: answer.size,
+        log_start: Offset(response.log_start),
+        high_watermark: Offset(response.high_watermark),
+        log_end: Offset(response.log_end),
+        leader_epoch: response.leader_epoch,
+        size: response.size,
     };
-    Ok(T::decode(offsets, answer))
+    Ok(T::decode(offsets, response))
 }

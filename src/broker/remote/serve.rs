@@ -12,11 +12,12 @@ use crate::upkeep::compaction::expired_end;
 use crate::{AccessError, Copies, Declarations, LocalReader, PositionStore, ReadPass, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
-use cluster::forward::{AnswerSender, Forward, ForwardEndpoint, HandlerError};
-use cluster::peer::proto::peer_answer::Part;
+use cluster::forward::{Forward, ForwardEndpoint, HandlerError, ResponseSender};
 use cluster::peer::proto::peer_request::Request;
+use cluster::peer::proto::peer_response::Part;
 use cluster::peer::proto::{
-    BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList, RecordFetch, WokenPartitions,
+    BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionResponses, PositionList, RecordFetch,
+    WokenPartitions,
 };
 use futures::future::OptionFuture;
 use partition_log::Offset;
@@ -29,7 +30,7 @@ use storage::machine::LogIndex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// Maximal bytes of records in one part of an answer.
+/// Maximal bytes of records in one part of a response.
 const MAX_PART_BYTES: usize = 256 << 10;
 /// Records of at least this size are sent as they are; smaller ones are combined.
 const MIN_UNCOMBINED_BYTES: usize = 64 << 10;
@@ -50,22 +51,22 @@ impl MemberServer {
     pub fn open(self, forward: &Forward) -> Arc<Self> {
         let server = Arc::new(self);
         let weak = Arc::downgrade(&server);
-        forward.open(ForwardEndpoint::Broker, move |request, answer| {
+        forward.open(ForwardEndpoint::Broker, move |request, response| {
             let server = weak.upgrade();
             async move {
                 let server = server.ok_or_else(|| HandlerError("this node is stopping".into()))?;
-                server.answer(request, &answer).await
+                server.respond(request, &response).await
             }
         });
         server
     }
 
-    async fn answer(self: &Arc<Self>, request: Request, answer: &AnswerSender) -> Result<(), HandlerError> {
+    async fn respond(self: &Arc<Self>, request: Request, response: &ResponseSender) -> Result<(), HandlerError> {
         let unknown = || HandlerError("the request was sent by a newer version".into());
         let part = match request {
-            Request::Fetch(fetch) => return self.answer_fetch(fetch, answer).await,
+            Request::Fetch(fetch) => return self.serve_fetch(fetch, response).await,
             Request::Commits(query) => {
-                self.copies.answer(&query, answer).await;
+                self.copies.respond(&query, response).await;
                 return Ok(());
             }
             Request::Deletion(notice) => {
@@ -146,7 +147,7 @@ impl MemberServer {
             | Request::QueueQuery(_)
             | Request::QueueChange(_) => return Err(unknown()),
         };
-        answer.send(part).await;
+        response.send(part).await;
         Ok(())
     }
 
@@ -158,7 +159,7 @@ impl MemberServer {
         let server = self.clone();
         let read = move || read(&server).iter().map(encode).collect();
         let partitions = storage::threads::blocking(read).await.map_err(failed)?;
-        Ok(Part::Partitions(PartitionAnswers { partitions }))
+        Ok(Part::Partitions(PartitionResponses { partitions }))
     }
 
     /// The topic in this node's catalog. An unknown topic (not yet declared here, or dropped) is answered as "not
@@ -177,7 +178,7 @@ impl MemberServer {
     ///            ^                |no                                      changed since the first one.
     ///            +----- more -----+          deadline --> pass if anything changed, end
     /// ```
-    async fn answer_fetch(&self, mut fetch: RecordFetch, answer: &AnswerSender) -> Result<(), HandlerError> {
+    async fn serve_fetch(&self, mut fetch: RecordFetch, response: &ResponseSender) -> Result<(), HandlerError> {
         let update = fetch.session.take();
         let session = update
             .map(|update| self.sessions.update(&self.local, update))
@@ -190,7 +191,7 @@ impl MemberServer {
         }
         if requested.wait.is_zero() {
             return self
-                .send(self.read_pass(&requested).await, &requested, named, answer)
+                .send(self.read_pass(&requested).await, &requested, named, response)
                 .await;
         }
         let until = Instant::now() + requested.wait;
@@ -200,11 +201,11 @@ impl MemberServer {
         };
         // Subscribe before the first read, so that no append between them is missed.
         let mut subscription = subscribe(&requested);
-        let is_enough = |pass: &PassAnswers| pass.failed || pass.seen.available >= requested.min_bytes;
+        let is_enough = |pass: &PassResults| pass.failed || pass.seen.available >= requested.min_bytes;
         let first = self.read_pass(&requested).await;
         let mut over = is_enough(&first);
         let mut reported = first.seen;
-        self.send(first, &requested, named, answer).await?;
+        self.send(first, &requested, named, response).await?;
         while !over {
             tokio::select! {
                 () = subscription.changed() => {}
@@ -220,11 +221,11 @@ impl MemberServer {
             let pass = self.read_pass(&requested).await;
             over |= is_enough(&pass);
             if over && (pass.failed || pass.seen != reported) {
-                self.send(pass, &requested, named, answer).await?;
+                self.send(pass, &requested, named, response).await?;
             } else if !over && pass.seen.available > reported.available {
                 // Keep the old marks: if they changed, the last pass must report them.
                 reported.available = pass.seen.available;
-                answer.send(Part::Available(reported.available as u64)).await;
+                response.send(Part::Available(reported.available as u64)).await;
             }
         }
         Ok(())
@@ -233,10 +234,10 @@ impl MemberServer {
     /// Sends a pass. The first `named` partitions are those of the request, and the others those of its session.
     async fn send(
         &self,
-        pass: PassAnswers,
+        pass: PassResults,
         requested: &RemoteFetchRequest,
         named: usize,
-        answer: &AnswerSender,
+        response: &ResponseSender,
     ) -> Result<(), HandlerError> {
         if requested.parts.len() > named {
             let partitions = requested.parts[named..]
@@ -244,20 +245,20 @@ impl MemberServer {
                 .copied()
                 .map(messages::encode_part)
                 .collect();
-            answer.send(Part::Woken(WokenPartitions { partitions })).await;
+            response.send(Part::Woken(WokenPartitions { partitions })).await;
         }
-        let partitions = pass.answers.iter().map(encode).collect();
-        answer.send(Part::Partitions(PartitionAnswers { partitions })).await;
-        for ((place, fetched), (id, _)) in (0..).zip(pass.answers).zip(&requested.parts) {
+        let partitions = pass.responses.iter().map(encode).collect();
+        response.send(Part::Partitions(PartitionResponses { partitions })).await;
+        for ((place, fetched), (id, _)) in (0..).zip(pass.responses).zip(&requested.parts) {
             let Ok(Fetched { slice, .. }) = fetched else { continue };
             self.local.count_sent(*id, slice.bytes);
-            send_records(place, slice.pieces, answer).await?;
+            send_records(place, slice.pieces, response).await?;
         }
         Ok(())
     }
 
     /// Reads all parts; cold data is first loaded on a blocking thread.
-    async fn read_pass(&self, requested: &RemoteFetchRequest) -> PassAnswers {
+    async fn read_pass(&self, requested: &RemoteFetchRequest) -> PassResults {
         let limit = ReadLimit {
             max_bytes: requested.max_bytes,
             first_whole: requested.first_whole,
@@ -265,8 +266,8 @@ impl MemberServer {
         self.local.read_pass(limit, |reads| self.pass(requested, reads)).await
     }
 
-    fn pass(&self, requested: &RemoteFetchRequest, reads: &mut ReadPass) -> PassAnswers {
-        let mut pass = PassAnswers::default();
+    fn pass(&self, requested: &RemoteFetchRequest, reads: &mut ReadPass) -> PassResults {
+        let mut pass = PassResults::default();
         for (partition, from) in &requested.parts {
             let read = reads.read(*partition, from, |limit, disk| {
                 let topic = self.topic(*partition)?;
@@ -286,7 +287,7 @@ impl MemberServer {
                     Err(error)
                 }
             };
-            pass.answers.push(reported);
+            pass.responses.push(reported);
         }
         pass
     }
@@ -302,16 +303,18 @@ struct FetchProgress {
 }
 
 #[derive(Default)]
-struct PassAnswers {
-    answers: Vec<Result<Fetched, AccessError>>,
+struct PassResults {
+    responses: Vec<Result<Fetched, AccessError>>,
     failed: bool,
     seen: FetchProgress,
 }
 
-async fn send_records(partition: u32, pieces: Vec<Piece>, answer: &AnswerSender) -> Result<(), HandlerError> {
+async fn send_records(partition: u32, pieces: Vec<Piece>, response: &ResponseSender) -> Result<(), HandlerError> {
     let send = async |records: Bytes| {
         if !records.is_empty() {
-            answer.send(Part::Records(FetchedRecords { partition, records })).await;
+            response
+                .send(Part::Records(FetchedRecords { partition, records }))
+                .await;
         }
     };
     let mut small = BytesMut::new();

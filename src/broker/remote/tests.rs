@@ -276,7 +276,7 @@ async fn a_remote_fetch_ends_when_the_leader_dies() {
     assert!(pass(&mut fetch).await.unwrap().is_ok());
     trio.kill(2).await;
     let ended = tokio::time::timeout(Duration::from_secs(60), async {
-        // A leader that stops may send its last answer first.
+        // A leader that stops may send its last response first.
         while let Ok(Some(_)) = fetch.next().await {}
     });
     ended.await.expect("an end");
@@ -370,7 +370,7 @@ fn offsets() -> impl Strategy<Value = PartitionOffsets> {
     })
 }
 
-fn answered<T: Clone + std::fmt::Debug + 'static>(
+fn responded<T: Clone + std::fmt::Debug + 'static>(
     good: impl Strategy<Value = T> + 'static,
 ) -> impl Strategy<Value = Result<T, u8>> {
     prop_oneof![good.prop_map(Ok), (1..6u8).prop_map(Err)]
@@ -453,8 +453,8 @@ proptest! {
     }
 
     #[test]
-    fn fetched_partitions_round_trip(answered in answered((offsets(), any::<Option<(i32, i64)>>(), any::<u16>()))) {
-        let fetched = answered.map(|(offsets, diverging, bytes)| Fetched {
+    fn fetched_partitions_round_trip(responded in responded((offsets(), any::<Option<(i32, i64)>>(), any::<u16>()))) {
+        let fetched = responded.map(|(offsets, diverging, bytes)| Fetched {
             offsets,
             diverging: diverging.map(|(epoch, end)| (epoch, Offset(end))),
             slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: offsets.log_end, is_next_cold: false },
@@ -465,14 +465,14 @@ proptest! {
     }
 
     #[test]
-    fn offset_query_results_round_trip(answered in answered((offsets(), any::<Option<(i64, Option<i64>, Option<i32>)>>()))) {
+    fn offset_query_results_round_trip(responded in responded((offsets(), any::<Option<(i64, Option<i64>, Option<i32>)>>()))) {
         let to_match = |(at, timestamp, leader_epoch)| crate::OffsetMatch { offset: Offset(at), timestamp, leader_epoch };
-        round_trip(answered.map(|(offsets, found)| OffsetQueryResult { offsets, found: found.map(to_match) }), PartialEq::eq)?;
+        round_trip(responded.map(|(offsets, found)| OffsetQueryResult { offsets, found: found.map(to_match) }), PartialEq::eq)?;
     }
 
     #[test]
-    fn batch_runs_round_trip(answered in answered((offsets(), any::<i64>(), any::<Vec<(i64, Vec<u8>)>>()))) {
-        let run = answered.map(|(offsets, from, batches)| BatchRun {
+    fn batch_runs_round_trip(responded in responded((offsets(), any::<i64>(), any::<Vec<(i64, Vec<u8>)>>()))) {
+        let run = responded.map(|(offsets, from, batches)| BatchRun {
             offsets,
             from: Offset(from),
             batches: batches.into_iter().map(|(append_ms, batch)| crate::StoredBatch { append_ms, id_ms: None, bytes: Bytes::from(batch) }).collect(),

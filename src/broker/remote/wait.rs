@@ -49,14 +49,14 @@ impl RemoteReader {
             wait,
             min_bytes: 1,
             max_bytes: 1,
-            // The answer ends once there is a batch, without it: the caller reads it anyway.
+            // The response ends once there is a batch, without it: the caller reads it anyway.
             first_whole: false,
             parts,
         };
         match self.fetch(node, requested).await {
             Ok(mut fetch) => loop {
                 match fetch.next().await {
-                    Ok(Some(RemoteFetchPart::Pass(answers))) if answers.iter().any(Result::is_err) => break,
+                    Ok(Some(RemoteFetchPart::Pass(responses))) if responses.iter().any(Result::is_err) => break,
                     Ok(Some(RemoteFetchPart::Begins(_) | RemoteFetchPart::Pass(_))) => {}
                     Ok(Some(RemoteFetchPart::More(_)) | None) => return,
                     Err(lost) => {

@@ -94,14 +94,14 @@ impl SpreadCluster {
     /// Appends a batch with these timestamps on the partition's leader.
     pub async fn append(&self, topic: &Topic, index: u32, timestamps: &[i64]) {
         let batch = to(topic, index, batch_at(timestamps));
-        let answers = self
+        let responses = self
             .leader(topic, index)
             .broker
             .appender
             .append(vec![batch])
             .await
             .await;
-        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        assert!(responses.iter().all(Result::is_ok), "{responses:?}");
     }
 
     /// Stops a member at once.

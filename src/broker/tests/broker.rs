@@ -36,14 +36,14 @@ fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
+async fn a_call_over_many_partitions_gets_a_result_for_each_batch() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(4)).await;
     assert_ne!(topic.partitions[0], topic.partitions[1], "over two ranges");
     let order = [3, 0, 1, 0, 2, 3, 3];
     let batches = order.map(|index| to(&topic, index, batch_at(&[5; 2]))).to_vec();
-    let answers = store.broker.appender.append(batches).await.await;
-    let offsets: Vec<_> = answers.into_iter().map(|a| a.unwrap().base_offset).collect();
+    let responses = store.broker.appender.append(batches).await.await;
+    let offsets: Vec<_> = responses.into_iter().map(|a| a.unwrap().base_offset).collect();
     assert_eq!(offsets, [0, 0, 0, 2, 0, 2, 4].map(Offset));
     let (offsets, slice) = store.broker.local.read_for_test(&topic, 3, Offset(0), 1 << 20).unwrap();
     assert_eq!(
@@ -92,12 +92,12 @@ async fn an_untouched_partition_reads_as_empty() {
 async fn pipelined_appends_keep_their_order() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..200 {
-        answers.push(store.broker.appender.append(vec![to(&topic, 0, batch_at(&[5]))]).await);
+        responses.push(store.broker.appender.append(vec![to(&topic, 0, batch_at(&[5]))]).await);
     }
-    for (n, answer) in answers.into_iter().enumerate() {
-        assert_eq!(answer.await[0].as_ref().unwrap().base_offset, Offset(n as i64));
+    for (n, response) in responses.into_iter().enumerate() {
+        assert_eq!(response.await[0].as_ref().unwrap().base_offset, Offset(n as i64));
     }
     assert_eq!(store.broker.metrics().appended_records.get(), 200);
     assert_eq!(store.broker.metrics().append_in_flight_bytes.get(), 0);
@@ -148,13 +148,13 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
     let topic = store.topic("t", spec).await;
     let before = own_ms();
     let sent = batch_of(BatchBuilder::new().producer(9, 0, 0), &[5, 7]);
-    let answer = store
+    let response = store
         .broker
         .appender
         .append(vec![to(&topic, 0, sent.clone())])
         .await
         .await;
-    let appended = answer[0].clone().unwrap();
+    let appended = response[0].clone().unwrap();
     assert!((before..=own_ms()).contains(&appended.log_append_time));
     let (_, slice) = store.broker.local.read_for_test(&topic, 0, Offset(0), 1).unwrap();
     let stored = content(&slice);
@@ -176,14 +176,14 @@ async fn acknowledged_batches_and_producers_survive_a_crash() {
     let sent = |sequence| batch_of(BatchBuilder::new().producer(9, 0, sequence), &[5]);
     for sequence in 0..4 {
         let batches = (0..3).map(|index| to(&topic, index, sent(sequence))).collect();
-        for answer in store.broker.appender.append(batches).await.await {
-            assert_eq!(answer.unwrap().base_offset, Offset(i64::from(sequence)));
+        for response in store.broker.appender.append(batches).await.await {
+            assert_eq!(response.unwrap().base_offset, Offset(i64::from(sequence)));
         }
     }
     let store = store.crash().await;
     for index in 0..3 {
         assert_eq!(store.broker.local.offsets(&topic, index).unwrap().log_end, Offset(4));
-        let answers = store
+        let responses = store
             .broker
             .appender
             .append(vec![
@@ -193,9 +193,12 @@ async fn acknowledged_batches_and_producers_survive_a_crash() {
             ])
             .await
             .await;
-        assert_eq!(answers[0].as_ref().unwrap().base_offset, Offset(3));
-        assert_eq!(answers[1], Err(AppendError::OutOfOrderSequence { expected: 4, got: 5 }));
-        assert_eq!(answers[2].as_ref().unwrap().base_offset, Offset(4));
+        assert_eq!(responses[0].as_ref().unwrap().base_offset, Offset(3));
+        assert_eq!(
+            responses[1],
+            Err(AppendError::OutOfOrderSequence { expected: 4, got: 5 })
+        );
+        assert_eq!(responses[2].as_ref().unwrap().base_offset, Offset(4));
     }
 }
 
@@ -229,7 +232,7 @@ async fn a_range_that_does_not_start_is_reported_as_not_leader() {
     let topic = store.topic("t", partitions(1)).await;
     let files = MemoryFs::new(2);
     let empty = Store::open_without_ranges(files, impatient).await;
-    let answers = empty
+    let responses = empty
         .broker
         .appender
         .append(vec![to(&topic, 0, batch_at(&[5]))])
@@ -239,7 +242,7 @@ async fn a_range_that_does_not_start_is_reported_as_not_leader() {
         range: topic.partitions[0],
         leader: None,
     };
-    assert_eq!(answers, [Err(AppendError::Propose(not_leader))]);
+    assert_eq!(responses, [Err(AppendError::Propose(not_leader))]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -494,8 +497,8 @@ async fn a_dropped_topic_is_gone_with_data_and_positions() {
     assert_eq!(refused, Err(CatalogFailure::Refused(CatalogError::RequesterChanged)));
     broker.deleter.drop_topic(topic.clone(), None).await.unwrap();
     let late = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
-    for answer in broker.appender.append(late).await.await {
-        assert_eq!(answer, Err(AppendError::Gone));
+    for response in broker.appender.append(late).await.await {
+        assert_eq!(response, Err(AppendError::Gone));
     }
     let left = broker.positions.of_reader(topic.database, "r").await.unwrap();
     assert_eq!(left.iter().map(|(id, _)| id.topic).collect::<Vec<_>>(), [kept.id]);
@@ -522,8 +525,8 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
     let store = store.crash().await;
     store.broker.retention().apply(own_ms()).await;
     let late = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
-    for answer in store.broker.appender.append(late).await.await {
-        assert_eq!(answer, Err(AppendError::Gone));
+    for response in store.broker.appender.append(late).await.await {
+        assert_eq!(response, Err(AppendError::Gone));
     }
     assert_eq!(store.broker.positions.of_reader(topic.database, "r").await.unwrap(), []);
 }

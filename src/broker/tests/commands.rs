@@ -1,7 +1,7 @@
 //! Round trips of commands and answers; no input can harm the decoder.
 
 use crate::command::PositionVerdict::{Changed, Moved, NoRoom};
-use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
+use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use crate::{GroupMetadata, Position, ReaderChange};
 use partition_log::Offset;
 use proptest::collection::vec;
@@ -108,10 +108,10 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
     ]
 }
 
-fn answer() -> impl Strategy<Value = RangeAnswer> {
+fn response() -> impl Strategy<Value = RangeResponse> {
     let log_starts = vec(proptest::option::of((0..=i64::MAX).prop_map(Offset)), 0..30);
     let positions = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoRoom][..]));
-    (vec(verdict(), 0..30), log_starts, positions).prop_map(|(verdicts, log_starts, positions)| RangeAnswer {
+    (vec(verdict(), 0..30), log_starts, positions).prop_map(|(verdicts, log_starts, positions)| RangeResponse {
         restored_end: None,
         verdicts,
         log_starts,
@@ -141,12 +141,12 @@ proptest! {
         let _ = RangeCommand::decode(&bytes);
         // Version 1, and the bytes as the content of a kind.
         let _ = RangeCommand::decode(&[&[8, 1, kind << 3 | 2, bytes.len() as u8][..], &bytes].concat());
-        let _ = RangeAnswer::decode(&bytes);
+        let _ = RangeResponse::decode(&bytes);
     }
 
     #[test]
-    fn answers_round_trip(answer in answer()) {
-        prop_assert_eq!(RangeAnswer::decode(&answer.clone().encode()), answer);
+    fn responses_round_trip(response in response()) {
+        prop_assert_eq!(RangeResponse::decode(&response.clone().encode()), response);
     }
 }
 

@@ -27,8 +27,8 @@ async fn cluster() -> (ReplicatedCluster, Arc<Topic>) {
 /// Returns the base offset.
 async fn append(many: &ReplicatedCluster, topic: &Topic, records: usize) -> Offset {
     let batch = to(topic, 0, batch_at(&vec![1; records]));
-    let mut answers = many.member(1).broker.appender.append(vec![batch]).await.await;
-    answers.remove(0).unwrap().base_offset
+    let mut responses = many.member(1).broker.appender.append(vec![batch]).await.await;
+    responses.remove(0).unwrap().base_offset
 }
 
 /// Whether a follower serves the batch at `offset` without asking the leader.

@@ -8,7 +8,7 @@ mod replay;
 mod splits;
 mod versions;
 
-use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
+use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use crate::machine::{MachineParts, PartitionMachine};
 use crate::reads::wakeups::Wakeups;
 use crate::snapshot::BatchSource;
@@ -88,8 +88,8 @@ pub(super) fn append_bounded(append_ms: i64, max_producers: u32, batches: Vec<(P
     )
 }
 
-pub(super) fn verdicts(answer: &[u8]) -> Vec<BatchVerdict> {
-    RangeAnswer::decode(answer).verdicts
+pub(super) fn verdicts(response: &[u8]) -> Vec<BatchVerdict> {
+    RangeResponse::decode(response).verdicts
 }
 
 pub(super) fn content(logs: &Logs, id: PartitionId) -> Vec<u8> {
@@ -174,7 +174,7 @@ impl Node {
             term,
             serves_here: true,
         });
-        let answer = self
+        let response = self
             .machine
             .apply(
                 EntryPosition {
@@ -187,7 +187,7 @@ impl Node {
             .unwrap();
         self.machine.applied();
         self.applied = index;
-        answer
+        response
     }
 
     fn append(&mut self, term: u64, batches: Vec<(PartitionId, Bytes)>) -> Vec<BatchVerdict> {

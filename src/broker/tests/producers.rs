@@ -69,7 +69,7 @@ fn out_of_order(expected: i32) -> SequenceVerdict {
 }
 
 #[test]
-fn each_of_the_last_five_batches_is_answered_again_with_its_offset() {
+fn a_retry_of_one_of_the_last_five_batches_gets_its_offset() {
     let mut partition = Partition::default();
     for sequence in 0..7 {
         assert_eq!(partition.append(claim(0, sequence * 10, 10)), SequenceVerdict::Accept);
@@ -350,7 +350,7 @@ proptest! {
                 }
                 let judgement = partition.append(batches[at]);
                 if fault == 2 {
-                    continue; // the answer is lost
+                    continue; // the response is lost
                 }
                 match judgement {
                     SequenceVerdict::Accept => acknowledged[at] = Some(partition.stored.last().unwrap().1),

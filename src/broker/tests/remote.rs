@@ -29,10 +29,10 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
             on_their_way.push_back((next, broker.appender.append(batch(next)).await));
             next += 1;
         }
-        let Some((sequence, answer)) = on_their_way.pop_front() else {
+        let Some((sequence, response)) = on_their_way.pop_front() else {
             return stored;
         };
-        match answer.await.remove(0) {
+        match response.await.remove(0) {
             Ok(appended) => {
                 stored.insert(sequence, appended.base_offset.0);
             }
@@ -45,7 +45,7 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
                 let again: Vec<i32> = std::iter::once(sequence)
                     .chain(behind.iter().map(|(s, _)| *s))
                     .collect();
-                join_all(behind.into_iter().map(|(_, answer)| answer)).await;
+                join_all(behind.into_iter().map(|(_, response)| response)).await;
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 for sequence in again {
                     on_their_way.push_back((sequence, broker.appender.append(batch(sequence)).await));
@@ -134,7 +134,7 @@ async fn producers_on_any_member_lose_and_duplicate_nothing_during_leader_change
 
 /// Regression: other members learned of a topic only later, and refused requests for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_declaration_is_answered_once_every_member_knows_it() {
+async fn a_declaration_returns_once_every_member_knows_it() {
     let mut many = ReplicatedCluster::new().await;
     // Create the ranges first.
     let first = many.topic(1, "first", partitions(2)).await;

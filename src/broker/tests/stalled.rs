@@ -40,11 +40,11 @@ async fn a_stalled_range_does_not_block_other_ranges() {
     // Write until the followers' files and the range's in-flight budget are full, and the range counts as stalled.
     let refused = async {
         loop {
-            let mut answer = Box::pin(write(0).await);
-            match futures::poll!(&mut answer) {
-                Poll::Ready(answers) if answers[0].is_ok() => {}
-                Poll::Ready(answers) => break answers,
-                Poll::Pending => submitted.push(answer),
+            let mut response = Box::pin(write(0).await);
+            match futures::poll!(&mut response) {
+                Poll::Ready(responses) if responses[0].is_ok() => {}
+                Poll::Ready(responses) => break responses,
+                Poll::Pending => submitted.push(response),
             }
         }
     };
@@ -62,19 +62,19 @@ async fn a_stalled_range_does_not_block_other_ranges() {
     // Further writes are refused at once, so that they hold no memory that other ranges need.
     for _ in 0..100 {
         assert_eq!(write(0).await.await, [Err(error.clone())]);
-        let answers = write(1).await.await;
-        assert!(answers[0].is_ok(), "{answers:?}");
+        let responses = write(1).await.await;
+        assert!(responses[0].is_ok(), "{responses:?}");
     }
 
     // Once the followers can write again, all submitted batches are stored, and new ones are accepted.
     for id in [2, 3] {
         many.member(id).files.set_capacity(u64::MAX);
     }
-    for answer in submitted {
-        assert!(answer.await[0].is_ok());
+    for response in submitted {
+        assert!(response.await[0].is_ok());
     }
-    let answers = write(0).await.await;
-    assert!(answers[0].is_ok(), "{answers:?}");
+    let responses = write(0).await.await;
+    assert!(responses[0].is_ok(), "{responses:?}");
 }
 
 /// Retention goes through the ranges one after the other.

@@ -1,8 +1,8 @@
 //! Schedules the compaction of this node's partitions, one at a time.
 //!
 //! Every member compacts its own copy, so copies may have different gaps. Only tombstones need coordination. A member
-//! that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the deleted
-//! key for ever. So a tombstone stays until every copy is compacted past it. That includes the copy of a member
+//! that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the
+//! deleted key for ever. So a tombstone stays until every copy is compacted past it. That includes the copy of a member
 //! that has left the range and not yet deleted it, because that member may return. Consumers change between copies, so
 //! the tombstone must also have expired in each of them.
 //!
@@ -40,7 +40,7 @@ const BACKOFF: Duration = Duration::from_secs(30);
 /// Keys in one pass. Their table takes 25 MiB, and 38 MiB while it grows.
 const MAX_KEYS: usize = 900_000;
 
-/// The answer for [`PartitionLog::compacted_end`] of a member without a copy.
+/// The response for [`PartitionLog::compacted_end`] of a member without a copy.
 const NO_COPY: Offset = Offset(-1);
 
 /// Compacts the copies on this member.

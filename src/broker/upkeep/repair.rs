@@ -12,7 +12,7 @@ use crate::upkeep::pace::Pace;
 use bytes::Bytes;
 use cluster::catalog::Catalog;
 use cluster::forward::Forward;
-use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
+use cluster::peer::proto::{ChunkQuery, peer_request::Request, peer_response::Part};
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult, has_lost_times};
 use std::collections::HashMap;
@@ -154,8 +154,8 @@ impl Repairer {
         replicas.into_iter().chain(others).collect()
     }
 
-    /// The answer of the first member that has the batches, if possible with their append times. Members that can't open
-    /// their folders are asked last.
+    /// The response of the first member that has the batches, if possible with their append times. Members that can't
+    /// open their folders are asked last.
     async fn fetch(&self, held: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let (mut refusals, mut absent) = (Vec::new(), Vec::new());
         let mut without_times = None;

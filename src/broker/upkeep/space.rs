@@ -89,14 +89,14 @@ impl SpaceWatch {
             }
         }
         for partitions in followed.chunks(MAX_QUERIES) {
-            let answers = self
+            let responses = self
                 .queries
                 .query_offsets(partitions.iter().map(|(_, query)| query.clone()).collect())
                 .await;
-            for ((log, _), answer) in partitions.iter().zip(answers) {
+            for ((log, _), response) in partitions.iter().zip(responses) {
                 // A partition without a leader waits for the next look.
-                if let Ok(answer) = answer {
-                    log.trim(answer.offsets.log_start);
+                if let Ok(response) = response {
+                    log.trim(response.offsets.log_start);
                 }
             }
         }

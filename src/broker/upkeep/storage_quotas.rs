@@ -107,10 +107,10 @@ impl StorageMeter {
         let all = size_queries(catalog, quotas);
         self.roll_segments(&all, quotas);
         for queries in all.chunks(MAX_QUERIES) {
-            let answers = self.queries.query_offsets(queries.to_vec()).await;
-            for (query, answer) in queries.iter().zip(answers) {
-                let size = match answer {
-                    Ok(answer) => answer.offsets.size,
+            let responses = self.queries.query_offsets(queries.to_vec()).await;
+            for (query, response) in queries.iter().zip(responses) {
+                let size = match response {
+                    Ok(response) => response.offsets.size,
                     Err(_) => known.get(&query.id()).copied().unwrap_or(0),
                 };
                 self.sizes.insert(query.id(), size);

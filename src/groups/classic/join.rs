@@ -1,9 +1,9 @@
 //! JoinGroup: new members, known ones, and restarted static members.
 
 use super::{ClassicGroup, ClassicMember};
-use crate::answer::{GroupEffect, GroupError, GroupState, JoinAnswer};
 use crate::consumer_protocol;
 use crate::member::{AssignmentProtocol, JoinRequest, MEMBER_BYTES, Millis, Ticket, member_bytes};
+use crate::results::{GroupEffect, GroupError, GroupState, JoinResult};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -119,20 +119,20 @@ impl ClassicGroup {
     fn rejoin(&mut self, join: JoinRequest, ticket: Ticket, now: Millis) {
         let id = join.member_id;
         let unchanged = self.members.get(&id).is_some_and(|m| m.protocols == join.protocols);
-        let answer_at_once = match self.state {
+        let respond_at_once = match self.state {
             // The response to its first JoinGroup may have been lost.
             GroupState::CompletingRebalance => unchanged,
             // The leader rejoins to trigger a new assignment.
             GroupState::Stable => unchanged && !self.is_leader(&id),
             _ => false,
         };
-        if answer_at_once {
+        if respond_at_once {
             self.renew(&id, now);
-            let answer = self.joined(&id);
-            return self.effects.push(GroupEffect::Joined(ticket, answer));
+            let response = self.joined(&id);
+            return self.effects.push(GroupEffect::Joined(ticket, response));
         }
-        let earlier = JoinAnswer::refused(GroupError::RebalanceInProgress, id.clone());
-        self.answer_join(&id, earlier);
+        let earlier = JoinResult::refused(GroupError::RebalanceInProgress, id.clone());
+        self.respond_to_join(&id, earlier);
         let Some(mut member) = self.take(&id) else {
             return self.refuse_join(ticket, GroupError::UnknownMember, id);
         };
@@ -149,8 +149,8 @@ impl ClassicGroup {
         let id = join.fresh_id.clone();
         let old_leader = self.leader.clone().unwrap_or_default();
         let was_leader = self.is_leader(old_id);
-        let fenced = JoinAnswer::refused(GroupError::FencedInstance, old_id.clone());
-        self.answer_join(old_id, fenced);
+        let fenced = JoinResult::refused(GroupError::FencedInstance, old_id.clone());
+        self.respond_to_join(old_id, fenced);
         if let Some(sync) = self.members.get_mut(old_id).and_then(|m| m.syncing.take()) {
             self.refuse_sync(sync, GroupError::FencedInstance);
         }
@@ -175,14 +175,14 @@ impl ClassicGroup {
         }
         // Otherwise the next coordinator would fence the new member id (KAFKA-10284).
         self.is_unsaved = true;
-        let mut answer = self.joined(&id);
-        answer.skip_assignment = was_leader && can_skip_assignment;
+        let mut response = self.joined(&id);
+        response.skip_assignment = was_leader && can_skip_assignment;
         if !can_skip_assignment {
             // An older client can't skip the assignment. Name the old leader, so that it does not act as the leader.
-            answer.leader = old_leader;
-            answer.members.clear();
+            response.leader = old_leader;
+            response.members.clear();
         }
-        self.answer_join(&id, answer);
+        self.respond_to_join(&id, response);
     }
 }
 

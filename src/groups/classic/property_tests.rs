@@ -63,7 +63,7 @@ struct World {
     open: HashSet<Ticket>,
     leaders: HashMap<i32, Arc<str>>,
     /// The members that got a JoinGroup response for each generation.
-    answered: HashMap<i32, HashSet<Arc<str>>>,
+    responded: HashMap<i32, HashSet<Arc<str>>>,
     durable: HashSet<i32>,
     rebalance_timeout: u32,
     /// The owner of each partition by generation. Static members count by their instance id, because a restarted one
@@ -97,7 +97,7 @@ impl World {
             clients,
             open: HashSet::new(),
             leaders: HashMap::new(),
-            answered: HashMap::new(),
+            responded: HashMap::new(),
             durable: HashSet::new(),
             rebalance_timeout,
             owners: HashMap::new(),
@@ -241,45 +241,45 @@ impl World {
         }
         for effect in std::mem::take(&mut self.group.effects) {
             match effect {
-                GroupEffect::Joined(ticket, answer) => {
+                GroupEffect::Joined(ticket, response) => {
                     assert!(self.open.remove(&ticket), "{ticket:?} answered twice");
-                    self.joined(ticket, answer);
+                    self.joined(ticket, response);
                 }
-                GroupEffect::Synced(ticket, answer) => {
+                GroupEffect::Synced(ticket, response) => {
                     assert!(self.open.remove(&ticket), "{ticket:?} answered twice");
-                    self.synced(ticket, answer);
+                    self.synced(ticket, response);
                 }
             }
         }
     }
 
-    fn joined(&mut self, ticket: Ticket, answer: JoinAnswer) {
-        if answer.error.is_none() {
-            assert!(answer.generation >= self.newest, "a generation came back");
-            self.newest = answer.generation;
-            if answer.leader == answer.member_id && !answer.skip_assignment {
+    fn joined(&mut self, ticket: Ticket, response: JoinResult) {
+        if response.error.is_none() {
+            assert!(response.generation >= self.newest, "a generation came back");
+            self.newest = response.generation;
+            if response.leader == response.member_id && !response.skip_assignment {
                 let leader = self
                     .leaders
-                    .entry(answer.generation)
-                    .or_insert_with(|| answer.leader.clone());
-                assert_eq!(*leader, answer.leader, "two leaders in one generation");
-                assert!(answer.members.iter().any(|m| m.id == answer.leader));
+                    .entry(response.generation)
+                    .or_insert_with(|| response.leader.clone());
+                assert_eq!(*leader, response.leader, "two leaders in one generation");
+                assert!(response.members.iter().any(|m| m.id == response.leader));
             }
-            let answered = self.answered.entry(answer.generation).or_default();
-            answered.insert(answer.member_id.clone());
+            let responded = self.responded.entry(response.generation).or_default();
+            responded.insert(response.member_id.clone());
         }
         let waiting = self.clients.iter_mut().find(|c| c.phase == Phase::Joining(ticket));
         let Some(client) = waiting else { return };
-        match answer.error {
+        match response.error {
             None => {
-                client.id = answer.member_id.clone();
-                client.generation = answer.generation;
-                let leads = answer.leader == answer.member_id && !answer.skip_assignment;
-                client.leads = leads.then(|| answer.members.into_iter().map(|m| m.id).collect());
+                client.id = response.member_id.clone();
+                client.generation = response.generation;
+                let leads = response.leader == response.member_id && !response.skip_assignment;
+                client.leads = leads.then(|| response.members.into_iter().map(|m| m.id).collect());
                 client.phase = Phase::Joined;
             }
             Some(GroupError::MemberIdRequired) => {
-                client.id = answer.member_id;
+                client.id = response.member_id;
                 client.phase = Phase::Out;
             }
             Some(GroupError::UnknownMember) => {
@@ -290,10 +290,10 @@ impl World {
         }
     }
 
-    fn synced(&mut self, ticket: Ticket, answer: SyncAnswer) {
+    fn synced(&mut self, ticket: Ticket, response: SyncResult) {
         let waiting = self.clients.iter_mut().find(|c| c.phase == Phase::Syncing(ticket));
         let Some(client) = waiting else { return };
-        match answer.error {
+        match response.error {
             None => {
                 client.phase = Phase::Member;
                 assert!(
@@ -303,7 +303,7 @@ impl World {
                 assert_eq!(client.generation, self.group.generation);
                 let owner = client.instance.clone().unwrap_or_else(|| client.id.clone());
                 let owners = self.owners.entry(client.generation).or_default();
-                for partition in answer.assignment {
+                for partition in response.assignment {
                     let had = owners.insert(partition, owner.clone());
                     assert!(
                         had.is_none_or(|h| h == owner),
@@ -348,11 +348,11 @@ impl World {
             GroupState::Stable | GroupState::CompletingRebalance => {
                 assert!(!group.members.is_empty());
                 assert_eq!(group.join_deadline, NEVER);
-                let answered = &self.answered[&group.generation];
+                let responded = &self.responded[&group.generation];
                 let dynamic = group.members.values().filter(|m| m.instance.is_none());
                 for member in dynamic {
                     assert!(
-                        answered.contains(&member.id),
+                        responded.contains(&member.id),
                         "{} never joined this generation",
                         member.id
                     );

@@ -1,8 +1,8 @@
 //! Rebalances: when they begin, which members they wait for, and the generation that results.
 
 use super::{ClassicGroup, ClassicMember};
-use crate::answer::{GroupError, GroupState, JoinAnswer, JoinedMember};
 use crate::member::{Millis, NEVER};
+use crate::results::{GroupError, GroupState, JoinResult, JoinedMember};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ impl ClassicGroup {
     /// Starts a rebalance: all members must rejoin.
     pub(crate) fn prepare_rebalance(&mut self, now: Millis) {
         if self.state == GroupState::CompletingRebalance {
-            self.answer_syncs(Some(GroupError::RebalanceInProgress), now);
+            self.respond_to_syncs(Some(GroupError::RebalanceInProgress), now);
         }
         self.sync_deadline = NEVER;
         let initial = self.state == GroupState::Empty;
@@ -109,9 +109,9 @@ impl ClassicGroup {
         self.sync_deadline = now + self.rebalance_timeout();
         self.wake = self.wake.min(self.sync_deadline);
         for id in self.ids_of(|_| true) {
-            let answer = self.joined(&id);
+            let response = self.joined(&id);
             let has_joined = self.members[&id].joining.is_some();
-            self.answer_join(&id, answer);
+            self.respond_to_join(&id, response);
             if let Some(member) = self.members.get_mut(&id) {
                 member.new = false;
                 member.synced = false;
@@ -140,7 +140,7 @@ impl ClassicGroup {
     }
 
     /// The JoinGroup response for a member of the current generation. The leader gets all members.
-    pub(crate) fn joined(&self, member_id: &Arc<str>) -> JoinAnswer {
+    pub(crate) fn joined(&self, member_id: &Arc<str>) -> JoinResult {
         let protocol = self.protocol.as_deref().unwrap_or("");
         let member = |m: &ClassicMember| JoinedMember {
             id: m.id.clone(),
@@ -148,7 +148,7 @@ impl ClassicGroup {
             metadata: m.metadata(protocol),
         };
         let members = self.is_leader(member_id).then(|| self.members.values().map(member));
-        JoinAnswer {
+        JoinResult {
             error: None,
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),

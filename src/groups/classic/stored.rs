@@ -6,9 +6,9 @@
 //! no rebalance waits for it after a failover.
 
 use super::{ClassicGroup, ClassicMember};
-use crate::answer::GroupState;
 use crate::group::GroupLimits;
 use crate::member::Millis;
+use crate::results::GroupState;
 use crate::writer::GroupWrite;
 use broker::GroupMetadata;
 use cluster::peer::proto::MemberRow;
@@ -25,7 +25,7 @@ impl ClassicGroup {
         let protocol_type = Some(stored.protocol_type).filter(|name| !name.is_empty());
         let mut group = Self::new(limits, stored.generation, protocol_type.map(Arc::from));
         for (id, mut row) in members {
-            // The answer with the new generation may have been lost with the last coordinator.
+            // The response with the new generation may have been lost with the last coordinator.
             row.epoch = row
                 .epoch
                 .or_else(|| stored.is_rebalancing.then(|| stored.generation - 1));

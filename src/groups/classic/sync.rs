@@ -1,8 +1,8 @@
 //! SyncGroup: the leader sends the assignment, and each member gets its part.
 
 use super::ClassicGroup;
-use crate::answer::{GroupEffect, GroupError, GroupState, SyncAnswer};
 use crate::member::{Millis, NEVER, SyncRequest, Ticket};
+use crate::results::{GroupEffect, GroupError, GroupState, SyncResult};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ impl ClassicGroup {
         if self.state == GroupState::Stable {
             let assignment = member.assignment.clone();
             self.renew(id, now);
-            let answer = self.synced(assignment);
-            self.effects.push(GroupEffect::Synced(ticket, answer));
+            let response = self.synced(assignment);
+            self.effects.push(GroupEffect::Synced(ticket, response));
         } else {
             if let Some(earlier) = member.syncing.replace(ticket) {
                 self.refuse_sync(earlier, GroupError::RebalanceInProgress);
@@ -60,8 +60,8 @@ impl ClassicGroup {
         }
     }
 
-    fn synced(&self, assignment: Bytes) -> SyncAnswer {
-        SyncAnswer {
+    fn synced(&self, assignment: Bytes) -> SyncResult {
+        SyncResult {
             error: None,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
@@ -75,13 +75,13 @@ impl ClassicGroup {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
             self.bytes += member.assignment.len();
         }
-        self.answer_syncs(None, now);
+        self.respond_to_syncs(None, now);
         self.state = GroupState::Stable;
         self.is_unsaved = true;
     }
 
     /// Sends the waiting members their assignments, or refuses all and clears the assignments.
-    pub(crate) fn answer_syncs(&mut self, refusal: Option<GroupError>, now: Millis) {
+    pub(crate) fn respond_to_syncs(&mut self, refusal: Option<GroupError>, now: Millis) {
         let good = self.synced(Bytes::new());
         for member in self.members.values_mut() {
             if refusal.is_some() {
@@ -89,14 +89,14 @@ impl ClassicGroup {
                 member.assignment = Bytes::new();
             }
             let Some(ticket) = member.syncing.take() else { continue };
-            let answer = match refusal {
-                Some(refusal) => SyncAnswer::refused(refusal),
-                None => SyncAnswer {
+            let response = match refusal {
+                Some(refusal) => SyncResult::refused(refusal),
+                None => SyncResult {
                     assignment: member.assignment.clone(),
                     ..good.clone()
                 },
             };
-            self.effects.push(GroupEffect::Synced(ticket, answer));
+            self.effects.push(GroupEffect::Synced(ticket, response));
             // The session was suspended while the member waited.
             member.deadline = now + Millis::from(member.session_timeout);
             self.wake = self.wake.min(member.deadline);

@@ -30,8 +30,8 @@ struct Rig {
     group: ClassicGroup,
     now: Millis,
     tickets: u64,
-    joins: HashMap<Ticket, JoinAnswer>,
-    syncs: HashMap<Ticket, SyncAnswer>,
+    joins: HashMap<Ticket, JoinResult>,
+    syncs: HashMap<Ticket, SyncResult>,
     /// The group as last stored.
     stored: GroupWrite,
 }
@@ -121,11 +121,11 @@ impl Rig {
         self.group.heartbeat(&claim(id, None, self.group.generation), self.now)
     }
 
-    fn joined(&self, t: Ticket) -> &JoinAnswer {
+    fn joined(&self, t: Ticket) -> &JoinResult {
         self.joins.get(&t).expect("the join should be answered")
     }
 
-    fn synced(&self, t: Ticket) -> &SyncAnswer {
+    fn synced(&self, t: Ticket) -> &SyncResult {
         self.syncs.get(&t).expect("the sync should be answered")
     }
 
@@ -194,15 +194,15 @@ fn protocol(name: &str, topics: &[&str]) -> AssignmentProtocol {
 }
 
 #[test]
-fn first_member_leads_and_is_answered_at_once_without_a_delay() {
+fn first_member_leads_and_gets_a_response_at_once_without_a_delay() {
     let mut rig = Rig::new(limits());
     let a = rig.join(fresh("a"));
-    let answer = rig.joined(a).clone();
-    assert_eq!((answer.error, answer.generation), (None, 1));
-    assert_eq!((&*answer.leader, &*answer.member_id), ("a", "a"));
-    assert_eq!(answer.members.len(), 1);
-    assert_eq!(answer.protocol.as_deref(), Some("range"));
-    assert_eq!(answer.protocol_type.as_deref(), Some("consumer"));
+    let response = rig.joined(a).clone();
+    assert_eq!((response.error, response.generation), (None, 1));
+    assert_eq!((&*response.leader, &*response.member_id), ("a", "a"));
+    assert_eq!(response.members.len(), 1);
+    assert_eq!(response.protocol.as_deref(), Some("range"));
+    assert_eq!(response.protocol_type.as_deref(), Some("consumer"));
     let s = rig.sync("a", &[("a", "all"), ("stranger", "x")]);
     assert_eq!(&rig.synced(s).assignment[..], b"all");
     assert_eq!(rig.group.state, GroupState::Stable);
@@ -636,7 +636,7 @@ fn a_join_during_completing_rebalance_restarts_the_rebalance() {
 }
 
 #[test]
-fn removing_a_member_answers_what_it_waits_for() {
+fn removing_a_member_completes_what_it_waits_for() {
     let mut rig = Rig::new(limits());
     rig.join(fresh("a"));
     rig.join(fresh("b"));

@@ -5,10 +5,10 @@
 
 use super::ConsumerGroup;
 use super::member::ConsumerMember;
-use crate::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
 use crate::consumer_protocol::{self, CONSUMER};
 use crate::member::Client;
 use crate::member::{AssignmentProtocol, JoinRequest, MemberClaim, Millis, NEVER, SyncRequest, Ticket};
+use crate::results::{GroupEffect, GroupError, JoinResult, SyncResult};
 use crate::topics::{Subscription, TopicView};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,14 +40,14 @@ impl ConsumerGroup {
     pub(crate) fn join(&mut self, join: JoinRequest, ticket: Ticket, view: &TopicView, now: Millis) {
         let is_new = join.member_id.is_empty();
         let id = if is_new { &join.fresh_id } else { &join.member_id }.clone();
-        let answer = if is_new && join.instance.is_none() && join.requires_known_id {
-            JoinAnswer::refused(GroupError::MemberIdRequired, id)
+        let response = if is_new && join.instance.is_none() && join.requires_known_id {
+            JoinResult::refused(GroupError::MemberIdRequired, id)
         } else {
             let sent_id = join.member_id.clone();
             let joined = self.try_join(id, join, view, now);
-            joined.unwrap_or_else(|refusal| JoinAnswer::refused(refusal, sent_id))
+            joined.unwrap_or_else(|refusal| JoinResult::refused(refusal, sent_id))
         };
-        self.effects.push(GroupEffect::Joined(ticket, answer));
+        self.effects.push(GroupEffect::Joined(ticket, response));
     }
 
     fn try_join(
@@ -56,7 +56,7 @@ impl ConsumerGroup {
         join: JoinRequest,
         view: &TopicView,
         now: Millis,
-    ) -> Result<JoinAnswer, GroupError> {
+    ) -> Result<JoinResult, GroupError> {
         let is_consumer = &*join.protocol_type == CONSUMER && self.shares_a_protocol(&join.protocols);
         let protocol = join.protocols.first().filter(|_| is_consumer).cloned();
         let protocol = protocol.ok_or(GroupError::InconsistentProtocol)?;
@@ -88,12 +88,12 @@ impl ConsumerGroup {
         if member.revoking.is_empty() {
             member.rebalance_deadline = NEVER;
         }
-        Ok(JoinAnswer {
+        Ok(JoinResult {
             generation: member.epoch,
             protocol_type: Some(CONSUMER.into()),
             protocol: Some(protocol.name),
             member_id: id,
-            ..JoinAnswer::default()
+            ..JoinResult::default()
         })
     }
 
@@ -108,21 +108,21 @@ impl ConsumerGroup {
     /// SyncGroup.
     pub(crate) fn sync(&mut self, sync: &SyncRequest, ticket: Ticket, view: &TopicView, now: Millis) {
         self.refresh_topics(view);
-        let answer = self.classic_member(&sync.claim).and_then(|member| {
+        let response = self.classic_member(&sync.claim).and_then(|member| {
             let topics = self.subscriptions.topics(member.subscription);
             let topics = topics.ok_or(GroupError::CoordinatorLoading)?;
-            Ok(SyncAnswer {
+            Ok(SyncResult {
                 error: None,
                 protocol_type: Some(CONSUMER.into()),
                 protocol: sync.protocol.clone(),
                 assignment: super::describe::encode(&super::describe::named(member.assigned.keys(), Some(topics))),
             })
         });
-        if answer.is_ok() {
+        if response.is_ok() {
             self.renew(&sync.claim.member_id, now);
         }
-        let answer = answer.unwrap_or_else(SyncAnswer::refused);
-        self.effects.push(GroupEffect::Synced(ticket, answer));
+        let response = response.unwrap_or_else(SyncResult::refused);
+        self.effects.push(GroupEffect::Synced(ticket, response));
     }
 
     /// Heartbeat.

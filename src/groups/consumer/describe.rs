@@ -2,9 +2,9 @@
 
 use super::member::ConsumerMember;
 use super::{Assignor, ConsumerGroup};
-use crate::answer::{DescribedMember, GroupDescription, GroupState, GroupType};
 use crate::consumer_protocol::{CONSUMER, encode_assignment};
 use crate::member::Client;
+use crate::results::{DescribedMember, GroupDescription, GroupState, GroupType};
 use crate::topics::{Subscription, TopicView, Topics};
 use bytes::Bytes;
 use std::collections::BTreeSet;

@@ -2,8 +2,8 @@
 
 use super::member::ConsumerMember;
 use super::{Assignor, ConsumerGroup};
-use crate::answer::GroupError;
 use crate::member::{Client, MEMBER_BYTES, Millis, NEVER};
+use crate::results::GroupError;
 use crate::topics::{NAME_BYTES, Subscription, TopicView};
 use cluster::catalog::{GroupSetting, GroupSettings};
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ pub struct ConsumerHeartbeat {
 }
 
 impl ConsumerHeartbeat {
-    /// Whether it has all fields. A client sends them after it has lost an answer.
+    /// Whether it has all fields. A client sends them after it has lost a response.
     fn is_full(&self) -> bool {
         self.rebalance_timeout.is_some() && (self.topics.is_some() || self.pattern.is_some()) && self.owned.is_some()
     }
@@ -66,7 +66,7 @@ impl ConsumerHeartbeat {
 
 /// The ConsumerGroupHeartbeat response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HeartbeatAnswer {
+pub struct HeartbeatResult {
     /// The member's epoch.
     pub epoch: i32,
     /// When to send the next heartbeat, in milliseconds.
@@ -84,20 +84,20 @@ pub(crate) struct Timing {
     assignment_interval: Option<u32>,
 }
 
-/// Notices that the coordinator answers slowly. librdkafka waits for an answer only for one heartbeat interval, and
+/// Notices that the coordinator answers slowly. librdkafka waits for a response only for one heartbeat interval, and
 /// then connects again after longer and longer pauses. With short intervals, an overload would end its sessions.
 #[derive(Debug, Default)]
-pub(crate) struct SlowAnswers {
+pub(crate) struct SlowResponses {
     last: Option<Millis>,
 }
 
-impl SlowAnswers {
-    /// An answer that takes this long is slow.
+impl SlowResponses {
+    /// A response that takes this long is slow.
     const THRESHOLD_MS: Millis = HEARTBEAT_INTERVAL_MS as Millis / 2;
     /// How long intervals stay long after it.
     const BACKOFF_MS: Millis = 30_000;
 
-    /// The interval for an answer that is ready `now`, to a heartbeat that has arrived at `arrived`.
+    /// The interval for a response that is ready `now`, to a heartbeat that has arrived at `arrived`.
     pub(crate) fn interval(&mut self, usual: u32, timing: Timing, arrived: Millis, now: Millis) -> u32 {
         if now - arrived >= Self::THRESHOLD_MS {
             self.last = Some(now);
@@ -152,27 +152,27 @@ impl ConsumerGroup {
         timing: Timing,
         view: &TopicView,
         now: Millis,
-    ) -> Result<HeartbeatAnswer, GroupError> {
+    ) -> Result<HeartbeatResult, GroupError> {
         let id = &request.member_id;
         if request.epoch < 0 {
             return self.depart(request, now);
         }
         self.update_member(request, timing, now)?;
         self.update_targets(id, view, timing.assignment_interval, now)?;
-        let has_missed_answer = self.members[id].epoch != request.epoch;
+        let has_missed_response = self.members[id].epoch != request.epoch;
         let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
         let interval = self.interval(timing, now);
         let member = self.members.get_mut(id).expect("the member was checked or admitted");
-        // librdkafka gives up on an answer after one interval, and its next heartbeat does not show that.
+        // librdkafka gives up on a response after one interval, and its next heartbeat does not show that.
         let is_assigned = |owned: &BTreeSet<PartitionId>| member.assigned.keys().eq(owned);
         if request.owned.as_ref().is_some_and(is_assigned) {
             member.repeat_assignment_until = 0;
         } else if has_changed {
             member.repeat_assignment_until = NEVER;
         }
-        let may_not_know = has_changed || has_missed_answer || now < member.repeat_assignment_until;
+        let may_not_know = has_changed || has_missed_response || now < member.repeat_assignment_until;
         let needs_assignment = request.epoch == 0 || request.is_full() || may_not_know;
-        Ok(HeartbeatAnswer {
+        Ok(HeartbeatResult {
             epoch: member.epoch,
             interval,
             assignment: needs_assignment.then(|| member.assigned.keys().copied().collect()),
@@ -221,10 +221,10 @@ impl ConsumerGroup {
     fn check_epoch(&self, request: &ConsumerHeartbeat) -> Result<&ConsumerMember, GroupError> {
         let member = self.member(&request.member_id, request.instance.as_deref())?;
         let holds = |partition: &PartitionId| member.held_since(*partition).is_some();
-        let has_missed_answer = request.epoch == member.previous_epoch && request.owned.iter().flatten().all(holds);
+        let has_missed_response = request.epoch == member.previous_epoch && request.owned.iter().flatten().all(holds);
         if member.is_classic() {
             Err(GroupError::UnknownMember)
-        } else if request.epoch == member.epoch || has_missed_answer && request.epoch < member.epoch {
+        } else if request.epoch == member.epoch || has_missed_response && request.epoch < member.epoch {
             Ok(member)
         } else {
             Err(GroupError::FencedEpoch)
@@ -275,7 +275,7 @@ impl ConsumerGroup {
     }
 
     /// A heartbeat with which the member leaves.
-    pub(super) fn depart(&mut self, request: &ConsumerHeartbeat, now: Millis) -> Result<HeartbeatAnswer, GroupError> {
+    pub(super) fn depart(&mut self, request: &ConsumerHeartbeat, now: Millis) -> Result<HeartbeatResult, GroupError> {
         let id = &request.member_id;
         self.member(id, request.instance.as_deref())?;
         match self.members.get_mut(id) {
@@ -290,9 +290,9 @@ impl ConsumerGroup {
             }
             _ => self.remove(id, "it left", now),
         }
-        Ok(HeartbeatAnswer {
+        Ok(HeartbeatResult {
             epoch: request.epoch,
-            ..HeartbeatAnswer::default()
+            ..HeartbeatResult::default()
         })
     }
 }

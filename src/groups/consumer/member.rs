@@ -27,7 +27,7 @@ pub(super) struct ConsumerMember {
     pub(super) rebalance_timeout: u32,
     /// The assignment epoch that it has reached; [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while it is away.
     pub(super) epoch: i32,
-    /// The epoch that it claimed when it got the current one. It claims that again if the answer was lost.
+    /// The epoch that it claimed when it got the current one. It claims that again if the response was lost.
     pub(super) previous_epoch: i32,
     /// The partitions that it should have in the assignment epoch.
     pub(super) target: BTreeSet<PartitionId>,
@@ -35,7 +35,7 @@ pub(super) struct ConsumerMember {
     pub(super) assigned: HeldPartitions,
     /// The partitions that it must give up, until it reports that it has.
     pub(super) revoking: HeldPartitions,
-    /// Until this time, each answer repeats its assignment. 0 once it has reported the assignment.
+    /// Until this time, each response repeats its assignment. 0 once it has reported the assignment.
     pub(super) repeat_assignment_until: Millis,
     pub(super) session_deadline: Millis,
     /// It is removed unless it has given up `revoking` by then. A classic member must also have rejoined.

@@ -4,10 +4,10 @@ use super::ConsumerGroup;
 use super::classic_members::partition_ids;
 use super::describe::{encode, named};
 use super::member::{ConsumerMember, HeldPartitions};
-use crate::answer::{GroupError, GroupState, JoinAnswer};
 use crate::classic::{ClassicGroup, ClassicMember};
 use crate::consumer_protocol::{self, CONSUMER};
 use crate::member::Millis;
+use crate::results::{GroupError, GroupState, JoinResult};
 use crate::topics::{Subscription, TopicView};
 use broker::GroupMetadata;
 use cluster::peer::proto::MemberRow;
@@ -56,10 +56,10 @@ impl ConsumerGroup {
         }
         // All clients retry this error without telling the application.
         for id in classic.ids_of(|_| true) {
-            classic.answer_join(&id, JoinAnswer::refused(GroupError::CoordinatorLoading, id.clone()));
+            classic.respond_to_join(&id, JoinResult::refused(GroupError::CoordinatorLoading, id.clone()));
         }
         if classic.state == GroupState::CompletingRebalance {
-            classic.answer_syncs(Some(GroupError::RebalanceInProgress), now);
+            classic.respond_to_syncs(Some(GroupError::RebalanceInProgress), now);
         }
         group.effects = std::mem::take(&mut classic.effects);
         group.mark_unsaved();

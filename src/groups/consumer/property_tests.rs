@@ -2,9 +2,9 @@
 
 use super::tests::{Rig, claim, joining};
 use super::*;
-use crate::answer::GroupEffect;
 use crate::consumer_protocol::{assigned, encode_assignment};
 use crate::member::{AssignmentProtocol, Client, JoinRequest, SyncRequest, Ticket};
+use crate::results::GroupEffect;
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -43,7 +43,7 @@ pub(super) fn classic_sync(id: &str, generation: i32, assignments: Vec<(Arc<str>
 enum Act {
     /// The client's next request.
     Go(usize),
-    /// A KIP-848 heartbeat whose answer is lost.
+    /// A KIP-848 heartbeat whose response is lost.
     Lose(usize),
     Leave(usize),
     FailOver,
@@ -87,9 +87,9 @@ impl World {
         match act {
             Act::Go(n) if n < CLASSIC => self.classic_request(n),
             Act::Go(n) => {
-                let answer = self.heartbeat(n);
-                self.clients[n].epoch = answer.epoch;
-                self.clients[n].owned = answer.assignment.unwrap().iter().map(|id| id.index as i32).collect();
+                let response = self.heartbeat(n);
+                self.clients[n].epoch = response.epoch;
+                self.clients[n].owned = response.assignment.unwrap().iter().map(|id| id.index as i32).collect();
             }
             Act::Lose(n) => drop(self.heartbeat(n)),
             Act::Leave(n) if self.clients[n].phase != Phase::Waiting => {
@@ -120,7 +120,7 @@ impl World {
     }
 
     /// No failover and no lost answer may cost the member its partitions.
-    fn heartbeat(&mut self, n: usize) -> HeartbeatAnswer {
+    fn heartbeat(&mut self, n: usize) -> HeartbeatResult {
         if self.clients[n].id.is_empty() {
             self.clients[n].id = self.fresh_id().into();
         }
@@ -187,15 +187,15 @@ impl World {
             let client = &mut self.clients[ticket.0 as usize];
             client.phase = Phase::MustJoin;
             match effect {
-                GroupEffect::Joined(_, answer) if answer.error.is_none() => {
-                    (client.id, client.epoch) = (answer.member_id, answer.generation);
-                    client.phase = Phase::MustSync(answer.members.into_iter().map(|member| member.id).collect());
+                GroupEffect::Joined(_, response) if response.error.is_none() => {
+                    (client.id, client.epoch) = (response.member_id, response.generation);
+                    client.phase = Phase::MustSync(response.members.into_iter().map(|member| member.id).collect());
                 }
-                GroupEffect::Joined(_, answer) if answer.error == Some(GroupError::UnknownMember) => {
+                GroupEffect::Joined(_, response) if response.error == Some(GroupError::UnknownMember) => {
                     client.id = "".into()
                 }
-                GroupEffect::Synced(_, answer) if answer.error.is_none() => {
-                    let topics = assigned(&answer.assignment).unwrap_or_default().into_iter();
+                GroupEffect::Synced(_, response) if response.error.is_none() => {
+                    let topics = assigned(&response.assignment).unwrap_or_default().into_iter();
                     client.owned = topics.flat_map(|(_, indexes)| indexes).collect();
                     client.phase = Phase::Member;
                 }

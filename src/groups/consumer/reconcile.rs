@@ -4,8 +4,8 @@ use super::PARTITION_BYTES;
 use super::assignor::Subscriber;
 use super::member::ConsumerMember;
 use super::{Assignor, ConsumerGroup};
-use crate::answer::GroupError;
 use crate::member::{Millis, NEVER};
+use crate::results::GroupError;
 use crate::topics::TopicView;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Computes the targets if they are outdated, all topics are resolved, and `interval` has passed since the last time.
+    /// Computes the targets if they are outdated, all topics are resolved, and `interval` has passed since the last
+    /// time.
     ///
     /// # Errors
     /// The topics or their partitions need more memory than the group may have. The member that asks is removed then,

@@ -1,12 +1,13 @@
 //! The members of a share group (KIP-932). They join, subscribe and leave as in KIP-848.
 //!
-//! A partition may have many members, so nothing is revoked. An assignment follows from the list of members, and is not stored.
+//! A partition may have many members, so nothing is revoked. An assignment follows from the list of members, and is not
+//! stored.
 
 use super::describe::named;
 use super::subscriptions::SubscriptionId;
-use super::{ConsumerDescription, ConsumerGroup, ConsumerHeartbeat, HeartbeatAnswer, PARTITION_BYTES, Timing};
-use crate::answer::{GroupError, GroupState, GroupType};
+use super::{ConsumerDescription, ConsumerGroup, ConsumerHeartbeat, HeartbeatResult, PARTITION_BYTES, Timing};
 use crate::member::Millis;
+use crate::results::{GroupError, GroupState, GroupType};
 use crate::topics::TopicView;
 use crate::writer::GroupWrite;
 use broker::GroupMetadata;
@@ -40,7 +41,7 @@ impl ConsumerGroup {
         timing: Timing,
         view: &TopicView,
         now: Millis,
-    ) -> Result<(HeartbeatAnswer, Vec<TopicId>), GroupError> {
+    ) -> Result<(HeartbeatResult, Vec<TopicId>), GroupError> {
         let id = &request.member_id;
         if request.epoch < 0 {
             return Ok((self.depart(request, now)?, Vec::new()));
@@ -75,13 +76,13 @@ impl ConsumerGroup {
                 peers().count(),
             )
         });
-        let answer = HeartbeatAnswer {
+        let response = HeartbeatResult {
             epoch: self.epoch,
             interval: timing.heartbeat_interval,
             assignment,
         };
         let topics = self.subscriptions.topics(subscription).into_iter().flatten();
-        Ok((answer, topics.map(|(topic, _)| *topic).collect()))
+        Ok((response, topics.map(|(topic, _)| *topic).collect()))
     }
 
     /// Whether the topics, or the assignments of all members in a description, would take too much memory.

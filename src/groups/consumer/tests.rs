@@ -96,21 +96,21 @@ impl Rig {
         }
     }
 
-    pub(super) fn send(&mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatAnswer, GroupError> {
+    pub(super) fn send(&mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatResult, GroupError> {
         let group = match request.epoch {
             0 => self.group.upgrade(&self.view, self.now)?,
             _ => self.group.as_consumer().ok_or(GroupError::UnknownMember)?,
         };
-        let answer = group.heartbeat(request, Timing::new(&GroupSettings::default(), 0), &self.view, self.now);
+        let response = group.heartbeat(request, Timing::new(&GroupSettings::default(), 0), &self.view, self.now);
         self.finish_step();
-        answer
+        response
     }
 
-    /// Sends a member's full state, takes the answer into it, and returns its partition numbers.
+    /// Sends a member's full state, takes the response into it, and returns its partition numbers.
     fn beat(&mut self, member: &mut ConsumerHeartbeat) -> Vec<u32> {
-        let answer = self.send(member).unwrap();
-        member.epoch = answer.epoch;
-        member.owned = answer.assignment.map(BTreeSet::from_iter);
+        let response = self.send(member).unwrap();
+        member.epoch = response.epoch;
+        member.owned = response.assignment.map(BTreeSet::from_iter);
         member.owned.iter().flatten().map(|id| id.index).collect()
     }
 
@@ -250,7 +250,7 @@ fn an_assignment_is_repeated_until_the_member_reports_it() {
 }
 
 #[test]
-fn a_member_that_has_lost_several_answers_is_not_fenced() {
+fn a_member_that_has_lost_several_responses_is_not_fenced() {
     let (mut rig, mut a) = (Rig::new(), joining("a"));
     rig.beat(&mut a);
     for other in ["b", "c"] {
@@ -421,10 +421,10 @@ fn commits_for_a_dropped_topic_succeed_and_do_not_reach_its_successor() {
 }
 
 #[test]
-fn intervals_are_long_for_a_while_after_a_slow_answer() {
-    let (mut answers, timing) = (SlowAnswers::default(), Timing::new(&GroupSettings::default(), 1));
-    assert_eq!(answers.interval(250, timing, 0, 499), 250);
-    assert_eq!(answers.interval(250, timing, 1_000, 1_500), 5_000);
-    assert_eq!(answers.interval(1_000, timing, 31_499, 31_499), 5_000);
-    assert_eq!(answers.interval(1_000, timing, 31_500, 31_500), 1_000);
+fn intervals_are_long_for_a_while_after_a_slow_response() {
+    let (mut responses, timing) = (SlowResponses::default(), Timing::new(&GroupSettings::default(), 1));
+    assert_eq!(responses.interval(250, timing, 0, 499), 250);
+    assert_eq!(responses.interval(250, timing, 1_000, 1_500), 5_000);
+    assert_eq!(responses.interval(1_000, timing, 31_499, 31_499), 5_000);
+    assert_eq!(responses.interval(1_000, timing, 31_500, 31_500), 1_000);
 }

@@ -2,11 +2,11 @@
 
 use super::empty_bytes;
 use super::{Coordinator, GroupKey, LiveGroup, LiveGroups};
-use crate::answer::GroupError;
 use crate::consumer::as_share;
 use crate::group::Group;
 use crate::member::NEVER;
 use crate::placement::{CoordinatorTerm, GroupAddress, reader_name};
+use crate::results::GroupError;
 use crate::writer::GroupWriter;
 use broker::StoredReader;
 use broker::{GroupMetadata, MemberRows};
@@ -49,7 +49,8 @@ impl Coordinator {
             .local_reader(home.storage_id(), &reader_name(group), select)?
     }
 
-    /// The metadata of a group in this node's copy; `None` if the group does not exist. A share group exists as long as it has a queue.
+    /// The metadata of a group in this node's copy; `None` if the group does not exist. A share group exists as long as
+    /// it has a queue.
     pub(super) fn stored_metadata(&self, home: Scope, group: &str) -> Option<GroupMetadata> {
         let stored = self
             .broker

@@ -315,7 +315,7 @@ async fn an_expired_member_is_removed_from_a_rebalance() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closing_the_coordinator_answers_waiting_requests() {
+async fn closing_the_coordinator_completes_waiting_requests() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
@@ -339,7 +339,7 @@ async fn closing_the_coordinator_answers_waiting_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replaced_coordinator_answers_waiting_requests() {
+async fn a_replaced_coordinator_completes_waiting_requests() {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "orders", partitions(1)).await;
     let range = {
@@ -412,7 +412,7 @@ async fn live(groups: &Coordinator, address: &GroupAddress) -> Bytes {
                 Bytes::from(format!("{} of {}", m.id, joined.members.len())),
             )
         });
-        let answer = groups
+        let response = groups
             .sync(
                 address,
                 SyncRequest {
@@ -423,11 +423,11 @@ async fn live(groups: &Coordinator, address: &GroupAddress) -> Bytes {
                 },
             )
             .await;
-        if answer.error.is_some() {
+        if response.error.is_some() {
             continue;
         }
-        if answer.assignment.ends_with(b"of 6") {
-            return answer.assignment;
+        if response.assignment.ends_with(b"of 6") {
+            return response.assignment;
         }
         while groups.heartbeat(address, &claim(&id, joined.generation)).await.is_ok() {
             tokio::task::yield_now().await;

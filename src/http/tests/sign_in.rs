@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_store_with_users_answers_signed_in_clients() {
+async fn a_store_with_users_serves_signed_in_clients() {
     let node = start().await;
     node.auth.declare_first("ada", b"pass:word").await.unwrap();
     for authorization in [
@@ -36,7 +36,7 @@ async fn a_store_with_users_answers_signed_in_clients() {
     for open in ["/health", "/ready", "/", "/console/app.js"] {
         assert_eq!(get(node.address, open).await.0, 200, "{open}");
     }
-    let (status, body) = answer(node.address, &post(&" ".repeat(MAX_BODY), "")).await;
+    let (status, body) = status_and_body(node.address, &post(&" ".repeat(MAX_BODY), "")).await;
     assert_eq!(
         (status, body.contains("authentication required")),
         (401, true),

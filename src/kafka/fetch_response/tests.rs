@@ -5,8 +5,8 @@ use kafka_protocol::messages::{ApiKey, FetchResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use uuid::Uuid;
 
-fn partition(topic: usize, partition: i32, records: &[&'static [u8]]) -> PartitionAnswer {
-    PartitionAnswer {
+fn partition(topic: usize, partition: i32, records: &[&'static [u8]]) -> FetchPartitionResponse {
+    FetchPartitionResponse {
         topic,
         partition,
         high_watermark: 90,

@@ -17,7 +17,7 @@ type Parts<T> = Vec<(Vec<usize>, T)>;
 
 /// A group request that can be forwarded.
 pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
-    type Answer: Decodable + Encodable + Send;
+    type Response: Decodable + Encodable + Send;
     /// The right it needs on the groups.
     const ACTION: Action = Action::Read;
     const TIMEOUT: Duration = RESPONSE_TIMEOUT;
@@ -32,8 +32,8 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
         None
     }
 
-    fn join(parts: Parts<Self::Answer>) -> Option<Self::Answer> {
-        parts.into_iter().next().map(|(_, answer)| answer)
+    fn join(parts: Parts<Self::Response>) -> Option<Self::Response> {
+        parts.into_iter().next().map(|(_, response)| response)
     }
 }
 
@@ -48,7 +48,7 @@ fn select<T: Clone>(of: &[T], wanted: &[usize]) -> Vec<T> {
 }
 
 impl GroupRequest for JoinGroupRequest {
-    type Answer = JoinGroupResponse;
+    type Response = JoinGroupResponse;
     const TIMEOUT: Duration = REBALANCE_TIMEOUT;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
@@ -57,7 +57,7 @@ impl GroupRequest for JoinGroupRequest {
 }
 
 impl GroupRequest for SyncGroupRequest {
-    type Answer = SyncGroupResponse;
+    type Response = SyncGroupResponse;
     const TIMEOUT: Duration = REBALANCE_TIMEOUT;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
@@ -66,7 +66,7 @@ impl GroupRequest for SyncGroupRequest {
 }
 
 impl GroupRequest for HeartbeatRequest {
-    type Answer = HeartbeatResponse;
+    type Response = HeartbeatResponse;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]
@@ -74,7 +74,7 @@ impl GroupRequest for HeartbeatRequest {
 }
 
 impl GroupRequest for LeaveGroupRequest {
-    type Answer = LeaveGroupResponse;
+    type Response = LeaveGroupResponse;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]
@@ -82,7 +82,7 @@ impl GroupRequest for LeaveGroupRequest {
 }
 
 impl GroupRequest for OffsetCommitRequest {
-    type Answer = OffsetCommitResponse;
+    type Response = OffsetCommitResponse;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]
@@ -90,7 +90,7 @@ impl GroupRequest for OffsetCommitRequest {
 }
 
 impl GroupRequest for OffsetDeleteRequest {
-    type Answer = OffsetDeleteResponse;
+    type Response = OffsetDeleteResponse;
     const ACTION: Action = Action::Delete;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
@@ -99,7 +99,7 @@ impl GroupRequest for OffsetDeleteRequest {
 }
 
 impl GroupRequest for OffsetFetchRequest {
-    type Answer = OffsetFetchResponse;
+    type Response = OffsetFetchResponse;
     const ACTION: Action = Action::Describe;
 
     fn groups(&self, version: i16) -> Vec<&GroupId> {
@@ -119,7 +119,7 @@ impl GroupRequest for OffsetFetchRequest {
 }
 
 impl GroupRequest for DescribeGroupsRequest {
-    type Answer = DescribeGroupsResponse;
+    type Response = DescribeGroupsResponse;
     const ACTION: Action = Action::Describe;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
@@ -136,7 +136,7 @@ impl GroupRequest for DescribeGroupsRequest {
 }
 
 impl GroupRequest for DeleteGroupsRequest {
-    type Answer = DeleteGroupsResponse;
+    type Response = DeleteGroupsResponse;
     const ACTION: Action = Action::Delete;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
@@ -155,7 +155,7 @@ impl GroupRequest for DeleteGroupsRequest {
 }
 
 impl GroupRequest for ConsumerGroupHeartbeatRequest {
-    type Answer = ConsumerGroupHeartbeatResponse;
+    type Response = ConsumerGroupHeartbeatResponse;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]
@@ -169,7 +169,7 @@ impl GroupRequest for ConsumerGroupHeartbeatRequest {
 }
 
 impl GroupRequest for ConsumerGroupDescribeRequest {
-    type Answer = ConsumerGroupDescribeResponse;
+    type Response = ConsumerGroupDescribeResponse;
     const ACTION: Action = Action::Describe;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
@@ -186,7 +186,7 @@ impl GroupRequest for ConsumerGroupDescribeRequest {
 }
 
 impl GroupRequest for ShareGroupHeartbeatRequest {
-    type Answer = ShareGroupHeartbeatResponse;
+    type Response = ShareGroupHeartbeatResponse;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]
@@ -200,7 +200,7 @@ impl GroupRequest for ShareGroupHeartbeatRequest {
 }
 
 impl GroupRequest for ShareGroupDescribeRequest {
-    type Answer = ShareGroupDescribeResponse;
+    type Response = ShareGroupDescribeResponse;
     const ACTION: Action = Action::Describe;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
@@ -211,13 +211,13 @@ impl GroupRequest for ShareGroupDescribeRequest {
         Some(self.clone().with_group_ids(select(&self.group_ids, groups)))
     }
 
-    fn join(parts: Parts<Self::Answer>) -> Option<Self::Answer> {
-        Some(Self::Answer::default().with_groups(in_order(parts, |part| part.groups)))
+    fn join(parts: Parts<Self::Response>) -> Option<Self::Response> {
+        Some(Self::Response::default().with_groups(in_order(parts, |part| part.groups)))
     }
 }
 
 impl GroupRequest for AlterShareGroupOffsetsRequest {
-    type Answer = AlterShareGroupOffsetsResponse;
+    type Response = AlterShareGroupOffsetsResponse;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]
@@ -225,7 +225,7 @@ impl GroupRequest for AlterShareGroupOffsetsRequest {
 }
 
 impl GroupRequest for DeleteShareGroupOffsetsRequest {
-    type Answer = DeleteShareGroupOffsetsResponse;
+    type Response = DeleteShareGroupOffsetsResponse;
     const ACTION: Action = Action::Delete;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {

@@ -28,7 +28,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Approximate memory of an ACL in an answer, without its names.
+/// Approximate memory of an ACL in a response, without its names.
 const ACL_BYTES: usize = 512;
 
 /// Fails unless the caller manages some users.
@@ -180,7 +180,7 @@ pub(crate) async fn delete_acls(call: &KafkaCall, request: DeleteAclsRequest) ->
     let (mut deleted, mut matches) = (BTreeSet::new(), Vec::new());
     for filter in request.filters {
         let filter = check_owner(&access).and_then(|()| AclFilter::new(filter));
-        // An ACL is listed for the first filter that matches it, so the answer has each at most once.
+        // An ACL is listed for the first filter that matches it, so the response has each at most once.
         let found = filter.map(|filter| {
             acls.iter()
                 .positions(|acl| filter.matches(acl))

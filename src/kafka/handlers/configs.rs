@@ -33,7 +33,7 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 
-/// Approximate memory of a setting in an answer, without its synonyms and documentation.
+/// Approximate memory of a setting in a response, without its synonyms and documentation.
 pub(super) const CONFIG_BYTES: usize = 224;
 /// Operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
@@ -71,7 +71,7 @@ pub(crate) async fn describe_configs(
     let key_bytes = CONFIG_BYTES * (1 + usize::from(synonyms) + usize::from(docs));
     let resources = request.resources.iter();
     let bytes = resources
-        .map(|resource| answer_bytes(&access, resource, key_bytes))
+        .map(|resource| response_bytes(&access, resource, key_bytes))
         .sum();
     call.reservation.reserve(bytes).await?;
     let results = request.resources.into_iter().map(|resource| {
@@ -96,8 +96,8 @@ pub(crate) async fn describe_configs(
     Ok(DescribeConfigsResponse::default().with_results(results.collect()))
 }
 
-/// Approximate memory of a resource's part of the answer. A value that a client has set is in it up to four times.
-fn answer_bytes(access: &Access<'_>, resource: &DescribeConfigsResource, key_bytes: usize) -> usize {
+/// Approximate memory of a resource's part of the response. A value that a client has set is in it up to four times.
+fn response_bytes(access: &Access<'_>, resource: &DescribeConfigsResource, key_bytes: usize) -> usize {
     let topic = access.names.topic(access.state(), &resource.resource_name).ok();
     let values = topic.iter().flat_map(|topic| topic.kafka_configs.values());
     let keys = TOPIC_KEYS.len()

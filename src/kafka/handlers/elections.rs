@@ -57,19 +57,19 @@ pub(crate) async fn elect_leaders(
         .zip(outcomes.into_iter().map(AdminError::fields))
         .collect();
 
-    let answer = |(index, range): (i32, Result<RangeId, ResponseError>)| {
+    let response = |(index, range): (i32, Result<RangeId, ResponseError>)| {
         let (code, message) = range.map_or_else(|error| (error.code(), None), |range| outcomes[&range].clone());
         let result = PartitionResult::default()
             .with_partition_id(index)
             .with_error_code(code)
             .with_error_message(message);
-        // As in Kafka, the answer for all partitions leaves out those that need no election.
+        // As in Kafka, the response for all partitions leaves out those that need no election.
         (!is_for_all || code != ResponseError::ElectionNotNeeded.code()).then_some(result)
     };
     let results = topics.into_iter().map(|(name, partitions)| {
         ReplicaElectionResult::default()
             .with_topic(name)
-            .with_partition_result(partitions.into_iter().filter_map(answer).collect())
+            .with_partition_result(partitions.into_iter().filter_map(response).collect())
     });
     // Version 0 has no error for the whole request.
     let error = allowed.err().filter(|_| call.version >= 1);

@@ -14,7 +14,7 @@ mod tests;
 mod wait;
 
 use crate::call::KafkaCall;
-use crate::fetch_response::{FetchHead, PartitionAnswer, write};
+use crate::fetch_response::{FetchHead, FetchPartitionResponse, write};
 use crate::fetch_sessions::{FetchContext, RequestedPartition, RequestedPartitions};
 use crate::partitions::LeaderLookup;
 use crate::response::{KafkaResponse, RequestError};
@@ -45,7 +45,7 @@ struct FetchLimits {
 /// The result of reading all partitions once.
 #[derive(Default)]
 struct FetchPass {
-    answers: Vec<PartitionAnswer>,
+    responses: Vec<FetchPartitionResponse>,
     bytes: usize,
     /// Bytes that count towards `min_bytes` (`Fetched::available`).
     available: usize,
@@ -58,10 +58,10 @@ struct FetchPass {
 }
 
 impl FetchPass {
-    fn add(&mut self, answer: PartitionAnswer) {
-        self.bytes += answer.bytes;
-        self.needs_reaction |= answer.needs_reaction();
-        self.answers.push(answer);
+    fn add(&mut self, response: FetchPartitionResponse) {
+        self.bytes += response.bytes;
+        self.needs_reaction |= response.needs_reaction();
+        self.responses.push(response);
     }
 
     /// Whether the fetch needs neither a wait nor another member.
@@ -72,7 +72,7 @@ impl FetchPass {
 
     /// Bytes held in memory until the response is written.
     fn in_memory(&self) -> usize {
-        self.answers.iter().flat_map(|a| &a.pieces).map(Piece::memory).sum()
+        self.responses.iter().flat_map(|a| &a.pieces).map(Piece::memory).sum()
     }
 }
 
@@ -135,28 +135,30 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         None => Box::pin(wait::read(&mut fetcher, bounds)).await,
     };
     call.check_user()?;
-    let mut answers = pass.answers;
-    for answer in &answers {
-        if let Some(id) = answer.local {
-            call.broker().local.count_sent(id, answer.bytes);
+    let mut responses = pass.responses;
+    for response in &responses {
+        if let Some(id) = response.local {
+            call.broker().local.count_sent(id, response.bytes);
         }
     }
-    let next_turn = next_turn(&fetcher.wants, &answers);
+    let next_turn = next_turn(&fetcher.wants, &responses);
     let mut active = RequestedPartitions::default();
     if session.is_some() {
-        active = fetcher.record_sent(&mut answers, changed_only, next_turn);
-    } else if takes_turns && !answers.is_empty() {
-        call.peer.fetch_turn.store((turn + next_turn) % answers.len(), Relaxed);
+        active = fetcher.record_sent(&mut responses, changed_only, next_turn);
+    } else if takes_turns && !responses.is_empty() {
+        call.peer
+            .fetch_turn
+            .store((turn + next_turn) % responses.len(), Relaxed);
     }
     let endpoints = if call.version >= 12 && pass.needs_reaction {
-        name_leaders(&mut fetcher, &mut answers)
+        name_leaders(&mut fetcher, &mut responses)
     } else {
         Vec::new()
     };
     head.endpoints = &endpoints;
-    head.throttle_ms = throttle::millis(call.charge_fetch(answers.iter().map(|answer| answer.bytes).sum()));
+    head.throttle_ms = throttle::millis(call.charge_fetch(responses.iter().map(|response| response.bytes).sum()));
     head.session = session.as_ref().map_or(0, |s| s.number);
-    let pieces = write(&head, &fetcher.wants.topics, answers)?;
+    let pieces = write(&head, &fetcher.wants.topics, responses)?;
     if let Some(session) = session {
         session.put_back(active, fetcher.idle);
     }
@@ -174,41 +176,47 @@ async fn read_at_once(fetcher: &mut Fetcher<'_>, bounds: &FetchLimits, rack: &st
 }
 
 /// Where the next fetch begins: at the first partition whose records did not fit, or else after the last one served.
-fn next_turn(wants: &RequestedPartitions, answers: &[PartitionAnswer]) -> usize {
-    let Some(first) = answers.iter().position(|answer| answer.bytes > 0) else {
+fn next_turn(wants: &RequestedPartitions, responses: &[FetchPartitionResponse]) -> usize {
+    let Some(first) = responses.iter().position(|response| response.bytes > 0) else {
         return 0;
     };
-    let is_left_out = |(wanted, answer): (&RequestedPartition, &PartitionAnswer)| {
-        answer.bytes == 0 && answer.high_watermark > wanted.from.offset.0
+    let is_left_out = |(wanted, response): (&RequestedPartition, &FetchPartitionResponse)| {
+        response.bytes == 0 && response.high_watermark > wanted.from.offset.0
     };
     let left_out = wants
         .partitions
         .iter()
-        .zip(answers)
+        .zip(responses)
         .skip(first)
         .position(is_left_out)
         .map(|later| first + later);
-    let last = answers.iter().rposition(|answer| answer.bytes > 0).unwrap_or(first);
-    left_out.unwrap_or(last + 1) % answers.len()
+    let last = responses
+        .iter()
+        .rposition(|response| response.bytes > 0)
+        .unwrap_or(first);
+    left_out.unwrap_or(last + 1) % responses.len()
 }
 
 /// KIP-951: adds the current leader to partitions that another member leads, and from version 16 on its address.
-fn name_leaders(fetcher: &mut Fetcher<'_>, answers: &mut [PartitionAnswer]) -> Vec<crate::endpoints::Endpoint> {
+fn name_leaders(
+    fetcher: &mut Fetcher<'_>,
+    responses: &mut [FetchPartitionResponse],
+) -> Vec<crate::endpoints::Endpoint> {
     let state = fetcher.call.view();
     fetcher.look_up();
     let mut leaders = LeaderLookup::new(fetcher.call, &state);
     let mut named = false;
-    for answer in answers {
+    for response in responses {
         let not_leader = matches!(
-            answer.error,
+            response.error,
             Some(ResponseError::NotLeaderOrFollower | ResponseError::FencedLeaderEpoch)
         );
         if not_leader
-            && let Ok(topic) = &fetcher.topics[answer.topic]
-            && let Some(range) = topic.partitions.get(answer.partition as usize)
+            && let Ok(topic) = &fetcher.topics[response.topic]
+            && let Some(range) = topic.partitions.get(response.partition as usize)
         {
-            answer.leader = leaders.of(*range);
-            named |= answer.leader.is_some();
+            response.leader = leaders.of(*range);
+            named |= response.leader.is_some();
         }
     }
     if named {

@@ -21,8 +21,8 @@ use auth::{AccessTarget, Action};
 use bytes::Bytes;
 use connections::NoMemory;
 use consumer_groups::{
-    AssignmentProtocol, GroupAddress, GroupError, JoinAnswer, JoinRequest, LeavingMember, MemberClaim, SyncAnswer,
-    SyncRequest,
+    AssignmentProtocol, GroupAddress, GroupError, JoinRequest, JoinResult, LeavingMember, MemberClaim, SyncRequest,
+    SyncResult,
 };
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -99,7 +99,7 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
     }
 }
 
-/// Reserves the memory for a copy of a group's state and its encoding. Groups that make the answer too large get an
+/// Reserves the memory for a copy of a group's state and its encoding. Groups that make the response too large get an
 /// error, and clients ask for them again.
 async fn reserve_for_group(call: &KafkaCall, stored_bytes: usize) -> Result<(), ResponseError> {
     const MAX_LIST_BYTES: usize = 64 << 20;
@@ -117,8 +117,8 @@ fn own_group(call: &KafkaCall, name: &str) -> Result<GroupAddress, GroupError> {
 
 /// Fails if the caller lost its right to the group while it waited. It stays a member until its
 /// session times out, as its heartbeats fail, too.
-fn check_still_authorized(call: &KafkaCall, group: &str, answered: Option<GroupError>) -> Result<(), GroupError> {
-    match answered {
+fn check_still_authorized(call: &KafkaCall, group: &str, result: Option<GroupError>) -> Result<(), GroupError> {
+    match result {
         Some(_) => Ok(()),
         None => own_group(call, group).map(drop),
     }
@@ -165,14 +165,14 @@ pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorR
             .shown(node, coordinator_range)
             .ok_or(ResponseError::CoordinatorNotAvailable)
     };
-    let answer = |key: &StrBytes| {
-        let answer = Coordinator::default().with_key(key.clone());
+    let response = |key: &StrBytes| {
+        let response = Coordinator::default().with_key(key.clone());
         match find(key) {
-            Ok(e) => answer
+            Ok(e) => response
                 .with_node_id(BrokerId(e.broker))
                 .with_host(string(&e.host))
                 .with_port(i32::from(e.port)),
-            Err(error) => answer
+            Err(error) => response
                 .with_node_id(BrokerId(-1))
                 .with_port(-1)
                 .with_error_code(error.code())
@@ -181,12 +181,12 @@ pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorR
     };
     if call.version >= 4 {
         let coordinators = request.coordinator_keys.iter().map(|key| match request.key_type {
-            GROUP..=SHARE => answer(key).with_error_message(Some(StrBytes::default())),
-            _ => answer(key),
+            GROUP..=SHARE => response(key).with_error_message(Some(StrBytes::default())),
+            _ => response(key),
         });
         return FindCoordinatorResponse::default().with_coordinators(coordinators.collect());
     }
-    let found = answer(&request.key);
+    let found = response(&request.key);
     FindCoordinatorResponse::default()
         .with_error_code(found.error_code)
         .with_error_message(match found.error_code {
@@ -202,7 +202,7 @@ pub(crate) async fn join_group(call: &KafkaCall, request: JoinGroupRequest) -> J
     let protocols = request.protocols.iter().map(|p| (p.name.as_str(), &*p.metadata));
     let protocols = match AssignmentProtocol::copy_all(protocols) {
         Ok(protocols) => protocols,
-        Err(refusal) => return join_response(call, &JoinAnswer::refused(refusal, text(&request.member_id))),
+        Err(refusal) => return join_response(call, &JoinResult::refused(refusal, text(&request.member_id))),
     };
     let millis = |ms: i32| u32::try_from(ms).unwrap_or(0);
     let session_timeout = millis(request.session_timeout_ms);
@@ -227,35 +227,35 @@ pub(crate) async fn join_group(call: &KafkaCall, request: JoinGroupRequest) -> J
     let address = own_group(call, &request.group_id);
     drop(request);
     let member = join.member_id.clone();
-    let answer = async {
+    let response = async {
         let address = address?;
-        let answer = call.shared.groups.join(&address, join).await;
-        check_still_authorized(call, &address.name, answer.error).map(|()| answer)
+        let response = call.shared.groups.join(&address, join).await;
+        check_still_authorized(call, &address.name, response.error).map(|()| response)
     };
-    let answer = answer.await;
-    let answer = answer.unwrap_or_else(|refusal| JoinAnswer::refused(refusal, member));
-    join_response(call, &answer)
+    let response = response.await;
+    let response = response.unwrap_or_else(|refusal| JoinResult::refused(refusal, member));
+    join_response(call, &response)
 }
 
-fn join_response(call: &KafkaCall, answer: &JoinAnswer) -> JoinGroupResponse {
-    let protocol = match (&answer.protocol, call.version) {
+fn join_response(call: &KafkaCall, response: &JoinResult) -> JoinGroupResponse {
+    let protocol = match (&response.protocol, call.version) {
         (None, ..=6) => Some(StrBytes::default()),
         (protocol, _) => protocol.as_deref().map(string),
     };
-    let members = answer.members.iter().map(|m| {
+    let members = response.members.iter().map(|m| {
         JoinGroupResponseMember::default()
             .with_member_id(string(&m.id))
             .with_group_instance_id(m.instance.as_deref().map(string))
             .with_metadata(m.metadata.clone())
     });
     JoinGroupResponse::default()
-        .with_error_code(answer.error.map_or(0, |refusal| error(refusal).code()))
-        .with_generation_id(answer.generation)
-        .with_protocol_type(answer.protocol_type.as_deref().map(string))
+        .with_error_code(response.error.map_or(0, |refusal| error(refusal).code()))
+        .with_generation_id(response.generation)
+        .with_protocol_type(response.protocol_type.as_deref().map(string))
         .with_protocol_name(protocol)
-        .with_leader(string(&answer.leader))
-        .with_skip_assignment(answer.skip_assignment)
-        .with_member_id(string(&answer.member_id))
+        .with_leader(string(&response.leader))
+        .with_skip_assignment(response.skip_assignment)
+        .with_member_id(string(&response.member_id))
         .with_members(members.collect())
 }
 
@@ -275,17 +275,17 @@ pub(crate) async fn sync_group(call: &KafkaCall, request: SyncGroupRequest) -> S
             .collect(),
     };
     drop(request);
-    let answer = async {
+    let response = async {
         let address = address?;
-        let answer = call.shared.groups.sync(&address, sync).await;
-        check_still_authorized(call, &address.name, answer.error).map(|()| answer)
+        let response = call.shared.groups.sync(&address, sync).await;
+        check_still_authorized(call, &address.name, response.error).map(|()| response)
     };
-    let answer = answer.await.unwrap_or_else(SyncAnswer::refused);
+    let response = response.await.unwrap_or_else(SyncResult::refused);
     SyncGroupResponse::default()
-        .with_error_code(answer.error.map_or(0, |refusal| sync_error(refusal).code()))
-        .with_protocol_type(answer.protocol_type.as_deref().map(string))
-        .with_protocol_name(answer.protocol.as_deref().map(string))
-        .with_assignment(answer.assignment)
+        .with_error_code(response.error.map_or(0, |refusal| sync_error(refusal).code()))
+        .with_protocol_type(response.protocol_type.as_deref().map(string))
+        .with_protocol_name(response.protocol.as_deref().map(string))
+        .with_assignment(response.assignment)
 }
 
 /// Java's consumer throws an exception at COORDINATOR_LOAD_IN_PROGRESS here. So it must join again, as in Kafka.
@@ -298,11 +298,11 @@ fn sync_error(refusal: GroupError) -> ResponseError {
 
 pub(crate) async fn heartbeat(call: &KafkaCall, request: HeartbeatRequest) -> HeartbeatResponse {
     let claim = claim(&request.member_id, &request.group_instance_id, request.generation_id);
-    let answer = match own_group(call, &request.group_id) {
+    let response = match own_group(call, &request.group_id) {
         Ok(address) => call.shared.groups.heartbeat(&address, &claim).await,
         Err(refusal) => Err(refusal),
     };
-    HeartbeatResponse::default().with_error_code(code(&answer))
+    HeartbeatResponse::default().with_error_code(code(&response))
 }
 
 pub(crate) async fn leave_group(call: &KafkaCall, mut request: LeaveGroupRequest) -> LeaveGroupResponse {

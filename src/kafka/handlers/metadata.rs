@@ -43,7 +43,7 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
         .filter(|topics| !topics.is_empty() || call.version > 0)
         .map(distinct);
     call.reservation
-        .reserve(answer_bytes(&access, requested.as_deref()))
+        .reserve(response_bytes(&access, requested.as_deref()))
         .await?;
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
@@ -84,8 +84,8 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
     Ok(response)
 }
 
-/// Takes a read barrier if the answer says that a topic does not exist, which admin clients take as final. Returns whether
-/// that is still in doubt. A list of all topics can't express doubt, so it fails.
+/// Takes a read barrier if the response says that a topic does not exist, which admin clients take as final. Returns
+/// whether that is still in doubt. A list of all topics can't express doubt, so it fails.
 async fn confirm_absences(call: &KafkaCall, request: &MetadataRequest) -> Result<bool, RequestError> {
     let Some(named) = request
         .topics
@@ -109,8 +109,8 @@ fn find<'s>(access: &Access<'s>, topic: &MetadataRequestTopic) -> Option<&'s Arc
     }
 }
 
-/// Approximate memory of the existing topics in the answer. `None`: all topics are requested.
-fn answer_bytes(access: &Access<'_>, requested: Option<&[MetadataRequestTopic]>) -> usize {
+/// Approximate memory of the existing topics in the response. `None`: all topics are requested.
+fn response_bytes(access: &Access<'_>, requested: Option<&[MetadataRequestTopic]>) -> usize {
     let is_visible = |topic: &&Arc<Topic>| access.may(Action::Describe, AccessTarget::Topic(topic));
     let find = |topic| find(access, topic);
     match requested {

@@ -8,7 +8,7 @@
 //! An error affects a single partition. The others are stored.
 
 mod admit;
-mod answers;
+mod results;
 mod validate;
 
 use crate::access::Access;
@@ -18,7 +18,6 @@ use crate::partitions;
 use crate::response::{KafkaResponse, RequestError};
 use crate::throttle;
 use admit::admit;
-use answers::fill;
 use auth::Action;
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
@@ -27,6 +26,7 @@ use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use results::fill;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{PartitionId, RangeId};
@@ -48,7 +48,7 @@ impl Target {
         self.topic.partitions[self.partition.index as usize]
     }
 
-    fn answer<'r>(&self, response: &'r mut ProduceResponse) -> &'r mut PartitionProduceResponse {
+    fn partition_response<'r>(&self, response: &'r mut ProduceResponse) -> &'r mut PartitionProduceResponse {
         let (topic, partition) = self.entry;
         &mut response.responses[topic].partition_responses[partition]
     }
@@ -81,23 +81,23 @@ pub(crate) async fn submit(
     } else {
         timeout_at(deadline, call.broker().appender.append(batches)).await.ok()
     };
-    let answer = async move {
+    let completion = async move {
         if !submitted.is_empty() {
-            let answers = match pending {
+            let results = match pending {
                 Some(pending) => timeout_at(deadline, pending).await.ok(),
                 None => None,
             };
-            fill(&call, &mut response, submitted, answers);
+            fill(&call, &mut response, submitted, results);
         }
         if acks == 0 {
-            return without_answer(&response);
+            return without_response(&response);
         }
         match call.encode(&response) {
             Ok(bytes) => KafkaResponse::Whole(bytes),
             Err(refusal) => KafkaResponse::Close(refusal),
         }
     };
-    Ok(answer.boxed())
+    Ok(completion.boxed())
 }
 
 /// How long the response may have to wait for a fence, once the batches are given up.
@@ -120,7 +120,7 @@ fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
 
 /// With acks=0 there is no response. Kafka closes the connection after an error, so that the client refreshes its
 /// metadata.
-fn without_answer(response: &ProduceResponse) -> KafkaResponse {
+fn without_response(response: &ProduceResponse) -> KafkaResponse {
     let failed = response
         .responses
         .iter()
@@ -158,7 +158,7 @@ fn resolve(
         let topic = whole.and_then(|()| access.topic_of(Action::Write, &data.name, data.topic_id));
         let mut partitions = Vec::with_capacity(data.partition_data.len());
         for partition in data.partition_data {
-            let mut answer = PartitionProduceResponse::default()
+            let mut partition_response = PartitionProduceResponse::default()
                 .with_index(partition.index)
                 .with_base_offset(-1);
             match topic.and_then(|topic| Ok((topic, partitions::index(topic, partition.index)?))) {
@@ -175,9 +175,9 @@ fn resolve(
                         target,
                     });
                 }
-                Err(error) => answer.error_code = error.code(),
+                Err(error) => partition_response.error_code = error.code(),
             }
-            partitions.push(answer);
+            partitions.push(partition_response);
         }
         response.responses.push(
             TopicProduceResponse::default()

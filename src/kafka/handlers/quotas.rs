@@ -26,7 +26,7 @@ const KEYS: [(QuotaKind, &str); 2] = [
     (QuotaKind::Read, "consumer_byte_rate"),
 ];
 
-/// Approximate memory of an entity in an answer.
+/// Approximate memory of an entity in a response.
 const ENTITY_BYTES: usize = 1024;
 /// How a component of a filter matches the name of an entity.
 const EXACT: i8 = 0;
@@ -124,8 +124,8 @@ pub(crate) async fn alter_client_quotas(
                 .with_entity_type(part.entity_type)
                 .with_entity_name(part.entity_name)
         });
-        let answer = altered::EntryData::default().with_entity(entity.collect());
-        entries.push(answer.with_error_code(code).with_error_message(message));
+        let response = altered::EntryData::default().with_entity(entity.collect());
+        entries.push(response.with_error_code(code).with_error_message(message));
     }
     AlterClientQuotasResponse::default().with_entries(entries)
 }

@@ -38,7 +38,8 @@ impl<'s> ShareAccess<'s> {
         Ok(Self { access, address })
     }
 
-    /// The group's queue in a partition that the caller may read. Its coordinator declares it before any member is assigned to it.
+    /// The group's queue in a partition that the caller may read. Its coordinator declares it before any member is
+    /// assigned to it.
     fn find(&self, (id, index): SharePartition) -> Result<(&'s Topic, QueuePartition), ResponseError> {
         let topic = self.access.topic_by_id(Action::Read, id)?;
         let index = partitions::index(topic, index)?;
@@ -84,8 +85,8 @@ fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
         .ok_or(ResponseError::InvalidRequest)
 }
 
-/// The id and the epoch of the leader in an answer. No hint is needed, because any member forwards. Clients read them only
-/// after this error.
+/// The id and the epoch of the leader in a response. No hint is needed, because any member forwards. Clients read them
+/// only after this error.
 fn no_leader(error: i16) -> i32 {
     if error == ResponseError::NotLeaderOrFollower.code() {
         -1

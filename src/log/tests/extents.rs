@@ -153,7 +153,7 @@ fn a_damaged_or_missing_extent_is_reported_and_never_served() {
 }
 
 #[test]
-fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
+fn a_cold_extent_is_served_from_memory_once_it_was_warmed() {
     let (memory, mut store) = Store::in_memory(6, 16 << 20);
     fill(&mut store);
     release(&store);

@@ -76,10 +76,10 @@ pub(in crate::node) async fn settle(
 /// Returns once all members have answered and none has declarations.
 async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
     loop {
-        let answers = members
+        let responses = members
             .iter()
             .map(|at| async move { (&**at, peers.hello(at, None).await) });
-        match obstacle(&join_all(answers).await) {
+        match obstacle(&join_all(responses).await) {
             Some(why) => reason.set(why),
             None => return,
         }
@@ -87,11 +87,11 @@ async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
     }
 }
 
-/// Why a node with an empty folder may not create a store, given the answers from the members' addresses.
-fn obstacle(answers: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
+/// Why a node with an empty folder may not create a store, given the responses from the members' addresses.
+fn obstacle(responses: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
     let mut silent = Vec::new();
-    for (at, answer) in answers {
-        match answer {
+    for (at, response) in responses {
+        match response {
             Ok(greeting) if greeting.folder == FolderState::Empty => {}
             Ok(greeting) if greeting.folder == FolderState::Unchecked => silent.push(format!("{at} (it is starting)")),
             Ok(greeting) => {
@@ -145,16 +145,16 @@ mod tests {
         let silent = || Err(PeerError::Unreachable("refused".into()));
         let empty = [("a:1", greeting(None, false)), ("b:1", greeting(Some(7), false))];
         assert_eq!(obstacle(&empty), None);
-        for (answer, why) in [
+        for (response, why) in [
             (greeting(Some(7), true), "c:1 is a member of store"),
             (silent(), "no response from c:1"),
             (Err(PeerError::Dropped("dropped".into())), "gives it a new id"),
         ] {
             let [a, b] = [("a:1", greeting(None, false)), ("b:1", greeting(Some(7), false))];
-            let message = obstacle(&[a, b, ("c:1", answer)]).unwrap();
+            let message = obstacle(&[a, b, ("c:1", response)]).unwrap();
             assert!(message.contains(why), "{message}");
         }
-        // An answer with a store is more important than a missing answer.
+        // A response with a store is more important than a missing answer.
         let message = obstacle(&[("a:1", silent()), ("b:1", greeting(Some(7), true))]).unwrap();
         assert!(message.contains("b:1 is a member"), "{message}");
     }

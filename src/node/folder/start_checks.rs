@@ -29,7 +29,7 @@ use uuid::Uuid;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What each address has answered to Hello.
-type Answers = Vec<(String, Result<Greeting, PeerError>)>;
+type Greetings = Vec<(String, Result<Greeting, PeerError>)>;
 
 /// Runs the checks, and gives `peering` the store and the addresses that the folder has.
 pub(in crate::node) async fn run(
@@ -47,8 +47,8 @@ pub(in crate::node) async fn run(
     let has_other_voters = voters.iter().flatten().any(|voter| *voter != node);
     if let Some(peering) = peering {
         peering.identity.expect(state);
-        let answers = ask_members(peering, has_other_voters, reason).await?;
-        return check_answers(peering, answers, storage.host.wal().durable_end());
+        let greetings = ask_members(peering, has_other_voters, reason).await?;
+        return check_greetings(peering, greetings, storage.host.wal().durable_end());
     }
     let has_other_members = state
         .members()
@@ -70,30 +70,30 @@ pub(in crate::node) async fn run(
 
 /// Asks all members. One that does not answer proves nothing, and delays the start by three seconds at most.
 ///
-/// A node that `needs_others` for a majority asks again, until another node answers or calls. Otherwise a start without a
-/// network would skip the check.
-async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyReason) -> io::Result<Answers> {
+/// A node that `needs_others` for a majority asks again, until another node answers or calls. Otherwise a start without
+/// a network would skip the check.
+async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyReason) -> io::Result<Greetings> {
     let Peering {
         port, peers, identity, ..
     } = peering;
     let declared = identity.addresses().borrow().clone();
     let addresses: BTreeSet<&String> = declared.values().chain(&port.seeds).collect();
     if addresses.is_empty() || identity.node_status().borrow().store.is_none() {
-        return Ok(Answers::new());
+        return Ok(Greetings::new());
     }
     // Members that start at the same time ask this node, too.
     let unchecked = port.serve_unjoined(peers.node(), FolderState::Unchecked, |server| server)?;
     let started = Instant::now();
     loop {
         let was_called = unchecked.claimed.borrow().is_some();
-        let answers = join_all(addresses.iter().map(|at| peers.hello(at, None))).await;
-        let was_answered = answers.iter().any(|answer| match answer {
+        let greetings = join_all(addresses.iter().map(|at| peers.hello(at, None))).await;
+        let has_response = greetings.iter().any(|response| match response {
             Ok(greeting) => greeting.node != peers.node(),
             Err(error) => matches!(error, PeerError::Dropped(_)),
         });
-        if was_answered || was_called || !needs_others {
+        if has_response || was_called || !needs_others {
             unchecked.serving.stop().await;
-            return Ok(addresses.into_iter().cloned().zip(answers).collect());
+            return Ok(addresses.into_iter().cloned().zip(greetings).collect());
         }
         if started.elapsed() >= CATALOG_WAIT {
             reason.set(format!("{NO_CATALOG} (no other member responds)"));
@@ -102,7 +102,7 @@ async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyRea
     }
 }
 
-fn check_answers(peering: &Peering, answers: Answers, log_end: u64) -> anyhow::Result<()> {
+fn check_greetings(peering: &Peering, greetings: Greetings, log_end: u64) -> anyhow::Result<()> {
     let bugs = [
         Bug::StartsOutdated,
         Bug::ForgetsQuietly,
@@ -113,9 +113,9 @@ fn check_answers(peering: &Peering, answers: Answers, log_end: u64) -> anyhow::R
         return Ok(());
     }
     let store = peering.identity.node_status().borrow().store;
-    check_store_version(store, &answers)?;
-    for (at, answer) in answers {
-        match answer {
+    check_store_version(store, &greetings)?;
+    for (at, response) in greetings {
+        match response {
             Err(PeerError::Dropped(_)) => return Err(dropped(peering.peers.node())),
             Ok(greeting) if greeting.store == store && greeting.caller_log_end > log_end => {
                 let outdated = anyhow!("it is an old copy: the member at {at} has seen later writes of this node");
@@ -128,9 +128,9 @@ fn check_answers(peering: &Peering, answers: Answers, log_end: u64) -> anyhow::R
 }
 
 /// Stops a build that is too old before its ranges run. It would ignore new fields in the requests of other members.
-fn check_store_version(store: Option<Uuid>, answers: &Answers) -> Result<(), NewerVersion> {
-    for (at, answer) in answers {
-        if let Ok(greeting) = answer
+fn check_store_version(store: Option<Uuid>, greetings: &Greetings) -> Result<(), NewerVersion> {
+    for (at, response) in greetings {
+        if let Ok(greeting) = response
             && greeting.store == store
         {
             check_supported(format_args!("the member at {at}"), greeting.store_version)?;

@@ -169,9 +169,9 @@ async fn ends(
         Some((id, PartitionQuery::new(topic, id.index, OffsetQuery::Unconfirmed)))
     };
     let (ids, queries): (Vec<PartitionId>, Vec<PartitionQuery>) = partitions.into_iter().filter_map(query).unzip();
-    let answers = ids.into_iter().zip(broker.queries.query_offsets(queries).await);
-    answers
-        .filter_map(|(id, answer)| Some((id, answer.ok()?.offsets)))
+    let responses = ids.into_iter().zip(broker.queries.query_offsets(queries).await);
+    responses
+        .filter_map(|(id, response)| Some((id, response.ok()?.offsets)))
         .collect()
 }
 

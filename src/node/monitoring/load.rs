@@ -96,7 +96,7 @@ impl LoadMeter {
             recent: Mutex::new(RecentAppends::new(started)),
         });
         let weak = Arc::downgrade(&meter);
-        // A node without other members may be asked once a day. Its answer is about the last seconds, too.
+        // A node without other members may be asked once a day. Its response is about the last seconds, too.
         tasks::spawn("load-meter", async move {
             while let Some(meter) = weak.upgrade() {
                 meter.append_times();

@@ -90,11 +90,11 @@ impl MessageWriter {
 
     /// Stores the batches of a statement. Returns where each was appended, or fails if one was not.
     pub(super) async fn store(&self, batches: &[AppendBatch]) -> Result<Vec<Appended>, ErrorKind> {
-        let answers = with_commit_timeout(self.append_with_retry(batches)).await?;
+        let responses = with_commit_timeout(self.append_with_retry(batches)).await?;
         let partitions: Vec<u32> = batches.iter().map(|batch| batch.partition.index).collect();
-        match failure(&partitions, &answers) {
+        match failure(&partitions, &responses) {
             Some(failure) => Err(failure),
-            None => Ok(answers.into_iter().flatten().collect()),
+            None => Ok(responses.into_iter().flatten().collect()),
         }
     }
 
@@ -142,20 +142,24 @@ impl MessageWriter {
     /// are refused together, so they keep their order.
     async fn append_with_retry(&self, batches: &[AppendBatch]) -> Vec<Result<Appended, AppendError>> {
         let mut retry = LeaderRetry::new(&self.broker);
-        let mut answers = self.broker.appender.append(batches.to_vec()).await.await;
+        let mut responses = self.broker.appender.append(batches.to_vec()).await.await;
         loop {
-            let refused =
-                |at: &usize| matches!(answers[*at], Err(AppendError::Propose(ProposeError::NotLeader { .. })));
-            let left: Vec<usize> = (0..answers.len()).filter(refused).collect();
-            let Some(Err(error)) = left.first().map(|at| &answers[*at]) else {
-                return answers;
+            let refused = |at: &usize| {
+                matches!(
+                    responses[*at],
+                    Err(AppendError::Propose(ProposeError::NotLeader { .. }))
+                )
+            };
+            let left: Vec<usize> = (0..responses.len()).filter(refused).collect();
+            let Some(Err(error)) = left.first().map(|at| &responses[*at]) else {
+                return responses;
             };
             if !retry.wait_for_retry(&error.clone().into()).await {
-                return answers;
+                return responses;
             }
             let again = left.iter().filter_map(|at| batches.get(*at).cloned()).collect();
-            for (at, answer) in left.iter().zip(self.broker.appender.append(again).await.await) {
-                answers[*at] = answer;
+            for (at, response) in left.iter().zip(self.broker.appender.append(again).await.await) {
+                responses[*at] = response;
             }
         }
     }
@@ -169,15 +173,18 @@ fn has_room(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, lim
 }
 
 /// The error of the statement, unless all batches were stored. `partitions` are those of the batches.
-fn failure(partitions: &[u32], answers: &[Result<Appended, AppendError>]) -> Option<ErrorKind> {
-    let errors = || answers.iter().filter_map(|answer| answer.as_ref().err());
+fn failure(partitions: &[u32], responses: &[Result<Appended, AppendError>]) -> Option<ErrorKind> {
+    let errors = || responses.iter().filter_map(|response| response.as_ref().err());
     // If the outcome of one batch is unknown, so is that of the statement.
     let unknown = errors().find(|error| matches!(error, AppendError::Propose(ProposeError::Unknown(_))));
     let error = unknown.or_else(|| errors().next())?;
-    if answers.iter().all(Result::is_err) {
+    if responses.iter().all(Result::is_err) {
         return Some(error.clone().into());
     }
-    let failed = partitions.iter().zip(answers).filter(|(_, answer)| answer.is_err());
+    let failed = partitions
+        .iter()
+        .zip(responses)
+        .filter(|(_, response)| response.is_err());
     let failed: BTreeSet<u32> = failed.map(|(partition, _)| *partition).collect();
     let all: BTreeSet<u32> = partitions.iter().copied().collect();
     Some(ErrorKind::OutcomeUnknown(format!(

@@ -3,8 +3,8 @@
 use super::super::error::ErrorKind;
 use super::super::nearest::MAX_CANDIDATES;
 use super::super::value::Value;
-use super::ANSWER_BYTES;
 use super::OBJECT_BYTES;
+use super::RESPONSE_BYTES;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use crate::MessagePosition;
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::{NamespaceId, TopicId};
 
-/// The least size of a group in the answer of INFO FOR GROUPS, without its topics.
+/// The least size of a group in the response of INFO FOR GROUPS, without its topics.
 const MIN_GROUP_BYTES: usize = 64;
 /// Once their groups have this many partitions, they are measured together.
 const MEASURED_PARTITIONS: usize = 20_000;
@@ -99,7 +99,7 @@ impl GroupDirectory {
             broker,
             coordinator,
 
-            max_list_bytes: ANSWER_BYTES,
+            max_list_bytes: RESPONSE_BYTES,
         }
     }
 
@@ -194,7 +194,7 @@ impl GroupDirectory {
                     rows.push(row);
                 }
                 if bytes > self.max_list_bytes {
-                    return Err(ErrorKind::AnswerTooLarge(self.max_list_bytes));
+                    return Err(ErrorKind::ResponseTooLarge(self.max_list_bytes));
                 }
                 rest = &rest[backlogs.len()..];
             }

@@ -32,7 +32,7 @@ const LOW_DISK_FACTOR: u64 = 10;
 const EXPIRY_WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// A group is far behind if its oldest unread message is older.
 const MAX_BACKLOG_AGE: Duration = Duration::from_secs(60 * 60);
-/// Maximum number of groups in the answer.
+/// Maximum number of groups in the response.
 const MAX_GROUPS: usize = 10;
 /// Maximum time to look at the groups.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -28,7 +28,7 @@ pub(super) fn duration(ms: Option<u64>) -> Value {
     ms.map(|ms| Value::Duration(Duration::from_millis(ms))).into()
 }
 
-/// About how many objects the answer takes from the catalog. Groups and readers are reserved when they are found.
+/// About how many objects the response takes from the catalog. Groups and readers are reserved when they are found.
 fn declared_objects(info: &Info, rights: &Rights<'_>) -> usize {
     // Partitions are counted in lists of topics, not shown.
     const PARTITIONS_PER_OBJECT: usize = 4;

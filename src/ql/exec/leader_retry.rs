@@ -24,9 +24,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// The outcome is unknown after 30 s: without a majority there may never be a result.
-pub async fn with_commit_timeout<T>(answer: impl Future<Output = T>) -> Result<T, ErrorKind> {
+pub async fn with_commit_timeout<T>(response: impl Future<Output = T>) -> Result<T, ErrorKind> {
     let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members responded in {COMMIT_TIMEOUT:?}"));
-    timeout(COMMIT_TIMEOUT, answer).await.map_err(|_| why())
+    timeout(COMMIT_TIMEOUT, response).await.map_err(|_| why())
 }
 
 /// Repeats an operation that failed for lack of a leader, until the time is up.

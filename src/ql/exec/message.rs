@@ -19,7 +19,7 @@ pub(super) fn size(record: &RecordView<'_>) -> usize {
     OVERHEAD_BYTES + len(record.key) + len(record.value) + headers.sum::<usize>()
 }
 
-/// Approximate memory of a record's value and of its text in the answer, known before it is decoded.
+/// Approximate memory of a record's value and of its text in the response, known before it is decoded.
 pub fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
     let (mut bytes, mut in_string) = (OBJECT_BYTES + 4 * size(record), false);
     let mut json = record

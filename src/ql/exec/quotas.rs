@@ -13,7 +13,7 @@ use broker::StorageUse;
 use cluster::catalog::{CatalogState, QuotaKind};
 use std::time::Duration;
 
-/// Waits for the earlier reads of a script's user, and counts what it writes. Returns how long its answer must wait.
+/// Waits for the earlier reads of a script's user, and counts what it writes. Returns how long its response must wait.
 pub(super) async fn admit(
     engine: &Engine,
     caller: &Caller,

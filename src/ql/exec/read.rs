@@ -31,7 +31,7 @@ pub(super) const DEFAULT_LIMIT: u64 = 100;
 const MAX_MOVE_RETRIES: usize = 16;
 
 /// The result of a read, and the budget that it leaves.
-type Answer = (Outcome, ResultBudget);
+type ReadResult = (Outcome, ResultBudget);
 
 /// A READ FROM statement on a topic that the caller may read.
 struct TopicRead<'r> {
@@ -105,7 +105,7 @@ impl MessageReader {
         Ok(outcome)
     }
 
-    async fn read_once(&self, work: &TopicRead<'_>) -> Result<Answer, ErrorKind> {
+    async fn read_once(&self, work: &TopicRead<'_>) -> Result<ReadResult, ErrorKind> {
         let (topic, partitions) = (work.topic, work.partitions.clone());
         wait_for_leaders(&self.broker, topic, partitions.clone()).await?;
         let start = match &work.read.start {
@@ -115,7 +115,7 @@ impl MessageReader {
         let Some(consumer) = &work.read.consumer else {
             let start = start.unwrap_or_else(|| vec![Offset(0); partitions.len()]);
             let scan = self.scanner.scan(work.scan(start)).await?;
-            return Ok(work.answer(scan, Vec::new()));
+            return Ok(work.finish(scan, Vec::new()));
         };
         let (home, reader) = find_reader(consumer, topic, work.rights)?;
         if let Some(group) = group_of_reader(&reader) {
@@ -123,8 +123,8 @@ impl MessageReader {
         }
         self.groups.check_movable(&reader, home).await?;
         for _ in 0..MAX_MOVE_RETRIES {
-            if let Some(answer) = self.advance(work, start.as_deref(), home.storage_id(), &reader).await? {
-                return Ok(answer);
+            if let Some(response) = self.advance(work, start.as_deref(), home.storage_id(), &reader).await? {
+                return Ok(response);
             }
         }
         Err(ErrorKind::Retry(format!(
@@ -140,7 +140,7 @@ impl MessageReader {
         start: Option<&[Offset]>,
         database: DatabaseId,
         consumer: &str,
-    ) -> Result<Option<Answer>, ErrorKind> {
+    ) -> Result<Option<ReadResult>, ErrorKind> {
         let positions = self.broker.positions.of_reader(database, consumer).await?;
         let positions = positions.into_iter().filter(|(id, _)| id.topic == work.topic.id);
         let seen: BTreeMap<u32, Offset> = positions
@@ -195,7 +195,7 @@ impl MessageReader {
             (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.rights.access.account().for_readers())),
         );
         match with_commit_timeout(self.broker.positions.change(database, consumer, changes)).await? {
-            Ok(()) => Ok(Some(work.answer(scan, notes))),
+            Ok(()) => Ok(Some(work.finish(scan, notes))),
             Err(PositionError::Moved) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -215,7 +215,7 @@ impl TopicRead<'_> {
         scan
     }
 
-    fn answer(&self, scan: Scan, mut notes: Vec<Note>) -> Answer {
+    fn finish(&self, scan: Scan, mut notes: Vec<Note>) -> ReadResult {
         let mut next = match &self.read.start {
             Some(ReadStart::AfterEach(positions)) => positions.clone(),
             _ => Vec::new(),

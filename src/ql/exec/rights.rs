@@ -24,7 +24,7 @@ pub(super) struct Rights<'v> {
     pub(super) session: &'v ScriptSession,
     /// With plain names, their database stands in for a missing selection. Lists still cover the whole store.
     pub(super) names: &'v TopicNames,
-    /// The memory of the script's answer.
+    /// The memory of the script's response.
     pub(super) memory: &'v Arc<ResponseReservation>,
 }
 
@@ -109,7 +109,8 @@ impl<'v> Rights<'v> {
         self.access.may_group(action, home, group, self.names)
     }
 
-    /// Checks that the caller may move a group's positions in a topic that it reads. `name` stands for the group in the error.
+    /// Checks that the caller may move a group's positions in a topic that it reads. `name` stands for the group in the
+    /// error.
     pub(super) fn may_move(&self, home: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
         if !self.may_group(Action::Move, home, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));

@@ -1,4 +1,4 @@
-//! Finds the messages of an answer in the partitions of a topic.
+//! Finds the messages of a response in the partitions of a topic.
 //!
 //! Messages are ranked by the time of their append: the oldest first or, with LAST, the newest first. Partitions are
 //! read in rounds, with one request to each leader, until no unread message can rank before the last one found.
@@ -156,7 +156,7 @@ impl Scan {
         if self.newest { !value } else { value }
     }
 
-    /// Whether a message of this rank belongs to the answer, as far as known.
+    /// Whether a message of this rank belongs to the response, as far as known.
     fn admits(&self, rank: Rank) -> bool {
         let last = self.found.last_key_value().map(|(last, _)| *last);
         let has_room = self.found.len() < self.limit || last.is_some_and(|last| rank < last);
@@ -181,14 +181,14 @@ impl Scan {
         Ok(())
     }
 
-    /// Whether the partition's next message may belong to the answer.
+    /// Whether the partition's next message may belong to the response.
     fn may_rank(&self, part: &PartitionScan) -> bool {
         let next = if self.newest { part.at - 1 } else { part.at };
         let rank = [part.edge, self.ranked(part.partition.into()), self.ranked(next.0)];
         !part.is_done && self.admits(rank)
     }
 
-    /// The partitions whose next message may belong to the answer, the best first.
+    /// The partitions whose next message may belong to the response, the best first.
     fn wanted(&self) -> Vec<usize> {
         let may_rank = |place: &usize| self.may_rank(&self.partitions[*place]);
         let mut wanted: Vec<usize> = (0..self.partitions.len()).filter(may_rank).collect();
@@ -239,7 +239,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Takes the messages of a batch that lie in `wanted`. False if none behind it belongs to the answer.
+    /// Takes the messages of a batch that lie in `wanted`. False if none behind it belongs to the response.
     fn take_batch(
         &mut self,
         place: usize,
@@ -262,7 +262,7 @@ impl Scan {
             if !self.may_rank(&self.partitions[place]) {
                 return Ok(false);
             }
-            // Only the last `limit` wanted records can belong to the answer. Count records: offsets may have gaps.
+            // Only the last `limit` wanted records can belong to the response. Count records: offsets may have gaps.
             let beyond = (header.base_offset + header.offset_count() - wanted.end).max(0);
             let surplus = (i64::from(header.record_count) - beyond).saturating_sub_unsigned(self.limit as u64);
             for _ in 0..surplus {
@@ -313,7 +313,7 @@ impl Scan {
         Ok(true)
     }
 
-    /// Adds a message. Those with the worst ranks make room for it. The best message of a script's answer is returned
+    /// Adds a message. Those with the worst ranks make room for it. The best message of a script's response is returned
     /// whatever its size.
     fn add(&mut self, rank: Rank, message: FoundMessage) {
         self.bytes += message.size;
@@ -411,7 +411,7 @@ impl Scanner {
         }
         scan.memory.release(partition_memory);
         if scan.found.is_empty() && scan.cut.is_some() {
-            return Err(ErrorKind::AnswerTooLarge(scan.budget.size));
+            return Err(ErrorKind::ResponseTooLarge(scan.budget.size));
         }
         Ok(scan)
     }

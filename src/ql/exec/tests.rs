@@ -35,7 +35,7 @@ use storage::ids::{NodeId, PartitionId, SYSTEM_RANGE};
 use storage::meta::MetaStore;
 
 /// Maximum size of a response: small, so that tests reach it easily.
-const ANSWER_BYTES: usize = 64 * 1024;
+const RESPONSE_BYTES: usize = 64 * 1024;
 /// Maximum size of the batches that a search looks at: small, too.
 const SEARCH_BYTES: usize = 16 * 1024;
 const NODE: NodeId = NodeId(7);
@@ -121,7 +121,7 @@ impl Store {
             kafka_names: auth::topic_names::TopicNames::new(Some(("shop".to_owned(), "orders".to_owned()))),
         };
         let mut engine = Engine::new(broker.clone(), auth.clone(), groups, settings);
-        (engine.answer_bytes, engine.groups.max_list_bytes) = (ANSWER_BYTES, ANSWER_BYTES);
+        (engine.response_bytes, engine.groups.max_list_bytes) = (RESPONSE_BYTES, RESPONSE_BYTES);
         engine.reader.scanner.search_bytes = SEARCH_BYTES;
         let store = Self {
             files,
@@ -228,9 +228,9 @@ impl Store {
     }
 }
 
-/// The keys of the messages in the answer to a single READ, and the positions for the next one.
-fn keys(answer: Result<Vec<Outcome>, Error>) -> (Vec<String>, Vec<i64>) {
-    match answer.unwrap().pop() {
+/// The keys of the messages in the response to a single READ, and the positions for the next one.
+fn keys(response: Result<Vec<Outcome>, Error>) -> (Vec<String>, Vec<i64>) {
+    match response.unwrap().pop() {
         Some(Outcome::Records { records, next, .. }) => (
             records.into_iter().map(|record| record.key).collect(),
             next.iter().map(|at| at.0 as i64).collect(),
@@ -297,9 +297,9 @@ fn timeless(text: &str) -> String {
     text
 }
 
-/// Regression test: while 500 workers reserved their answers, their producer's INSERT was refused.
+/// Regression test: while 500 workers reserved their responses, their producer's INSERT was refused.
 #[tokio::test]
-async fn a_script_waits_for_the_memory_that_other_answers_hold() {
+async fn a_script_waits_for_the_memory_that_other_responses_hold() {
     let memory = Arc::new(ResponsePool::new(16 << 20));
     let [within, beyond, own] = [(); 3].map(|()| ResponseReservation::new(&memory, QuotaHolder::Tenant(1)));
     within.try_reserve(11 << 20).unwrap();

@@ -181,7 +181,7 @@ pub(super) async fn info_topic(
 /// Returns how many were removed, and the memory of the others.
 fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     const MAX_BYTES: usize = 96 << 20;
-    // Names count more than their memory, because the text of the answer has a far lower limit.
+    // Names count more than their memory, because the text of the response has a far lower limit.
     const NAME_WEIGHT: usize = 16;
     let (all, mut bytes) = (readers.len(), 0);
     readers.retain(|name, _| {

@@ -67,7 +67,7 @@ impl ScriptRun<'_> {
             is_of_group |= queues::is_of_group(&read, topic, &view);
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &rights)?;
-                let records = group.take(&mut self.answer).await?;
+                let records = group.take(&mut self.budget).await?;
                 drop(turn.take());
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
                 if !is_final {
@@ -80,11 +80,11 @@ impl ScriptRun<'_> {
                 continue;
             }
             if read.wait.is_none() {
-                return engine.reader.read(&read, &rights, &mut self.answer).await;
+                return engine.reader.read(&read, &rights, &mut self.budget).await;
             }
             let ids = indexes.clone().map(|index| PartitionId { topic: topic.id, index });
             let watch = broker.watch_records(&ids.collect::<Vec<_>>());
-            let outcome = engine.reader.read(&read, &rights, &mut self.answer).await?;
+            let outcome = engine.reader.read(&read, &rights, &mut self.budget).await?;
             let left = until.saturating_duration_since(Instant::now());
             let next = match &outcome {
                 Outcome::Records { records, next, notes } if records.is_empty() && notes.is_empty() => next.clone(),

@@ -35,7 +35,7 @@ impl StreamGroup<'_> {
         let offsets: BTreeSet<i64> = ids.iter().filter_map(|id| Some(offset_of(*id)?.0)).collect();
         let mut entries = BTreeMap::new();
         let mut from = 0;
-        while bytes < self.call.answer_bytes() && offsets.range(from..).next().is_some() {
+        while bytes < self.call.reply_bytes() && offsets.range(from..).next().is_some() {
             let single = offsets.range(from..).map(|offset| *offset..offset + 1);
             let joined = single.coalesce(|a, b| {
                 if a.end == b.start {
@@ -51,7 +51,7 @@ impl StreamGroup<'_> {
             // The other offsets lie beyond the end.
             let Some(last) = runs.last() else { break };
             self.call.reserve(bytes + records.bytes()).await;
-            let encoded = encode(records, self.call.answer_bytes() - bytes).await?;
+            let encoded = encode(records, self.call.reply_bytes() - bytes).await?;
             bytes += encoded.bytes;
             from = encoded.rest.first().map_or(last.end, |rest| rest.start);
             entries.extend(encoded.entries);

@@ -49,10 +49,10 @@ pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Resu
         .iter()
         .map(|queue| QueuePartition::new(queue, stream.index))
         .collect_vec();
-    let answers = call.shared.broker.queues.inspect(&targets, Inspection::default()).await;
+    let responses = call.shared.broker.queues.inspect(&targets, Inspection::default()).await;
     let mut rows = Vec::with_capacity(groups.len());
-    for (queue, answer) in groups.iter().zip(answers) {
-        let summary = answer?.summary;
+    for (queue, response) in groups.iter().zip(responses) {
+        let summary = response?.summary;
         let last_id = match summary.cursor.last_id {
             Some(id) => id,
             None => stream.id_before(call, Offset(summary.next)).await?.0,
@@ -98,15 +98,15 @@ fn estimate_lag(
 async fn with_consumers(group: &StreamGroup<'_>) -> Result<InspectedWindow, RespError> {
     let consumers = group.inspect(Inspection::default()).await?.summary.workers;
     group.call.reserve(consumers as usize * ROW_BYTES).await;
-    let mut answer = group
+    let mut response = group
         .inspect(Inspection {
             has_workers: true,
             records: 1,
             ..Inspection::default()
         })
         .await?;
-    answer.workers.sort_by(|a, b| a.worker.name.cmp(&b.worker.name));
-    Ok(answer)
+    response.workers.sort_by(|a, b| a.worker.name.cmp(&b.worker.name));
+    Ok(response)
 }
 
 /// XINFO CONSUMERS key group.
@@ -114,9 +114,9 @@ pub(crate) async fn xinfo_consumers(call: &RespCall<'_>, command: &Command) -> R
     call.topic(Action::Read, command.argument(2))?
         .ok_or(NameError::Unknown)?;
     let group = StreamGroup::get(call, Action::Describe, command.argument(2), command.argument(3))?;
-    let answer = with_consumers(&group).await?;
-    let rows = answer.workers.into_iter().map(|known| {
-        let since = |then_ms: i64| (answer.summary.now_ms - then_ms).max(0);
+    let response = with_consumers(&group).await?;
+    let rows = response.workers.into_iter().map(|known| {
+        let since = |then_ms: i64| (response.summary.now_ms - then_ms).max(0);
         Reply::Map(vec![
             ("name", Reply::text(known.worker.name)),
             ("pending", Reply::Int(known.held)),
@@ -150,7 +150,7 @@ pub(crate) async fn xpending(call: &RespCall<'_>, command: &Command) -> Result<R
         .transpose()?
         .map(|worker| worker.key());
     call.reserve(count.min(MAX_RECORDS) * ROW_BYTES).await;
-    let answer = group
+    let response = group
         .inspect(Inspection {
             has_workers: false,
             records: count as u64,
@@ -159,18 +159,18 @@ pub(crate) async fn xpending(call: &RespCall<'_>, command: &Command) -> Result<R
             min_idle_ms,
         })
         .await?;
-    let names: HashMap<_, _> = answer
+    let names: HashMap<_, _> = response
         .workers
         .iter()
         .map(|known| (Some(known.worker.key()), &*known.worker.name))
         .collect();
     let mut rows = Vec::new();
-    for span in &answer.spans {
+    for span in &response.spans {
         rows.extend(span.ids().take_while(|id| *id < to).map(|id| {
             Reply::Array(vec![
                 id.into(),
                 Reply::text(names.get(&span.holder).copied().unwrap_or_default()),
-                Reply::Int((answer.summary.now_ms - span.delivered_ms).max(0)),
+                Reply::Int((response.summary.now_ms - span.delivered_ms).max(0)),
                 Reply::Int(span.deliveries.into()),
             ])
         }));
@@ -184,12 +184,12 @@ pub(crate) async fn xpending(call: &RespCall<'_>, command: &Command) -> Result<R
     Ok(Reply::Array(rows))
 }
 
-fn totals(answer: InspectedWindow) -> Reply {
-    let first = answer.spans.first().and_then(|span| span.ids().next());
-    let Some((first, last)) = first.zip(answer.summary.last_held) else {
+fn totals(response: InspectedWindow) -> Reply {
+    let first = response.spans.first().and_then(|span| span.ids().next());
+    let Some((first, last)) = first.zip(response.summary.last_held) else {
         return Reply::Array(vec![Reply::Int(0), Reply::Null, Reply::Null, Reply::NullArray]);
     };
-    let holders = answer.workers.into_iter().filter(|known| known.held > 0);
+    let holders = response.workers.into_iter().filter(|known| known.held > 0);
     let holders = holders.map(|known| {
         Reply::Array(vec![
             Reply::text(known.worker.name),
@@ -197,7 +197,7 @@ fn totals(answer: InspectedWindow) -> Reply {
         ])
     });
     Reply::Array(vec![
-        Reply::Int(answer.summary.held),
+        Reply::Int(response.summary.held),
         first.into(),
         last.into(),
         Reply::Array(holders.collect()),

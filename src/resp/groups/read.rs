@@ -89,7 +89,7 @@ impl<'r> GroupRead<'r> {
         for place in (first..groups.len()).chain(0..first) {
             let group = &groups[place];
             let (key, start) = self.requested.streams[place];
-            if self.bytes >= group.call.answer_bytes() {
+            if self.bytes >= group.call.reply_bytes() {
                 break;
             }
             let entries = match start {
@@ -124,7 +124,7 @@ impl<'r> GroupRead<'r> {
         }
         self.is_isolated = acquired.is_isolated;
         group.call.reserve(self.bytes + acquired.records.bytes()).await;
-        let encoded = encode(acquired.records, group.call.answer_bytes() - self.bytes).await?;
+        let encoded = encode(acquired.records, group.call.reply_bytes() - self.bytes).await?;
         queues.give_back(worker, group.target(), encoded.rest).await;
         group.call.reserve(self.bytes + encoded.bytes).await;
         if self.requested.is_noack {

@@ -34,7 +34,7 @@ async fn with_large_entries(trio: &SpreadCluster) -> (RespServer, String) {
             stall: Duration::from_secs(1000),
             ..PortLimits::default()
         },
-        answer_bytes: 8 << 20,
+        reply_bytes: 8 << 20,
         ..RespConfig::default()
     };
     let server = open(trio, config).await;
@@ -136,11 +136,11 @@ async fn xread_of(server: &RespServer, ended: bool, line: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_of_many_streams_ends_where_its_answer_is_full() {
+async fn a_read_of_many_streams_ends_where_its_response_is_full() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
     let config = RespConfig {
-        answer_bytes: 500,
+        reply_bytes: 500,
         ..RespConfig::default()
     };
     let server = open(&trio, config).await;
@@ -154,8 +154,8 @@ async fn a_read_of_many_streams_ends_where_its_answer_is_full() {
     let read = || broker.metrics().read_bytes.get();
     let before = read();
     let (keys, ids) = (format!("{key} ").repeat(200), "0 ".repeat(200));
-    let answer = xread_of(&server, false, &format!("XREAD STREAMS {keys}{ids}")).await;
-    assert!(answer.starts_with("*1\r\n"), "{answer}");
+    let response = xread_of(&server, false, &format!("XREAD STREAMS {keys}{ids}")).await;
+    assert!(response.starts_with("*1\r\n"), "{response}");
     let bytes = read() - before;
     assert!(bytes < 10 * 1000, "{bytes} bytes were read");
     server.port.stop().await;
@@ -173,14 +173,14 @@ async fn a_read_of_many_streams_ends_early_for_a_client_that_has_ended_and_for_a
     // The first stream has no new entries.
     let line = format!("XREAD STREAMS {key} {key} {key} $ 0 0");
     for (ended, streams) in [(false, "*2\r\n"), (true, "*1\r\n")] {
-        let answer = xread_of(&server, ended, &line).await;
-        assert!(answer.starts_with(streams), "{ended}: {answer}");
+        let response = xread_of(&server, ended, &line).await;
+        assert!(response.starts_with(streams), "{ended}: {response}");
     }
     // A client that only closed its sending side gets its response.
     let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&format!("{TIME}-1"), "x"));
     client.send(&format!("XREAD STREAMS {key} 0")).await;
     tokio::io::AsyncWriteExt::shutdown(&mut client.0).await.unwrap();
-    client.answer(&reported).await;
+    client.expect_reply(&reported).await;
     client.is_closed().await;
     server.shared.stopping.cancel();
     assert_eq!(xread_of(&server, false, &line).await, "*-1\r\n");

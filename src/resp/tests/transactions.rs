@@ -55,11 +55,11 @@ async fn queued_commands_run_at_exec_in_order() {
         // Nothing has run yet: the stream is empty for other clients.
         Client::new(&server).await.ask(&format!("XLEN {key}"), ":0").await;
         client.send("EXEC").await;
-        client.answer(&format!("*7 $15 {TIME}-1 $15 {TIME}-2 :2")).await;
+        client.expect_reply(&format!("*7 $15 {TIME}-1 $15 {TIME}-2 :2")).await;
         let failed = client.line().await;
         assert!(failed.starts_with("-ERR the store assigns the ids"), "{failed}");
         let last = entry(&format!("{TIME}-3"), "4");
-        client.answer(&format!("*-1 $15 {TIME}-3 *1 {last}")).await;
+        client.expect_reply(&format!("*-1 $15 {TIME}-3 *1 {last}")).await;
     }
     client.refused("EXEC", "-ERR EXEC without MULTI").await;
     server.port.stop().await;
@@ -81,7 +81,7 @@ async fn entries_of_a_transaction_are_consecutive() {
                 client.ask(&format!("XADD {key} * a x"), "+QUEUED").await;
             }
             client.send("EXEC").await;
-            client.answer(&format!("*{EACH}")).await;
+            client.expect_reply(&format!("*{EACH}")).await;
             let mut positions = Vec::new();
             for _ in 0..EACH {
                 client.line().await;

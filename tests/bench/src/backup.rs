@@ -116,12 +116,15 @@ impl Backup {
     /// Returns the seconds from the statement to the end of the restore.
     fn restore_store(&self) -> Result<f64> {
         let start = Instant::now();
-        let mut answer = self.script("RESTORE STORE")?;
-        while answer.contains("'running'") {
+        let mut response = self.script("RESTORE STORE")?;
+        while response.contains("'running'") {
             sleep(SAMPLE);
-            answer = self.script("INFO FOR BACKUP")?;
+            response = self.script("INFO FOR BACKUP")?;
         }
-        ensure!(answer.contains("'done'") && !answer.contains("skipped"), "{answer}");
+        ensure!(
+            response.contains("'done'") && !response.contains("skipped"),
+            "{response}"
+        );
         Ok(start.elapsed().as_secs_f64())
     }
 

@@ -144,7 +144,7 @@ impl Client {
     }
 
     /// Both together.
-    pub fn answered(self) -> u64 {
+    pub fn completed(self) -> u64 {
         self.acked() + self.failed()
     }
 
@@ -206,7 +206,8 @@ impl Client {
             Route::Key(key) => (-1, key.as_ptr(), key.len()),
             Route::Any => (-1, std::ptr::null(), 0),
         };
-        // SAFETY: librdkafka copies the key. It only reads `value`, and the caller keeps that alive unless it is copied.
+        // SAFETY: librdkafka copies the key. It only reads `value`, and the caller keeps that alive unless it is
+        // copied.
         let refused = unsafe {
             rk::rd_kafka_produce(
                 topic.0,

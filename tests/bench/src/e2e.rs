@@ -64,7 +64,7 @@ impl<'a> Probe<'a> {
             sender.poll(0);
         }
         let limit = Duration::from_secs(load.seconds);
-        while sender.answered() < load.records && start.elapsed() < limit {
+        while sender.completed() < load.records && start.elapsed() < limit {
             sender.poll(10);
         }
         let seconds = start.elapsed().as_secs_f64();

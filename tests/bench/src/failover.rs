@@ -31,7 +31,7 @@ pub fn run(load: &Load) -> Result<Value> {
             client.send(topic, Route::Partition(0), &value, true)?,
             "the queue is full"
         );
-        while client.answered() <= number {
+        while client.completed() <= number {
             ensure!(Instant::now() < deadline, "no answer after {} s", load.seconds);
             client.poll(100);
         }

@@ -199,15 +199,19 @@ async fn consume(
 ) -> Result<()> {
     let mut owned = 0;
     loop {
-        let answer = connection.call(1, &request).await?;
-        if RETRIABLE.contains(&answer.error_code) {
+        let response = connection.call(1, &request).await?;
+        if RETRIABLE.contains(&response.error_code) {
             sleep(10 * PAUSE).await;
             continue;
         }
-        ensure!(answer.error_code == 0, "a heartbeat has error {}", answer.error_code);
-        request = unchanged(&request, answer.member_epoch);
-        let Some(assignment) = answer.assignment else {
-            sleep(Duration::from_millis(answer.heartbeat_interval_ms as u64)).await;
+        ensure!(
+            response.error_code == 0,
+            "a heartbeat has error {}",
+            response.error_code
+        );
+        request = unchanged(&request, response.member_epoch);
+        let Some(assignment) = response.assignment else {
+            sleep(Duration::from_millis(response.heartbeat_interval_ms as u64)).await;
             continue;
         };
         let now = assignment
@@ -237,12 +241,16 @@ async fn serve_all(addresses: &[String], members: &mut [Heartbeat]) -> Result<()
                 continue;
             };
             while let Some(member) = rest.first_mut() {
-                let answer = connection.call(1, member).await.ok();
-                let Some(answer) = answer.filter(|answer| !RETRIABLE.contains(&answer.error_code)) else {
+                let response = connection.call(1, member).await.ok();
+                let Some(response) = response.filter(|response| !RETRIABLE.contains(&response.error_code)) else {
                     break;
                 };
-                ensure!(answer.error_code == 0, "a heartbeat has error {}", answer.error_code);
-                *member = unchanged(member, answer.member_epoch);
+                ensure!(
+                    response.error_code == 0,
+                    "a heartbeat has error {}",
+                    response.error_code
+                );
+                *member = unchanged(member, response.member_epoch);
                 rest = &mut rest[1..];
             }
             if rest.is_empty() {

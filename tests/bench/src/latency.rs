@@ -48,7 +48,7 @@ pub fn run(load: &Load) -> Result<Value> {
     Ok(Value::Object(out))
 }
 
-/// Sends records to a partition, each after the answer to the one before. Returns their times in nanoseconds.
+/// Sends records to a partition, each after the response to the one before. Returns their times in nanoseconds.
 fn send(
     load: &Load,
     client: Client,
@@ -60,10 +60,10 @@ fn send(
     let deadline = now_ns() + load.seconds * 1_000_000_000;
     let mut times = Vec::with_capacity(records as usize);
     for value in pool.iter().cycle().take(records as usize) {
-        let (start, before) = (now_ns(), client.answered());
+        let (start, before) = (now_ns(), client.completed());
         let is_queued = client.send(topic, Route::Partition(partition), value, true)?;
         ensure!(is_queued, "the queue is full");
-        while client.answered() == before {
+        while client.completed() == before {
             ensure!(now_ns() < deadline, "not finished after {} s", load.seconds);
             client.poll(1000);
         }

@@ -81,7 +81,7 @@ pub fn run(load: &Load) -> Result<Value> {
     let (client, meter, start) = (bulk.client, Meter::start(&load.pid), Instant::now());
     let is_late = || start.elapsed() > Duration::from_secs(load.seconds);
     let sent = bulk.send(load.records, is_late)?;
-    while client.answered() < sent && !is_late() {
+    while client.completed() < sent && !is_late() {
         client.poll(10);
     }
     let seconds = start.elapsed().as_secs_f64();

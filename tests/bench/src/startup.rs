@@ -32,7 +32,7 @@ pub fn run(load: &Load) -> anyhow::Result<Value> {
     }
     let topic = client.topic(&load.topic)?;
     client.send(topic, Route::Partition(0), b"hello", true)?;
-    while client.answered() < 1 && start.elapsed() < limit {
+    while client.completed() < 1 && start.elapsed() < limit {
         client.poll(10);
     }
     let first = start.elapsed().as_secs_f64();

@@ -54,12 +54,12 @@ impl MemberClient {
             None => Connection::open(self.to, self.timeout)?,
         };
         let correlation = connection.send(key, version, request)?;
-        let answer = connection
+        let response = connection
             .receive(key, version, correlation, self.timeout)?
             .context("closed")?;
         // Reuse the connection only after a complete response.
         self.connection = Some(connection);
-        Ok(answer)
+        Ok(response)
     }
 
     /// The leaders of a topic's partitions that the member knows.
@@ -69,8 +69,8 @@ impl MemberClient {
     pub fn leaders(&mut self, topic: &str) -> anyhow::Result<Vec<PartitionLeader>> {
         let requested = MetadataRequestTopic::default().with_name(Some(name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![requested]));
-        let answer: MetadataResponse = self.call(ApiKey::Metadata, 9, &request)?;
-        let topic = answer.topics.into_iter().next().context("no topic")?;
+        let response: MetadataResponse = self.call(ApiKey::Metadata, 9, &request)?;
+        let topic = response.topics.into_iter().next().context("no topic")?;
         ensure!(topic.error_code == 0, "error {}", topic.error_code);
         let known = topic.partitions.iter().filter(|p| p.error_code == 0);
         let led = known.map(|p| PartitionLeader {
@@ -92,9 +92,9 @@ impl MemberClient {
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
             .with_topics(Some(vec![requested]));
-        let answer: OffsetFetchResponse = self.call(ApiKey::OffsetFetch, 5, &request)?;
-        ensure!(answer.error_code == 0, "error {}", answer.error_code);
-        let topic = answer.topics.into_iter().next().context("no topic")?;
+        let response: OffsetFetchResponse = self.call(ApiKey::OffsetFetch, 5, &request)?;
+        ensure!(response.error_code == 0, "error {}", response.error_code);
+        let topic = response.topics.into_iter().next().context("no topic")?;
         let known = topic.partitions.iter().filter(|p| p.error_code == 0);
         Ok(known.map(|p| (p.partition_index, p.committed_offset)).collect())
     }
@@ -113,8 +113,8 @@ impl MemberClient {
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
-        let answer: ListOffsetsResponse = self.call(ApiKey::ListOffsets, 6, &request)?;
-        let topic = answer.topics.first().context("no topic")?;
+        let response: ListOffsetsResponse = self.call(ApiKey::ListOffsets, 6, &request)?;
+        let topic = response.topics.first().context("no topic")?;
         let partition = topic.partitions.first().context("no partition")?;
         ensure!(partition.error_code == 0, "error {}", partition.error_code);
         Ok(partition.offset)
@@ -139,8 +139,8 @@ impl MemberClient {
             .with_max_bytes(1 << 20)
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
-        let answer: FetchResponse = self.call(ApiKey::Fetch, 11, &request)?;
-        let topic = answer.responses.into_iter().next().context("no topic")?;
+        let response: FetchResponse = self.call(ApiKey::Fetch, 11, &request)?;
+        let topic = response.responses.into_iter().next().context("no topic")?;
         let partition = topic.partitions.into_iter().next().context("no partition")?;
         if partition.error_code != 0 {
             bail!("error {}", partition.error_code);

@@ -54,7 +54,7 @@ pub enum Packets {
     /// Those on connections that the other member has opened.
     Calls,
     /// Those on connections that this member has opened.
-    Answers,
+    Responses,
 }
 
 impl fmt::Display for Fault {
@@ -133,7 +133,7 @@ impl Schedule {
                     Packets::Large,
                     Packets::Opening,
                     Packets::Calls,
-                    Packets::Answers,
+                    Packets::Responses,
                 ];
                 Fault::Filter {
                     member,

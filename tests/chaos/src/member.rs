@@ -176,7 +176,12 @@ impl Member {
     pub fn start(&mut self) -> anyhow::Result<()> {
         self.spawn()?;
         let url = self.url("/ready");
-        let is_ready = || self.agent.get(&url).call().is_ok_and(|answer| answer.status() == 200);
+        let is_ready = || {
+            self.agent
+                .get(&url)
+                .call()
+                .is_ok_and(|response| response.status() == 200)
+        };
         self.child.as_mut().expect("just started").until_ready(is_ready)
     }
 
@@ -189,18 +194,18 @@ impl Member {
         self.child.as_mut()?.exit_status()
     }
 
-    /// Runs a TessariQL script and returns the answer.
+    /// Runs a TessariQL script and returns the response.
     ///
     /// # Errors
-    /// No answer, or an error.
+    /// No response, or an error.
     pub fn script(&self, script: &str) -> anyhow::Result<String> {
-        let mut answer = self
+        let mut response = self
             .agent
             .post(&self.url("/script"))
             .header("Accept", "text/plain")
             .send(script)?;
-        let text = answer.body_mut().read_to_string()?;
-        ensure!(answer.status() == 200, "{script}: {text}");
+        let text = response.body_mut().read_to_string()?;
+        ensure!(response.status() == 200, "{script}: {text}");
         Ok(text)
     }
 

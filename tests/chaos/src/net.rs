@@ -155,7 +155,7 @@ impl Net {
             Packets::Large => "meta length > 1400",
             Packets::Opening => "tcp flags syn / syn,ack",
             Packets::Calls => "tcp dport 9180",
-            Packets::Answers => "tcp sport 9180",
+            Packets::Responses => "tcp sport 9180",
         };
         ip(&format!(
             "netns exec {} nft add table ip chaos; add chain ip chaos faults {{ type filter hook input priority 0; }}; \

@@ -1,7 +1,7 @@
 //! Record batches (magic 2), valid or deliberately invalid. They are built byte by byte, because the codec encodes only
 //! valid ones.
 
-use crate::answer::BYTES;
+use crate::response::BYTES;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::io::Write;

@@ -53,11 +53,11 @@ pub fn runs(scenario: &str, kafka: &[Exchange], ours: &[Exchange]) -> Vec<Differ
     for exchange in kafka {
         walk.step = &exchange.step;
         match mine.get(exchange.step.as_str()) {
-            None => walk.report("step", kind(&exchange.answer), ABSENT.to_owned()),
-            Some(other) => match (exchange.answer.get("body"), other.answer.get("body")) {
+            None => walk.report("step", kind(&exchange.response), ABSENT.to_owned()),
+            Some(other) => match (exchange.response.get("body"), other.response.get("body")) {
                 (Some(theirs), Some(ours)) => walk.values("", Some(theirs), Some(ours)),
-                _ if exchange.answer != other.answer => {
-                    walk.report("answer", kind(&exchange.answer), kind(&other.answer));
+                _ if exchange.response != other.response => {
+                    walk.report("answer", kind(&exchange.response), kind(&other.response));
                 }
                 _ => {}
             },
@@ -68,7 +68,7 @@ pub fn runs(scenario: &str, kafka: &[Exchange], ours: &[Exchange]) -> Vec<Differ
         .filter(|exchange| !theirs.contains_key(exchange.step.as_str()))
     {
         walk.step = &exchange.step;
-        walk.report("step", ABSENT.to_owned(), kind(&exchange.answer));
+        walk.report("step", ABSENT.to_owned(), kind(&exchange.response));
     }
     walk.found
 }
@@ -165,8 +165,8 @@ fn is_id(value: &Value) -> bool {
     value.as_str().is_some_and(|text| kind_of_id(text).is_some())
 }
 
-fn kind(answer: &Value) -> String {
-    match answer.get("body") {
+fn kind(response: &Value) -> String {
+    match response.get("body") {
         Some(body) => {
             let mut text = format!("answered {body}");
             if text.len() > 300 {
@@ -176,7 +176,7 @@ fn kind(answer: &Value) -> String {
             }
             text
         }
-        None => answer.as_str().unwrap_or_default().to_owned(),
+        None => response.as_str().unwrap_or_default().to_owned(),
     }
 }
 
@@ -226,12 +226,12 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn exchange(step: &str, answer: Value) -> Exchange {
+    fn exchange(step: &str, response: Value) -> Exchange {
         Exchange {
             step: step.to_owned(),
             api: 3,
             version: 1,
-            answer,
+            response,
         }
     }
 

@@ -106,10 +106,10 @@ impl Kafka {
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
         loop {
-            let ready = quiet(self.address, 2, &find).is_ok_and(|answer| answer.error_code == 0)
-                && quiet(self.address, 2, &find_transaction).is_ok_and(|answer| answer.error_code == 0)
-                && quiet(self.address, 2, &join).is_ok_and(|answer| ![14, 15, 16].contains(&answer.error_code))
-                && quiet(self.address, 2, &init).is_ok_and(|answer| answer.error_code == 0);
+            let ready = quiet(self.address, 2, &find).is_ok_and(|response| response.error_code == 0)
+                && quiet(self.address, 2, &find_transaction).is_ok_and(|response| response.error_code == 0)
+                && quiet(self.address, 2, &join).is_ok_and(|response| ![14, 15, 16].contains(&response.error_code))
+                && quiet(self.address, 2, &init).is_ok_and(|response| response.error_code == 0);
             if ready {
                 return Ok(());
             }

@@ -10,13 +10,13 @@
 //! code runs against both servers.
 
 pub mod allowed;
-pub mod answer;
 pub mod batch;
 pub mod compare;
 pub mod kafka;
 pub mod normal;
 pub mod recording;
 mod records;
+pub mod response;
 pub mod run;
 pub mod scenarios;
 pub mod session;

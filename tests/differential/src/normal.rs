@@ -4,8 +4,8 @@
 //! stay equal. Times, addresses and leader epochs become words. Error messages are not compared. The order of array
 //! elements has no meaning in the protocol's responses, so arrays of structures are sorted.
 
-use crate::answer::bytes_of;
 use crate::batch;
+use crate::response::bytes_of;
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
@@ -69,8 +69,8 @@ impl Normaliser {
     }
 
     /// Normalises a response.
-    pub fn apply(&mut self, answer: Value, projection: &Projection) -> Value {
-        let unpacked = unpack_records(answer, projection.decoded);
+    pub fn apply(&mut self, response: Value, projection: &Projection) -> Value {
+        let unpacked = unpack_records(response, projection.decoded);
         let kept = self.filter(unpacked, projection);
         let sorted = self.sort(kept);
         self.symbolise("", sorted)
@@ -312,9 +312,9 @@ mod tests {
     #[test]
     fn own_only_leaves_other_topics_out() {
         let mut normaliser = Normaliser::new(0, 9092, "mine");
-        let answer = json!({"topics": [{"name": "d.d.mine_a"}, {"name": "__consumer_offsets"}]});
+        let response = json!({"topics": [{"name": "d.d.mine_a"}, {"name": "__consumer_offsets"}]});
         assert_eq!(
-            normaliser.apply(answer, &Projection::own()),
+            normaliser.apply(response, &Projection::own()),
             json!({"topics": [{"name": "d.d.mine_a"}]})
         );
     }

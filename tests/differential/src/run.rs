@@ -37,7 +37,7 @@ pub fn all(address: SocketAddr, chosen: &[Scenario]) -> Result<Runs> {
                 step: "the scenario goes on to its end".to_owned(),
                 api: -1,
                 version: -1,
-                answer: format!("{error:#}").into(),
+                response: format!("{error:#}").into(),
             });
         }
         if began.elapsed() > Duration::from_secs(5) {
@@ -72,8 +72,8 @@ pub fn differences(kafka: &Runs, ours: &Runs) -> Result<Vec<compare::Difference>
     Ok(found)
 }
 
-/// Runs those of Kafka's scenarios that hold for `setup` on `binary`, and prints unexplained differences. Returns true if
-/// there are none.
+/// Runs those of Kafka's scenarios that hold for `setup` on `binary`, and prints unexplained differences. Returns true
+/// if there are none.
 pub fn replay(binary: &Path, setup: Setup, kafka: &Runs) -> Result<bool> {
     let mut chosen = scenarios::all();
     let is_complete = chosen.len() == kafka.len();

@@ -1,7 +1,7 @@
 //! A scenario's run against one server: connections, steps and responses.
 
-use crate::answer;
 use crate::normal::{DAY, Normaliser, Projection};
+use crate::response;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
 use harness::connection::{Connection, Received};
@@ -34,7 +34,8 @@ pub struct Exchange {
     /// Version of the request.
     pub version: i16,
     /// `{"body": ..}`, `"closed"`, `"silent"` or `"undecodable"`.
-    pub answer: Value,
+    #[serde(rename = "answer")]
+    pub response: Value,
 }
 
 /// A request whose response was not read yet.
@@ -171,13 +172,13 @@ impl Session {
     }
 
     /// Sends a frame with an arbitrary header, whose correlation id must be `correlation`. The response is decoded as
-    /// one to `R` in `answer_version`.
+    /// one to `R` in `response_version`.
     pub fn call_frame<R>(
         &mut self,
         step: impl Into<String>,
         frame: &[u8],
         correlation: i32,
-        answer_version: i16,
+        response_version: i16,
     ) -> Result<R::Response>
     where
         R: Request,
@@ -185,7 +186,7 @@ impl Session {
     {
         let mut bytes = (frame.len() as u32).to_be_bytes().to_vec();
         bytes.extend(frame);
-        self.call_framed::<R>(step, &bytes, correlation, answer_version)
+        self.call_framed::<R>(step, &bytes, correlation, response_version)
     }
 
     /// [`Session::call_frame`] for bytes that already contain lengths: one or several frames, of which one is answered.
@@ -194,14 +195,14 @@ impl Session {
         step: impl Into<String>,
         bytes: &[u8],
         correlation: i32,
-        answer_version: i16,
+        response_version: i16,
     ) -> Result<R::Response>
     where
         R: Request,
         R::Response: Debug + Default,
     {
         let before = std::mem::replace(&mut self.correlation, correlation);
-        self.push(MAIN, step.into(), R::KEY, answer_version, bytes)?;
+        self.push(MAIN, step.into(), R::KEY, response_version, bytes)?;
         self.correlation = before;
         self.receive_on::<R>(MAIN)
     }
@@ -212,7 +213,7 @@ impl Session {
         let mut wire = Connection::open(self.address, TIMEOUT)?;
         // If the server has closed the connection, the next receive reports it.
         let _ = wire.send_raw(bytes);
-        let answer = match wire.receive_frame(self.wait)? {
+        let response = match wire.receive_frame(self.wait)? {
             Received::Frame(_) => "undecodable",
             Received::Closed => "closed",
             Received::Silent => "silent",
@@ -221,7 +222,7 @@ impl Session {
             step,
             api: -1,
             version: -1,
-            answer: answer.into(),
+            response: response.into(),
         });
         Ok(())
     }
@@ -264,11 +265,11 @@ impl Session {
     {
         let opened = self.lines.get_mut(line).context("no such connection")?;
         let pending = opened.pending.pop_front().context("no request is pending")?;
-        let (answer, response) = match opened.wire.receive_frame(self.wait)? {
+        let (response, decoded) = match opened.wire.receive_frame(self.wait)? {
             Received::Frame(frame) => match decode::<R>(&frame, &pending) {
-                Ok(response) => {
-                    let body = self.normaliser.apply(answer::tree(&response)?, &self.projection);
-                    (serde_json::json!({ "body": body }), Some(response))
+                Ok(decoded) => {
+                    let body = self.normaliser.apply(response::tree(&decoded)?, &self.projection);
+                    (serde_json::json!({ "body": body }), Some(decoded))
                 }
                 Err(error) => (format!("undecodable: {error}").into(), None),
             },
@@ -276,21 +277,21 @@ impl Session {
             Received::Silent => ("silent".into(), None),
         };
         let Pending { step, api, version, .. } = pending;
-        if response.is_none() {
+        if decoded.is_none() {
             // All other pending requests on this connection have the same result.
             let line = self.lines.remove(line).context("just read")?;
             self.exchanges.push(Exchange {
                 step,
                 api,
                 version,
-                answer: answer.clone(),
+                response: response.clone(),
             });
             for Pending { step, api, version, .. } in line.pending {
                 self.exchanges.push(Exchange {
                     step,
                     api,
                     version,
-                    answer: answer.clone(),
+                    response: response.clone(),
                 });
             }
         } else {
@@ -298,10 +299,10 @@ impl Session {
                 step,
                 api,
                 version,
-                answer,
+                response,
             });
         }
-        Ok(response.unwrap_or_default())
+        Ok(decoded.unwrap_or_default())
     }
 
     /// Number of pending responses on `line`; 0 if it was closed.
@@ -322,9 +323,9 @@ impl Session {
     /// Creates the scenario's topic `suffix` with `configs` and waits until it is usable. Not recorded.
     pub fn topic_with(&mut self, suffix: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<TopicName> {
         let name = self.name(suffix);
-        let answer = self.quiet(5, &creation(&name, partitions, configs))?;
-        let code = answer.topics.first().map(|topic| topic.error_code);
-        ensure!(code == Some(0), "creating {name:?} answered {code:?}: {answer:?}");
+        let response = self.quiet(5, &creation(&name, partitions, configs))?;
+        let code = response.topics.first().map(|topic| topic.error_code);
+        ensure!(code == Some(0), "creating {name:?} answered {code:?}: {response:?}");
         self.settle(&name, partitions)?;
         Ok(name)
     }
@@ -338,9 +339,9 @@ impl Session {
     ) -> Result<Option<TopicName>> {
         let name = self.name(suffix);
         self.look(Projection::hide(&["configs"]));
-        let answer = self.call(format!("create {suffix}"), 5, &creation(&name, partitions, configs))?;
+        let response = self.call(format!("create {suffix}"), 5, &creation(&name, partitions, configs))?;
         self.look(Projection::default());
-        if answer.topics.iter().any(|topic| topic.error_code != 0) {
+        if response.topics.iter().any(|topic| topic.error_code != 0) {
             return Ok(None);
         }
         self.settle(&name, partitions)?;
@@ -375,8 +376,8 @@ impl Session {
             let request = ListOffsetsRequest::default()
                 .with_replica_id((-1).into())
                 .with_topics(vec![wanted]);
-            let answer = session.quiet(2, &request)?;
-            Ok(answer
+            let response = session.quiet(2, &request)?;
+            Ok(response
                 .topics
                 .iter()
                 .flat_map(|topic| &topic.partitions)
@@ -392,8 +393,8 @@ impl Session {
     fn describe(&mut self, topic: &TopicName) -> Result<Option<(Uuid, usize)>> {
         let wanted = MetadataRequestTopic::default().with_name(Some(topic.clone()));
         let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
-        let answer = self.quiet(10, &request.with_allow_auto_topic_creation(false))?;
-        Ok(answer
+        let response = self.quiet(10, &request.with_allow_auto_topic_creation(false))?;
+        Ok(response
             .topics
             .iter()
             .find(|found| found.error_code == 0 && found.name.as_ref() == Some(topic))

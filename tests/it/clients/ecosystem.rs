@@ -1,6 +1,7 @@
 //! Unmodified tools on a store with plain names and auto-creation, with the settings of docs/use/ecosystem.md.
 //!
-//! * [`kafka_connect`], [`kafka_streams`], [`mirror_maker`], [`schema_registry`]: one scenario for each tool, with kills;
+//! * [`kafka_connect`], [`kafka_streams`], [`mirror_maker`], [`schema_registry`]: one scenario for each tool, with
+//!   kills;
 //! * [`quickstart`], [`debezium`], [`with_kafka`]: tools with their own sample settings;
 //! * [`hosted`]: the connector signs in to Apache Kafka as to hosted clusters;
 //! * [`store`]: a store of one or three members; [`topics`]: creates, writes and reads its topics;
@@ -48,7 +49,7 @@ fn until<T: Debug>(what: &str, mut observe: impl FnMut() -> T, condition: impl F
     }
 }
 
-/// Repeats a request until it succeeds with an answer that meets the condition.
+/// Repeats a request until it succeeds with a response that meets the condition.
 #[track_caller]
 fn until_ok<T: Debug, E: Debug>(what: &str, request: impl FnMut() -> Result<T, E>, condition: impl Fn(&T) -> bool) {
     drop(until(what, request, |result| result.as_ref().is_ok_and(&condition)));

@@ -163,12 +163,12 @@ fn kafkas_tools_list_live_members_only() {
 fn until_in_sync(cluster: &Cluster, at: usize) {
     let start = Instant::now();
     loop {
-        let answer = metadata(&cluster.nodes[at]);
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = metadata(&cluster.nodes[at]);
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         if partitions.all(|p| p.leader_id.0 > 0 && p.replica_nodes.len() == 3 && p.isr_nodes.len() == 3) {
             return;
         }
-        assert!(start.elapsed() < TIMEOUT, "{answer:?}\n{}", cluster.logs());
+        assert!(start.elapsed() < TIMEOUT, "{response:?}\n{}", cluster.logs());
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -67,9 +67,9 @@ pub(crate) fn check(command: &mut Command, steps: &[Step]) {
         tasks.push_str(&fields.join("\t"));
         tasks.push('\n');
     }
-    let answer = String::from_utf8(piped(command, tasks.as_bytes())).expect("text");
-    let outcomes: Vec<&str> = answer.lines().collect();
-    assert_eq!(outcomes.len(), steps.len(), "{answer}");
+    let response = String::from_utf8(piped(command, tasks.as_bytes())).expect("text");
+    let outcomes: Vec<&str> = response.lines().collect();
+    assert_eq!(outcomes.len(), steps.len(), "{response}");
     for (step, outcome) in steps.iter().zip(outcomes) {
         assert_eq!(
             outcome, step.outcome,

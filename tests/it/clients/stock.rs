@@ -63,8 +63,8 @@ impl Client {
             Self::RdKafka => each(rdkafka_consume),
             Self::Kcat => each(kcat_consume),
             _ => {
-                let answer = self.exchange("consume", bootstrap, &serde_json::to_vec(tasks).expect("a task"));
-                serde_json::from_slice(&answer).expect("an answer")
+                let response = self.exchange("consume", bootstrap, &serde_json::to_vec(tasks).expect("a task"));
+                serde_json::from_slice(&response).expect("an answer")
             }
         }
     }

@@ -64,10 +64,10 @@ fn fetch(stream: &mut TcpStream, topic: &str, partition: i32, offset: i64) -> (V
     stream.write_all(&frame).expect("sent");
     let mut len = [0; 4];
     stream.read_exact(&mut len).expect("an answer");
-    let mut answer = vec![0; u32::from_be_bytes(len) as usize];
-    stream.read_exact(&mut answer).expect("an answer");
+    let mut frame = vec![0; u32::from_be_bytes(len) as usize];
+    stream.read_exact(&mut frame).expect("an answer");
     // Response header v0: the correlation id.
-    let response = FetchResponse::decode(&mut &answer[4..], VERSION).expect("a fetch response");
+    let response = FetchResponse::decode(&mut &frame[4..], VERSION).expect("a fetch response");
     let data = &response.responses[0].partitions[0];
     assert_eq!((response.error_code, data.error_code), (0, 0), "{topic} {partition}");
     let records = data

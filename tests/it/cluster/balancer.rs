@@ -157,9 +157,9 @@ fn batches_of(port: u16) -> String {
     for partition in 0..PARTITIONS {
         let mut next = 0;
         loop {
-            let answer = requests::fetch_from(&mut wire, TOPIC, partition, next);
-            let mut records = &answer.records.unwrap_or_default()[..];
-            if answer.error_code != 0 || records.is_empty() {
+            let response = requests::fetch_from(&mut wire, TOPIC, partition, next);
+            let mut records = &response.records.unwrap_or_default()[..];
+            if response.error_code != 0 || records.is_empty() {
                 break;
             }
             while let Ok(header) = BatchHeader::parse(records) {
@@ -192,13 +192,13 @@ pub(crate) fn declare(port: u16) {
     );
     let start = Instant::now();
     loop {
-        let (status, answer) = http(port, &request).expect("an answer");
+        let (status, response) = http(port, &request).expect("an answer");
         if status == 200 {
             return;
         }
         assert!(
-            answer.contains("\"retry\"") && start.elapsed() < TIMEOUT,
-            "{status} {answer}"
+            response.contains("\"retry\"") && start.elapsed() < TIMEOUT,
+            "{status} {response}"
         );
         std::thread::sleep(Duration::from_millis(100));
     }

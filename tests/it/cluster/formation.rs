@@ -91,7 +91,7 @@ fn reads_are_retried_during_a_leader_change() {
 /// Regression: the member accepted connections but answered nothing, so a supervisor would have killed it repeatedly.
 #[test]
 #[ignore = "slow"]
-fn a_member_without_a_majority_answers_health_checks() {
+fn a_member_without_a_majority_responds_to_health_checks() {
     let mut cluster = Cluster::form(3);
     for node in &mut cluster.nodes {
         node.kill();
@@ -131,11 +131,11 @@ fn a_topic_created_at_one_member_takes_records_at_any_other_at_once() {
         for other in [(at + 1) % 3, (at + 2) % 3] {
             let before = led(&mut wires[other], &full);
             let batches: Vec<_> = (0..4).map(|partition| (partition, batch(1))).collect();
-            let answers = produce(&mut wires[other], &full, &batches);
+            let responses = produce(&mut wires[other], &full, &batches);
             // Errors from a lost leader are acceptable.
             if led(&mut wires[other], &full) == before {
                 assert!(before.iter().all(|(leader, _)| *leader > 0), "{before:?}");
-                let codes: Vec<i16> = answers.iter().map(|answer| answer.error_code).collect();
+                let codes: Vec<i16> = responses.iter().map(|response| response.error_code).collect();
                 assert_eq!(codes, [0; 4], "created at {at}, produced at {other}");
             }
         }
@@ -324,7 +324,7 @@ fn a_topic_lost_with_its_only_replica_can_be_declared_again() {
     let (start, mut reported) = (Instant::now(), String::new());
     while led(&reported) < 12 {
         assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", cluster.logs());
-        // Fails if an earlier attempt succeeded but its answer was lost.
+        // Fails if an earlier attempt succeeded but its response was lost.
         cluster.nodes[0].ask("USE NAMESPACE lone DATABASE d; DROP TOPIC t");
         let declare = "USE NAMESPACE lone DATABASE d; DEFINE TOPIC IF NOT EXISTS t PARTITIONS 12 BY id";
         cluster.anywhere(&[0, 1], declare);

@@ -142,7 +142,7 @@ type Refused = (usize, usize, i32, i16);
 
 const ONE_BY_ONE: i32 = 20;
 const PIPELINED: i32 = 80;
-const UNANSWERED: i32 = 50;
+const IN_FLIGHT: i32 = 50;
 
 /// Produces to every partition through the members that don't lead it.
 fn produce_to_followers(cluster: &Cluster, topic: &str, leaders: &[usize]) -> Result<(), Refused> {
@@ -154,12 +154,12 @@ fn produce_to_followers(cluster: &Cluster, topic: &str, leaders: &[usize]) -> Re
     let request = |acks, partition: usize, sequence| {
         produce_request(acks, &name(topic), &[(partition as i32, numbered(producer, sequence))])
     };
-    let judge = |answer: ProduceResponse, at: usize, partition: usize, sequence: i32| {
-        let answer = &answer.responses[0].partition_responses[0];
-        match answer.error_code {
+    let judge = |response: ProduceResponse, at: usize, partition: usize, sequence: i32| {
+        let response = &response.responses[0].partition_responses[0];
+        match response.error_code {
             0 => {
                 assert_eq!(
-                    answer.base_offset,
+                    response.base_offset,
                     i64::from(sequence),
                     "order of partition {partition}"
                 );
@@ -173,8 +173,8 @@ fn produce_to_followers(cluster: &Cluster, topic: &str, leaders: &[usize]) -> Re
         let mut sequences = 0..;
         // One at a time, through alternating members.
         for (sequence, at) in sequences.by_ref().zip(wrong.iter().cycle()).take(ONE_BY_ONE as usize) {
-            let answer = wires[*at].call(ApiKey::Produce, 9, &request(-1, partition, sequence));
-            judge(answer, *at, partition, sequence)?;
+            let response = wires[*at].call(ApiKey::Produce, 9, &request(-1, partition, sequence));
+            judge(response, *at, partition, sequence)?;
         }
         let at = wrong[partition % wrong.len()];
         let first = ONE_BY_ONE;
@@ -187,13 +187,13 @@ fn produce_to_followers(cluster: &Cluster, topic: &str, leaders: &[usize]) -> Re
             .collect();
         let mut outcome = Ok(());
         for (sequence, correlation) in sent {
-            let answer = wires[at].receive(ApiKey::Produce, 9, correlation);
-            outcome = outcome.and_then(|()| judge(answer, at, partition, sequence));
+            let response = wires[at].receive(ApiKey::Produce, 9, correlation);
+            outcome = outcome.and_then(|()| judge(response, at, partition, sequence));
         }
         outcome?;
         // Many without responses. An error would close the connection.
         let first = first + PIPELINED;
-        for sequence in first..first + UNANSWERED {
+        for sequence in first..first + IN_FLIGHT {
             wires[at].send(ApiKey::Produce, 9, &request(0, partition, sequence));
         }
         let end: Option<MetadataResponse> =
@@ -201,7 +201,7 @@ fn produce_to_followers(cluster: &Cluster, topic: &str, leaders: &[usize]) -> Re
         if end.is_none() {
             return Err((at, partition, first, -1));
         }
-        let end = i64::from(first + UNANSWERED);
+        let end = i64::from(first + IN_FLIGHT);
         assert_eq!(
             log_end(&mut wires[at], topic, partition),
             (0, end),
@@ -221,9 +221,9 @@ fn log_end(wire: &mut Wire, topic: &str, partition: usize) -> (i16, i64) {
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    let answer: ListOffsetsResponse = wire.call(ApiKey::ListOffsets, 6, &request);
-    let answer = &answer.topics[0].partitions[0];
-    (answer.error_code, answer.offset)
+    let response: ListOffsetsResponse = wire.call(ApiKey::ListOffsets, 6, &request);
+    let response = &response.topics[0].partitions[0];
+    (response.error_code, response.offset)
 }
 
 /// Leader and epoch of each partition, as reported by each member.
@@ -256,8 +256,8 @@ fn leaders_reported(port: u16, topic: &str) -> Vec<(i32, i32)> {
     let requested = metadata_request::MetadataRequestTopic::default()
         .with_name(Some(TopicName(StrBytes::from_string(name(topic)))));
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
-    let answer: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);
-    let mut partitions = answer.topics[0].partitions.clone();
+    let response: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);
+    let mut partitions = response.topics[0].partitions.clone();
     partitions.sort_by_key(|partition| partition.partition_index);
     partitions.iter().map(|p| (p.leader_id.0, p.leader_epoch)).collect()
 }
@@ -312,7 +312,7 @@ fn read_back(bootstrap: &str, topic: &str) {
         list.add_partition_offset(topic, partition, Offset::Beginning)
             .expect("an offset");
         consumer.assign(&list).expect("assigned");
-        for sequence in 0..ONE_BY_ONE + PIPELINED + UNANSWERED {
+        for sequence in 0..ONE_BY_ONE + PIPELINED + IN_FLIGHT {
             let message = next(&consumer);
             assert_eq!(message.payload(), Some(&sequence.to_le_bytes()[..]));
             assert_eq!(message.offset(), i64::from(sequence));

@@ -92,7 +92,7 @@ impl Connector {
         serde_json::from_str(&http_get(self.observe, "/state")?.1).ok()
     }
 
-    /// The answer of `/ready`: the status, and the reasons.
+    /// The response of `/ready`: the status, and the reasons.
     pub fn ready(&self) -> Option<(u16, String)> {
         http_get(self.observe, "/ready")
     }

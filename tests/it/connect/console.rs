@@ -25,8 +25,8 @@ fn node(runtime: &Runtime) -> (Process, RegistryServer) {
 fn info(node: &Process, subject: &str) -> Value {
     let request = ureq::post(format!("http://127.0.0.1:{}/script", node.http));
     let mut response = request.send(format!("INFO FOR {subject}")).expect("an answer");
-    let answer: Value = serde_json::from_reader(response.body_mut().as_reader()).expect("JSON");
-    answer["results"][0]["value"].clone()
+    let body: Value = serde_json::from_reader(response.body_mut().as_reader()).expect("JSON");
+    body["results"][0]["value"].clone()
 }
 
 /// Runs the connector `fraud` until the node knows it, and stops it. Then publishes a payment of 500 cents.
@@ -106,10 +106,10 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
         );
         request
             .send(body.to_string())
-            .map(|mut answer| answer.body_mut().read_to_string().expect("text"))
+            .map(|mut response| response.body_mut().read_to_string().expect("text"))
     };
-    let answer: Value = serde_json::from_str(&decode("owner").expect("an answer")).expect("JSON");
-    let parts = &answer["parts"];
+    let response: Value = serde_json::from_str(&decode("owner").expect("an answer")).expect("JSON");
+    let parts = &response["parts"];
     assert_eq!(
         [0, 1, 2].map(|at| &parts[at]["json"]),
         [r#"{"cents":500}"#, r#"{"n":7}"#, "[1]"]

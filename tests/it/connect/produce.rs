@@ -45,9 +45,9 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let mut answer = request.send(body).expect("an answer");
-        let status = answer.status().as_u16();
-        (status, answer.body_mut().read_to_string().expect("a body"))
+        let mut response = request.send(body).expect("an answer");
+        let status = response.status().as_u16();
+        (status, response.body_mut().read_to_string().expect("a body"))
     }
 }
 
@@ -72,7 +72,7 @@ fn a_key_goes_to_the_partition_that_java_clients_choose() {
         ("abc", 479_470_107),
     ];
     for (key, hash) in hashes {
-        let answer = connector
+        let response = connector
             .run(
                 "produce",
                 &["--topic", "payments"],
@@ -80,8 +80,8 @@ fn a_key_goes_to_the_partition_that_java_clients_choose() {
             )
             .out;
         assert!(
-            answer.contains(&format!("\"partition\":{}", (hash & i32::MAX) % 3)),
-            "{key}: {answer}"
+            response.contains(&format!("\"partition\":{}", (hash & i32::MAX) % 3)),
+            "{key}: {response}"
         );
     }
 }
@@ -150,7 +150,7 @@ fn each_refusal_has_its_status() {
 }
 
 #[test]
-fn a_stream_gets_an_answer_for_each_record_in_order() {
+fn a_stream_gets_a_response_for_each_record_in_order() {
     const RECORDS: usize = 20_000;
     let node = node();
     let (client, _running) = Client::start(&node, "");
@@ -158,18 +158,18 @@ fn a_stream_gets_an_answer_for_each_record_in_order() {
         .map(|i| format!("{{\"key\":\"k\",\"value\":{i}}}\n"))
         .collect();
     body.push_str("{\"value\":1,\"partition\":7}\n{\"key\":\"k\",\"value\":\"last\"}");
-    let (status, answers) = client.post("payments", &[LINES], &body);
-    let answers: Vec<serde_json::Value> = answers
+    let (status, responses) = client.post("payments", &[LINES], &body);
+    let responses: Vec<serde_json::Value> = responses
         .lines()
         .map(|line| serde_json::from_str(line).expect("JSON"))
         .collect();
-    assert_eq!((status, answers.len()), (200, RECORDS + 2));
-    for (i, answer) in answers[..RECORDS].iter().enumerate() {
-        assert_eq!(answer["offset"], i, "{answer}");
+    assert_eq!((status, responses.len()), (200, RECORDS + 2));
+    for (i, response) in responses[..RECORDS].iter().enumerate() {
+        assert_eq!(response["offset"], i, "{response}");
     }
-    assert_eq!(answers[RECORDS]["status"], 422);
-    assert_eq!(answers[RECORDS]["line"], RECORDS + 1);
-    assert_eq!(answers[RECORDS + 1]["offset"], RECORDS);
+    assert_eq!(responses[RECORDS]["status"], 422);
+    assert_eq!(responses[RECORDS]["line"], RECORDS + 1);
+    assert_eq!(responses[RECORDS + 1]["offset"], RECORDS);
     let stored = read(&node, "payments");
     assert_eq!(stored[RECORDS - 1].value, Some((RECORDS - 1).to_string()));
 }
@@ -197,9 +197,9 @@ fn unknown_outcomes_are_distinguished_from_failures() {
     // The node's kernel accepts the request, but the node does not answer.
     node.signal(libc::SIGSTOP);
     until_some("the node stands still", || is_stopped(node.pid()).then_some(()));
-    let (status, answer) = client.post("payments", &[JSON], record);
+    let (status, response) = client.post("payments", &[JSON], record);
     node.signal(libc::SIGCONT);
-    assert_eq!(status, 504, "{answer}");
+    assert_eq!(status, 504, "{response}");
 
     until_some("the node answers again", || {
         (client.post("payments", &[JSON], record).0 == 200).then_some(())
@@ -207,8 +207,8 @@ fn unknown_outcomes_are_distinguished_from_failures() {
     node.kill();
     // The first request may be sent before the client notices.
     client.post("payments", &[JSON], record);
-    let (status, answer) = client.post("payments", &[JSON], record);
-    assert_eq!(status, 503, "{answer}");
+    let (status, response) = client.post("payments", &[JSON], record);
+    assert_eq!(status, 503, "{response}");
 }
 
 #[test]
@@ -236,17 +236,17 @@ fn an_interrupted_input_ends_after_its_last_whole_line() {
     let mut running = connector.start("produce", &["--topic", "payments"]);
     let mut input = running.child.stdin.take().expect("a pipe");
     input.write_all(b"{\"value\":1}\n{\"val").expect("it reads");
-    // After the answer to the first record, the connector reads the second one.
-    let mut answers = BufReader::new(running.child.stdout.take().expect("a pipe"));
-    let mut answer = String::new();
-    answers.read_line(&mut answer).expect("an answer");
-    assert!(answer.contains("\"offset\":0"), "{answer}");
+    // After the response to the first record, the connector reads the second one.
+    let mut responses = BufReader::new(running.child.stdout.take().expect("a pipe"));
+    let mut response = String::new();
+    responses.read_line(&mut response).expect("an answer");
+    assert!(response.contains("\"offset\":0"), "{response}");
     running.interrupt();
     let status = running.child.wait().expect("an end");
     assert_eq!(status.code(), Some(130));
-    answer.clear();
-    answers.read_line(&mut answer).expect("the end");
-    assert_eq!(answer, "");
+    response.clear();
+    responses.read_line(&mut response).expect("the end");
+    assert_eq!(response, "");
     drop(input);
 }
 
@@ -260,10 +260,11 @@ fn records_are_encoded_by_the_latest_schemas_of_their_topic() {
     let settings = "[produce]\ntopics = [\"payments\"]\nkey = \"registry\"\nvalue = \"registry\"";
     let connector = ConnectorFile::new(&node, &format!("{settings}\n[registry]\nurl = \"{}\"", registry.url()));
     let publish = |input| connector.run("produce", &["--topic", "payments", "--quiet"], input).out;
-    let answers = publish("{\"key\": 1, \"value\": \"a\"}\n{\"key\": 1, \"value\": 2}\n{\"key\": 1, \"value\": null}");
+    let responses =
+        publish("{\"key\": 1, \"value\": \"a\"}\n{\"key\": 1, \"value\": 2}\n{\"key\": 1, \"value\": null}");
     assert!(
-        answers.starts_with("{\"line\":2,\"status\":422") && answers.lines().count() == 1,
-        "{answers}"
+        responses.starts_with("{\"line\":2,\"status\":422") && responses.lines().count() == 1,
+        "{responses}"
     );
     registry.fail(Some(Fault::Status(500)));
     assert!(publish("{\"value\": \"a\"}").contains("\"status\":503"));

@@ -69,7 +69,7 @@ impl Run {
         Self::judging(|_| Reply::Status(202))
     }
 
-    /// A run whose answers `judge` defines.
+    /// A run whose responses `judge` defines.
     pub fn judging(judge: impl Fn(&Value) -> Reply + Send + Sync + 'static) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)

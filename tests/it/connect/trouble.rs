@@ -238,7 +238,7 @@ fn a_large_record_that_came_compressed_fits_the_dead_letter_topic() {
 
 #[test]
 #[ignore = "slow"]
-fn a_schema_registry_that_does_not_answer_costs_no_record() {
+fn a_schema_registry_that_does_not_respond_costs_no_record() {
     let runtime = Runtime::new().expect("a runtime");
     let registry = runtime.block_on(RegistryServer::start());
     let schema = registry.register("numbers", "AVRO", "\"long\"", &[]);
@@ -355,7 +355,7 @@ fn a_record_that_waits_for_the_dead_letter_topic_stops_no_probe_of_the_run() {
 
 #[test]
 #[ignore = "slow"]
-fn a_connector_ends_though_the_cluster_does_not_answer() {
+fn a_connector_ends_though_the_cluster_does_not_respond() {
     let broker = Broker::own();
     let topic = broker.topic("frozen", 1);
     let run = Run::start();

@@ -8,7 +8,7 @@ use harness::paths;
 const ADVICE: &str = "see above: cargo run -p differential -- replay";
 
 #[test]
-fn answers_are_kafkas_or_differ_for_a_reason() {
+fn responses_are_kafkas_or_differ_for_a_reason() {
     let chosen = run::chosen(&[]);
     let names: Vec<&str> = {
         let mut names: Vec<&str> = chosen.iter().map(|scenario| scenario.name).collect();

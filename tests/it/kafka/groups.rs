@@ -152,8 +152,8 @@ fn no_session_ends_while_the_coordinator_has_no_majority() {
     let alter = IncrementalAlterConfigsRequest::default().with_resources(alter);
     let mut wire = Wire::connect(cluster.nodes[0].kafka);
     until("the session is short", || {
-        let answer: IncrementalAlterConfigsResponse = wire.call(ApiKey::IncrementalAlterConfigs, 1, &alter);
-        answer.responses[0].error_code == 0
+        let response: IncrementalAlterConfigsResponse = wire.call(ApiKey::IncrementalAlterConfigs, 1, &alter);
+        response.responses[0].error_code == 0
     });
     let send =
         |wire: &mut Wire| -> ConsumerGroupHeartbeatResponse { wire.call(ApiKey::ConsumerGroupHeartbeat, 1, &join) };

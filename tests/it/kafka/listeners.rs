@@ -10,8 +10,8 @@ use kafka_protocol::messages::*;
 
 /// The ports of the brokers in Metadata.
 fn listed(wire: &mut Wire) -> Vec<u16> {
-    let answer: MetadataResponse = wire.call(ApiKey::Metadata, 12, &MetadataRequest::default());
-    answer.brokers.iter().map(|broker| broker.port as u16).collect()
+    let response: MetadataResponse = wire.call(ApiKey::Metadata, 12, &MetadataRequest::default());
+    response.brokers.iter().map(|broker| broker.port as u16).collect()
 }
 
 /// The setting `advertised.listeners` of a broker.
@@ -27,7 +27,7 @@ fn advertised(port: u16, broker: &str) -> String {
 }
 
 #[test]
-fn every_answer_names_the_addresses_of_the_listener_that_was_asked() {
+fn every_response_names_the_addresses_of_the_listener_that_was_asked() {
     let outside = [free_port(), free_port()];
     let scripts = outside.map(|port| format!(r#"exec "$0" "$@" --kafka outside=127.0.0.1:{port}"#));
     let cluster = Cluster::form_by(&[Some(&scripts[0]), Some(&scripts[1])], &[]);
@@ -81,8 +81,8 @@ fn only_a_listener_that_is_declared_plaintext_goes_without_tls() {
     for port in [node.kafka, closed] {
         let encrypted = node.certificates().connect(port).expect("a handshake");
         assert_eq!(listed(&mut Wire::over(encrypted)), [port]);
-        let answer: Option<MetadataResponse> =
+        let response: Option<MetadataResponse> =
             Wire::connect(port).ask(ApiKey::Metadata, 12, &MetadataRequest::default());
-        assert_eq!(answer, None);
+        assert_eq!(response, None);
     }
 }

@@ -1,5 +1,5 @@
-//! `--kafka-plain-names` and `--kafka-auto-create`: what each flag allows to which user. The differential suite compares
-//! the answers with Kafka's.
+//! `--kafka-plain-names` and `--kafka-auto-create`: what each flag allows to which user. The differential suite
+//! compares the responses with Kafka's.
 
 use crate::support::requests::{batch, produce_one, text, topic_id, topic_name};
 use differential::scenarios::requests::{commit, create_topic, metadata, offsets};
@@ -55,7 +55,7 @@ fn listed(wire: &mut Wire) -> Vec<String> {
     names.map(|name| name.to_string()).collect()
 }
 
-/// The first line of the answer to an inline Redis command.
+/// The first line of the response to an inline Redis command.
 fn redis(node: &Process, command: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", node.resp)).expect("a connection");
     stream.write_all(format!("{command}\r\n").as_bytes()).expect("sent");
@@ -222,8 +222,8 @@ fn a_topic_with_one_of_kafkas_internal_names_is_marked_as_internal() {
     }
 }
 
-/// Regression: the name was that of the members' subscription, and the full one without members. Kafka's tool then found
-/// no offset for the short name, and `--to-current` skipped unread records.
+/// Regression: the name was that of the members' subscription, and the full one without members. Kafka's tool then
+/// found no offset for the short name, and `--to-current` skipped unread records.
 #[test]
 fn offsets_keep_the_name_of_their_commit() {
     let mut node = Process::with_database();

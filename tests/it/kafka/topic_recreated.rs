@@ -130,7 +130,7 @@ fn clients_of_three_members_go_on_when_their_topic_is_dropped_and_declared_again
     cluster.define_topic("again", 4);
     let bootstrap: Vec<String> = cluster.nodes.iter().map(Process::bootstrap).collect();
     clients_go_on(&bootstrap.join(","), || {
-        // If an answer was lost, the topic may already be gone.
+        // If a response was lost, the topic may already be gone.
         let drop = "DEFINE TOPIC IF NOT EXISTS again; DROP TOPIC again;";
         cluster.anywhere(&[0], &format!("USE NAMESPACE shop DATABASE orders; {drop}"));
         cluster.define_topic("again", 4);

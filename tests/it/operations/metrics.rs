@@ -100,10 +100,10 @@ impl Prometheus {
         Self { child, port, dir }
     }
 
-    /// The answer in JSON; empty while Prometheus starts.
+    /// The response in JSON; empty while Prometheus starts.
     fn query(&self, metric: &str) -> String {
-        let answer = http_get(self.port, &format!("/api/v1/query?query={metric}"));
-        answer.map_or_else(String::new, |(_, body)| body)
+        let response = http_get(self.port, &format!("/api/v1/query?query={metric}"));
+        response.map_or_else(String::new, |(_, body)| body)
     }
 }
 

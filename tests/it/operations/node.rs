@@ -56,7 +56,7 @@ fn a_wrong_flag_is_one_sentence_and_status_2() {
 }
 
 #[test]
-fn a_misspelt_flag_is_answered_with_the_right_one() {
+fn the_error_for_a_misspelt_flag_suggests_the_right_one() {
     let folder = tempfile::tempdir().unwrap();
     let (_, _, error) = run(&["data", "--kafka-databse", "shop.orders"], folder.path());
     assert!(error.contains("'--kafka-database'"), "{error}");
@@ -81,7 +81,7 @@ fn an_unknown_command_creates_no_store() {
 }
 
 #[test]
-fn help_and_version_are_answered() {
+fn help_and_version_are_printed() {
     let folder = tempfile::tempdir().unwrap();
     let (status, help, _) = run(&["--help"], folder.path());
     assert_eq!(status, Some(0));

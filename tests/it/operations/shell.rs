@@ -61,11 +61,11 @@ fn the_shell_asks_before_it_drops_records() {
     let mut shell = shell(&node);
     shell.enter("DROP TOPIC shop.orders.unused;");
     shell.see("done");
-    for (answer, result, status) in [("", "Nothing was run.", 200), ("y", "done", 400)] {
+    for (response, result, status) in [("", "Nothing was run.", 200), ("y", "done", 400)] {
         shell.see("\n> ");
         shell.enter("USE NAMESPACE shop DATABASE orders; DROP TOPIC payments;");
         shell.see("Drop payments and its 1 message? [y/N] ");
-        shell.enter(answer);
+        shell.enter(response);
         shell.see(result);
         assert_eq!(node.try_script("INFO FOR TOPIC shop.orders.payments").0, status);
     }

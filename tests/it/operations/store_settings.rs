@@ -41,8 +41,8 @@ fn only_new_topics_without_a_setting_take_the_default_retention() {
         .with_resource_type(2)
         .with_resource_name("reset".into());
     let reset = AlterConfigsRequest::default().with_resources(vec![topic]);
-    let answer: AlterConfigsResponse = wire.call(ApiKey::AlterConfigs, 2, &reset);
-    assert_eq!(answer.responses[0].error_code, 0);
+    let response: AlterConfigsResponse = wire.call(ApiKey::AlterConfigs, 2, &reset);
+    assert_eq!(response.responses[0].error_code, 0);
     for (topic, expected) in [
         ("before", None),
         ("used", Some("7h")),

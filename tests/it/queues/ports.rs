@@ -45,9 +45,9 @@ impl Port {
             .with_member_id("first".into())
             .with_subscribed_topic_names(Some(vec![TopicName(TOPIC.into())]));
         until("the group has its queue", || {
-            let answer: ShareGroupHeartbeatResponse = wire.call(ApiKey::ShareGroupHeartbeat, 1, &heartbeat);
-            heartbeat.member_epoch = answer.member_epoch.max(0);
-            answer.assignment.is_some_and(|own| !own.topic_partitions.is_empty())
+            let response: ShareGroupHeartbeatResponse = wire.call(ApiKey::ShareGroupHeartbeat, 1, &heartbeat);
+            heartbeat.member_epoch = response.member_epoch.max(0);
+            response.assignment.is_some_and(|own| !own.topic_partitions.is_empty())
         });
         until_says(node, "INFO FOR QUEUES", "name: 'g'");
     }
@@ -96,9 +96,9 @@ fn configure(node: &Process, name: &'static str, value: impl ToString) {
         .with_resource_name("g".into())
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer: IncrementalAlterConfigsResponse =
+    let response: IncrementalAlterConfigsResponse =
         Wire::connect(node.kafka).call(ApiKey::IncrementalAlterConfigs, 1, &request);
-    assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
 }
 
 /// Runs ACK or NACK, which must change all these jobs.
@@ -203,10 +203,10 @@ impl ShareSession {
             .with_max_wait_ms(wait_ms)
             .with_topics(vec![topic]);
         self.epoch += 1;
-        let answer: ShareFetchResponse = self.wire.call(ApiKey::ShareFetch, 2, &request);
-        assert_eq!(answer.error_code, 0);
+        let response: ShareFetchResponse = self.wire.call(ApiKey::ShareFetch, 2, &request);
+        assert_eq!(response.error_code, 0);
         let mut jobs = Vec::new();
-        for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
             assert_eq!((partition.error_code, partition.acknowledge_error_code), (0, 0));
             for run in &partition.acquired_records {
                 jobs.extend(run.first_offset + 1..=run.last_offset + 1);

@@ -13,7 +13,7 @@ use std::process::Command;
 /// `TESSARIDB_SEQUENCES` sets their number.
 #[test]
 #[ignore = "needs Python, micromamba"]
-fn generated_sequences_get_the_answers_of_redis() {
+fn generated_sequences_get_the_responses_of_redis() {
     let port = free_port().to_string();
     let server = install::conda_package("redis", "redis-server=8.8.0").join("redis-server");
     let mut redis = Program::start(Command::new(server).args(["--port", &port, "--bind", "127.0.0.1", "--save", ""]));
@@ -158,8 +158,8 @@ fn a_blocked_consumer_learns_that_its_group_was_destroyed() {
         redis.ask(&["XINFO", "CONSUMERS", "jobs", "g"]) != "[]"
     });
     assert_eq!(redis.ask(&["XGROUP", "DESTROY", "jobs", "g"]), ":1");
-    let answer = blocked.next().expect("an answer");
-    assert!(answer.starts_with("-NOGROUP"), "{answer}");
+    let response = blocked.next().expect("an answer");
+    assert!(response.starts_with("-NOGROUP"), "{response}");
 }
 
 #[test]
@@ -195,12 +195,12 @@ fn a_blocked_consumer_goes_on_through_the_loss_of_the_leader() {
             cluster.nodes[leader].kill();
         }
         cluster.anywhere(&[other], &format!("CREATE {key} = {{ n: 1 }}"));
-        let mut answer = blocked.next().expect("an answer");
+        let mut response = blocked.next().expect("an answer");
         // The kill may have met the request before it began to wait.
-        if answer.starts_with("-ERR it is not known") {
-            answer = blocked.ask(&read);
+        if response.starts_with("-ERR it is not known") {
+            response = blocked.ask(&read);
         }
-        assert_eq!(timeless(answer), format!("[[{key} [[T-{position} [n 1]]]]]"));
+        assert_eq!(timeless(response), format!("[[{key} [[T-{position} [n 1]]]]]"));
     }
     assert_eq!(timeless(redis.ask(&["XPENDING", key, "g"])), "[:2 T-1 T-2 [[c 2]]]");
 }

@@ -32,8 +32,8 @@ fn run(node: &Process, user: &str, script: &str) -> String {
 
 #[track_caller]
 fn assert_forbidden(node: &Process, user: &str, script: &str) {
-    let (status, answer) = node.try_script_as(Some((user, "p")), script);
-    assert_eq!(status, 403, "{script}: {answer}");
+    let (status, response) = node.try_script_as(Some((user, "p")), script);
+    assert_eq!(status, 403, "{script}: {response}");
 }
 
 #[test]
@@ -88,10 +88,10 @@ fn dead_letters_count_against_the_quota_of_their_database() {
 fn a_message_group_takes_no_dead_letter_topic_in_another_database() {
     let node = node();
     node.script(OTHER_DATABASE);
-    let (status, answer) = node.try_script_as(None, &DEFINE.replace("TO dead", "TO main.other.dead"));
+    let (status, response) = node.try_script_as(None, &DEFINE.replace("TO dead", "TO main.other.dead"));
     assert!(
-        status == 400 && answer.contains("choose a topic in main.main"),
-        "{answer}"
+        status == 400 && response.contains("choose a topic in main.main"),
+        "{response}"
     );
 }
 
@@ -153,8 +153,8 @@ fn a_viewer_works_in_open_groups_but_can_neither_move_nor_drop_them() {
     let mut redis = Wire::connect(node.resp);
     redis.ask(&["AUTH", "viewer", "p"]);
     let mut assert_refused = |command: &str| {
-        let answer = redis.ask(&command.split(' ').collect::<Vec<_>>());
-        assert!(answer.starts_with("-NOPERM"), "{command}: {answer}");
+        let response = redis.ask(&command.split(' ').collect::<Vec<_>>());
+        assert!(response.starts_with("-NOPERM"), "{command}: {response}");
     };
     run(&node, "viewer", "READ FROM jobs FOR CONSUMER 'g'");
     assert_forbidden(&node, "viewer", "ALTER GROUP 'g' ON TOPIC jobs START AT 5");
@@ -194,9 +194,9 @@ fn configure(node: &Process, user: &str, key: &'static str, value: &'static str)
         .with_resource_name("g".into())
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer: IncrementalAlterConfigsResponse =
+    let response: IncrementalAlterConfigsResponse =
         KafkaWire::signed_in(node.kafka, user, "p").call(ApiKey::IncrementalAlterConfigs, 1, &request);
-    answer.responses[0].error_code
+    response.responses[0].error_code
 }
 
 #[test]
@@ -246,8 +246,8 @@ fn reject_first(node: &Process, name: &'static str) {
             .with_topics(vec![
                 FetchTopic::default().with_topic_id(id).with_partitions(vec![partition]),
             ]);
-        let answer: ShareFetchResponse = wire.call(ApiKey::ShareFetch, 2, &request);
-        let partition = &answer.responses[0].partitions[0];
+        let response: ShareFetchResponse = wire.call(ApiKey::ShareFetch, 2, &request);
+        let partition = &response.responses[0].partitions[0];
         assert_eq!((partition.error_code, partition.acknowledge_error_code), (0, 0));
     }
 }

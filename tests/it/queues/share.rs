@@ -207,8 +207,8 @@ fn large_sessions_share_a_bounded_room_and_small_ones_need_none() {
             .with_member_id(Some("m".into()))
             .with_topics(vec![FetchTopic::default().with_partitions(partitions.collect())]);
         let mut wire = Wire::connect(node.kafka);
-        let answer: ShareFetchResponse = wire.call(ApiKey::ShareFetch, 2, &request);
-        (answer.error_code, wire)
+        let response: ShareFetchResponse = wire.call(ApiKey::ShareFetch, 2, &request);
+        (response.error_code, wire)
     };
     let mut large: Vec<_> = (0..50).map(|_| open(10_000)).collect();
     assert!(large.iter().all(|(code, _)| *code == 0));

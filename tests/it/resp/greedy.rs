@@ -14,8 +14,8 @@ fn closed_as_slow(node: &Process) -> usize {
 
 #[test]
 #[ignore = "slow"]
-fn readers_that_take_no_answers_are_closed_while_others_wait_for_memory() {
-    // Here 15 MiB of the memory for answers are for large ones, enough for one of them.
+fn readers_that_take_no_responses_are_closed_while_others_wait_for_memory() {
+    // Here 15 MiB of the memory for responses are for large ones, enough for one of them.
     let node = Process::start(&[
         "--kafka-database",
         "shop.orders",
@@ -95,20 +95,20 @@ fn numbers_and_names_are_read_as_redis_reads_them() {
             (&["HELLO", number], "-ERR Protocol version is not an integer"),
             (&["SELECT", number], "-ERR "),
         ] {
-            let answer = wire.ask(command);
-            assert!(answer.starts_with(says), "{command:?}: {answer}");
+            let response = wire.ask(command);
+            assert!(response.starts_with(says), "{command:?}: {response}");
         }
     }
     let negative = wire.ask(&["XREAD", "BLOCK", "-1", "STREAMS", "t", "$"]);
     assert_eq!(negative, "-ERR timeout is negative");
     for name in ["a b", "a\nb", "a\r", "\t", "é"] {
         for option in ["lib-name", "LIB-VER"] {
-            let answer = wire.ask(&["CLIENT", "SETINFO", option, name]);
+            let response = wire.ask(&["CLIENT", "SETINFO", option, name]);
             let says = format!(
                 "-ERR {} cannot contain spaces, newlines or special characters.",
                 option.to_lowercase()
             );
-            assert_eq!(answer, says, "{name:?}");
+            assert_eq!(response, says, "{name:?}");
         }
     }
     assert_eq!(wire.ask(&["CLIENT", "SETINFO", "lib-name", "redis-py(x_v1)"]), "+OK");

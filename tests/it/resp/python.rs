@@ -33,7 +33,7 @@ impl Python {
         writeln!(self.input, "{task}").expect("python reads");
     }
 
-    pub(crate) fn answer(&mut self) -> Value {
+    pub(crate) fn response(&mut self) -> Value {
         let mut line = String::new();
         self.output.read_line(&mut line).expect("python answers");
         serde_json::from_str(&line).unwrap_or_else(|_| panic!("an answer: {line:?}"))
@@ -41,7 +41,7 @@ impl Python {
 
     pub(crate) fn ask(&mut self, task: &Value) -> Value {
         self.send(task);
-        self.answer()
+        self.response()
     }
 
     pub(crate) fn connect(&mut self, client: &str, how: Value) -> Value {
@@ -49,18 +49,18 @@ impl Python {
     }
 
     pub(crate) fn ok(&mut self, client: &str, method: &str, arguments: Value) -> Value {
-        let answer = self.ask(&json!({"client": client, "call": method, "args": arguments}));
-        assert!(answer.get("ok").is_some(), "{method} {arguments}: {answer}");
-        answer["ok"].clone()
+        let response = self.ask(&json!({"client": client, "call": method, "args": arguments}));
+        assert!(response.get("ok").is_some(), "{method} {arguments}: {response}");
+        response["ok"].clone()
     }
 
     /// Calls a method that must raise an exception. Returns its class and text.
     pub(crate) fn error(&mut self, client: &str, method: &str, arguments: Value) -> (String, String) {
-        let answer = self.ask(&json!({"client": client, "call": method, "args": arguments}));
-        let part = |name: &str| answer[name].as_str().map(str::to_owned);
+        let response = self.ask(&json!({"client": client, "call": method, "args": arguments}));
+        let part = |name: &str| response[name].as_str().map(str::to_owned);
         match (part("error"), part("says")) {
             (Some(class), Some(says)) => (class, says),
-            _ => panic!("{method} {arguments}: {answer}"),
+            _ => panic!("{method} {arguments}: {response}"),
         }
     }
 }

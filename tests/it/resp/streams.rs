@@ -27,8 +27,8 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
         ("three", json!({"protocol": 3})),
         ("plain", json!({"client_name": "plain"})),
     ] {
-        let answer = python.connect(client, how);
-        assert_eq!(answer, json!({"ok": true}), "{client}");
+        let response = python.connect(client, how);
+        assert_eq!(response, json!({"ok": true}), "{client}");
     }
     let mut last = 0;
     let mut added = Vec::new();
@@ -89,10 +89,10 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
         assert!(says.contains("append-only"), "{says}");
     }
     let many: Vec<Value> = (0..200).map(|n| json!(["xadd", "t", {"n": n.to_string()}])).collect();
-    let answer = python.ask(&json!({"client": "three", "pipeline": many, "transaction": false}));
+    let response = python.ask(&json!({"client": "three", "pipeline": many, "transaction": false}));
     let ids: Vec<String> = (1..=200).map(|n| format!("T-{}", last + n)).collect();
-    assert_eq!(timeless(&answer), json!({"ok": ids}).to_string());
-    let trimmed = json!({"client": "two", "call": "xtrim", "args": ["t"], "kwargs": {"minid": answer["ok"][0]}});
+    assert_eq!(timeless(&response), json!({"ok": ids}).to_string());
+    let trimmed = json!({"client": "two", "call": "xtrim", "args": ["t"], "kwargs": {"minid": response["ok"][0]}});
     assert_eq!(python.ask(&trimmed), json!({"ok": last}));
     assert_eq!(python.ok("two", "xlen", json!(["t"])), json!(200));
     assert_eq!(python.ok("two", "command_count", json!([])), json!(31));
@@ -145,8 +145,8 @@ fn an_append_trims_its_stream() {
     python.connect("plain", json!({}));
     let mut add = |options: Value| {
         let task = json!({"client": "plain", "call": "xadd", "args": ["t", {"a": "1"}], "kwargs": options});
-        let answer = python.ask(&task);
-        assert!(answer["ok"].is_string(), "{options}: {answer}");
+        let response = python.ask(&task);
+        assert!(response["ok"].is_string(), "{options}: {response}");
         python.ok("plain", "xlen", json!(["t"])).as_i64().expect("a length")
     };
     for expected in [1, 2, 3, 3, 3] {
@@ -168,15 +168,18 @@ fn redis_py_pipelines_are_transactions() {
         let before = python.ok(client, "xlen", json!(["t"])).as_i64().expect("a length");
         let ids = [before + 1, before + 2].map(|position| format!("T-{position}"));
         let commands = json!([["xadd", "t", {"n": "1"}], ["xadd", "t", {"n": "2"}], ["xlen", "t"]]);
-        let answer = python.ask(&json!({"client": client, "pipeline": commands}));
+        let response = python.ask(&json!({"client": client, "pipeline": commands}));
         assert_eq!(
-            timeless(answer),
+            timeless(response),
             json!({"ok": [ids[0], ids[1], before + 2]}).to_string()
         );
         // An unsupported command prevents the others from running.
         let commands = json!([["xadd", "t", {"n": "3"}], ["get", "t"], ["xadd", "t", {"n": "4"}]]);
-        let answer = python.ask(&json!({"client": client, "pipeline": commands}));
-        assert!(answer["says"].to_string().contains("unknown command 'GET'"), "{answer}");
+        let response = python.ask(&json!({"client": client, "pipeline": commands}));
+        assert!(
+            response["says"].to_string().contains("unknown command 'GET'"),
+            "{response}"
+        );
         assert_eq!(python.ok(client, "xlen", json!(["t"])), json!(before + 2));
     }
 }
@@ -198,8 +201,8 @@ fn a_read_that_waits_is_woken_by_an_append_of_any_port() {
         python.send(&wait);
         harness::wait::until("the read is under way", waits);
         // Append until the read answers: it may not have begun yet.
-        let answer = std::thread::scope(|scope| {
-            let reading = scope.spawn(|| python.answer());
+        let response = std::thread::scope(|scope| {
+            let reading = scope.spawn(|| python.response());
             while !reading.is_finished() {
                 match from {
                     "resp" => drop(writer.ask(&["XADD", "t", "*", "by", what])),
@@ -209,7 +212,7 @@ fn a_read_that_waits_is_woken_by_an_append_of_any_port() {
             }
             reading.join().expect("an answer")
         });
-        assert!(answer["ok"].to_string().contains(what), "{answer}");
+        assert!(response["ok"].to_string().contains(what), "{response}");
     }
 }
 
@@ -258,8 +261,8 @@ fn keys_name_topics_and_their_partitions() {
         (&["AUTH", "secret"], "-ERR AUTH needs a user and a password"),
         (&["HELLO", "4"], "-NOPROTO"),
     ] {
-        let answer = wire.ask(command);
-        assert!(answer.starts_with(says), "{command:?}: {answer}");
+        let response = wire.ask(command);
+        assert!(response.starts_with(says), "{command:?}: {response}");
     }
     assert_eq!(wire.ask(&["XADD", "none", "NOMKSTREAM", "*", "a", "1"]), "$-1");
     assert_eq!(wire.ask(&["RESET"]), "+RESET");

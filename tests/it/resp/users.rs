@@ -104,9 +104,13 @@ fn commands_enforce_rights_and_hide_topics() {
         let mut wire = signed_in(&node, user, password);
         let mut judge = |commands: &[&[&str]], may: bool| {
             for command in commands {
-                let answer = wire.ask(command);
-                assert_eq!(!answer.starts_with("-NOPERM "), may, "{user}: {command:?}: {answer}");
-                assert!(!answer.starts_with('-') || !may, "{user}: {command:?}: {answer}");
+                let response = wire.ask(command);
+                assert_eq!(
+                    !response.starts_with("-NOPERM "),
+                    may,
+                    "{user}: {command:?}: {response}"
+                );
+                assert!(!response.starts_with('-') || !may, "{user}: {command:?}: {response}");
                 if !may {
                     // A topic that does not exist gets the same error.
                     let mut other = command.to_vec();
@@ -116,7 +120,7 @@ fn commands_enforce_rights_and_hide_topics() {
                         }
                     }
                     let unknown = wire.ask(&other);
-                    assert_eq!(unknown, answer.replace(" on t", " on u"), "{user}: {other:?}");
+                    assert_eq!(unknown, response.replace(" on t", " on u"), "{user}: {other:?}");
                 }
             }
         };
@@ -186,20 +190,20 @@ fn users_that_go_take_their_connections_along_and_the_first_one_closes_the_store
 fn wrong_passwords_make_a_name_wait_on_every_port_and_strangers_have_little_room() {
     let node = closed(&[]);
     let mut wire = Wire::connect(node.resp);
-    let mut answer = String::new();
+    let mut response = String::new();
     for guess in 0..TIMEOUT.as_secs() {
-        answer = wire.ask(&["AUTH", "guest", &guess.to_string()]);
-        if answer.starts_with("-TRYAGAIN too many wrong passwords") {
+        response = wire.ask(&["AUTH", "guest", &guess.to_string()]);
+        if response.starts_with("-TRYAGAIN too many wrong passwords") {
             break;
         }
-        assert!(answer.starts_with("-WRONGPASS"), "{answer}");
+        assert!(response.starts_with("-WRONGPASS"), "{response}");
     }
-    assert!(answer.starts_with("-TRYAGAIN too many wrong passwords"), "{answer}");
+    assert!(response.starts_with("-TRYAGAIN too many wrong passwords"), "{response}");
     let large = "x".repeat(20_000);
     let mut stranger = Wire::connect(node.resp);
-    let answer = stranger.ask(&["AUTH", "ada", &large]);
+    let response = stranger.ask(&["AUTH", "ada", &large]);
     assert_eq!(
-        answer,
+        response,
         "-ERR Protocol error: the command is too large: it may have 16384 bytes"
     );
     assert!(stranger.is_closed());

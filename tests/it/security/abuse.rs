@@ -204,7 +204,7 @@ fn varint(out: &mut Vec<u8>, value: i64) {
     out.push(rest as u8);
 }
 
-/// Regression: half of them were closed without an answer, and later clients had to wait or were closed, too.
+/// Regression: half of them were closed without a response, and later clients had to wait or were closed, too.
 #[test]
 #[ignore = "slow"]
 fn a_flood_of_wrong_passwords_does_not_block_other_users() {
@@ -226,11 +226,11 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
                 scope.spawn(move || {
                     let mut wire = Wire::connect(port);
                     // Different names, so that the throttle does not skip the password check.
-                    let answer = wire.sign_in(&format!("user{n}"), "wrong");
-                    assert_eq!(answer.error_code, 58);
+                    let response = wire.sign_in(&format!("user{n}"), "wrong");
+                    assert_eq!(response.error_code, 58);
                     assert!(wire.is_closed());
                     let _ = sender.send(());
-                    answer.error_message.expect("a sentence").to_string()
+                    response.error_message.expect("a sentence").to_string()
                 })
             })
             .collect();
@@ -273,10 +273,10 @@ fn excess_http_connections_get_an_error() {
     while node.metric("tessaridb_http_connections") > 1 {
         assert!(start.elapsed() < TIMEOUT);
     }
-    let mut answer = String::new();
-    while !answer.starts_with("HTTP/1.1 503") {
-        assert!(start.elapsed() < TIMEOUT, "{answer:?}");
-        answer.clear();
+    let mut response = String::new();
+    while !response.starts_with("HTTP/1.1 503") {
+        assert!(start.elapsed() < TIMEOUT, "{response:?}");
+        response.clear();
         let mut oldest = connect(node.http);
         // After this response, the node serves the earlier connection, too.
         node.get("/health");
@@ -284,9 +284,9 @@ fn excess_http_connections_get_an_error() {
         oldest
             .set_read_timeout(Some(Duration::from_millis(200)))
             .expect("timeout");
-        let _ = oldest.read_to_string(&mut answer);
+        let _ = oldest.read_to_string(&mut response);
     }
-    assert!(answer.contains("too many connections"), "{answer}");
+    assert!(response.contains("too many connections"), "{response}");
     while node.get("/health").is_none_or(|(status, _)| status != 200) {
         assert!(start.elapsed() < TIMEOUT);
     }
@@ -333,8 +333,8 @@ fn a_page_whose_name_was_pointed_at_an_open_store_runs_nothing() {
     let status = |name: &str| {
         let head =
             format!("POST /script HTTP/1.1\r\nHost: {name}:9080\r\nOrigin: http://{name}:9080\r\nConnection: close");
-        let answer = harness::process::http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
-        answer.expect("an answer").0
+        let response = harness::process::http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
+        response.expect("an answer").0
     };
     assert_eq!(
         ["attacker.example", "store.example", "localhost"].map(status),

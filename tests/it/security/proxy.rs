@@ -83,8 +83,8 @@ fn a_bad_header_closes_only_its_connection() {
         assert!(connect(&node, bad).is_none());
     }
     header[5..].chunks(1).for_each(|byte| slow.raw(byte));
-    let answer: ApiVersionsResponse = slow.call(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default());
-    assert_eq!(answer.error_code, 0);
+    let response: ApiVersionsResponse = slow.call(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default());
+    assert_eq!(response.error_code, 0);
 }
 
 #[test]

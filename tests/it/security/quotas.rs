@@ -76,8 +76,8 @@ fn nothing_is_served_to_a_user_that_is_far_above_its_quota() {
     assert_eq!(read(&mut Wire::connect(node.kafka)).0, 1);
 
     let request = produce_request(-1, "t", &[(0, batch(1))]);
-    let answer: Option<ProduceResponse> = Wire::connect(node.kafka).ask(ApiKey::Produce, 9, &request);
-    assert_eq!(answer, None);
+    let response: Option<ProduceResponse> = Wire::connect(node.kafka).ask(ApiKey::Produce, 9, &request);
+    assert_eq!(response, None);
     assert_eq!(read(&mut Wire::connect(node.kafka)).0, 0);
     let mut redis = RespWire::connect(node.resp);
     for command in [&["XADD", "t", "*", "v", "1"][..], &["XRANGE", "t", "-", "+"]] {
@@ -135,7 +135,7 @@ fn the_quota_of_a_user_holds_for_redis_clients_and_scripts() {
     assert!(start.elapsed() >= DEBT);
 }
 
-/// `kafka-configs` asks for them when it describes the quotas of users, and fails without an answer.
+/// `kafka-configs` asks for them when it describes the quotas of users, and fails without a response.
 #[test]
 fn no_user_has_scram_credentials() {
     let (_node, mut wire) = node();

@@ -25,9 +25,9 @@ fn node(arguments: &[&str]) -> Process {
 
 pub(crate) fn handshake(wire: &mut Wire, version: i16, mechanism: &str) -> (i16, Vec<String>) {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_string(mechanism.to_owned()));
-    let answer: SaslHandshakeResponse = wire.call(ApiKey::SaslHandshake, version, &request);
-    let mechanisms = answer.mechanisms.iter().map(|m| m.to_string());
-    (answer.error_code, mechanisms.collect())
+    let response: SaslHandshakeResponse = wire.call(ApiKey::SaslHandshake, version, &request);
+    let mechanisms = response.mechanisms.iter().map(|m| m.to_string());
+    (response.error_code, mechanisms.collect())
 }
 
 pub(crate) fn token(authorization: &str, name: &str, password: &str) -> Bytes {
@@ -41,8 +41,8 @@ pub(crate) fn authenticate(wire: &mut Wire, version: i16, token: Bytes) -> SaslA
 
 fn is_in(wire: &mut Wire) -> bool {
     let request = MetadataRequest::default().with_topics(None);
-    let answer: Option<MetadataResponse> = wire.ask(ApiKey::Metadata, 9, &request);
-    answer.is_some()
+    let response: Option<MetadataResponse> = wire.ask(ApiKey::Metadata, 9, &request);
+    response.is_some()
 }
 
 #[test]
@@ -52,9 +52,9 @@ fn tokens_come_in_requests_after_a_handshake_of_version_1() {
         for authorization in ["", "billing"] {
             let mut wire = Wire::connect(node.kafka);
             assert_eq!(handshake(&mut wire, 1, "PLAIN"), (0, vec!["PLAIN".to_owned()]));
-            let answer = authenticate(&mut wire, version, token(authorization, "billing", PASSWORD));
-            assert_eq!((answer.error_code, answer.error_message), (0, None));
-            assert_eq!((answer.auth_bytes.len(), answer.session_lifetime_ms), (0, 0));
+            let response = authenticate(&mut wire, version, token(authorization, "billing", PASSWORD));
+            assert_eq!((response.error_code, response.error_message), (0, None));
+            assert_eq!((response.auth_bytes.len(), response.session_lifetime_ms), (0, 0));
             assert!(is_in(&mut wire));
         }
     }
@@ -108,7 +108,7 @@ fn another_mechanism_is_refused_with_a_list_and_closed() {
 }
 
 #[test]
-fn a_refused_token_is_answered_and_closed() {
+fn a_refused_token_gets_a_response_and_closed() {
     let node = node(&[]);
     let mut said = Vec::new();
     for wrong in [
@@ -126,9 +126,9 @@ fn a_refused_token_is_answered_and_closed() {
             }
             let mut wire = Wire::connect(node.kafka);
             handshake(&mut wire, 1, "PLAIN");
-            let answer = authenticate(&mut wire, version, wrong.clone());
-            assert_eq!(answer.error_code, 58, "{wrong:?}");
-            let why = answer.error_message.expect("a sentence").to_string();
+            let response = authenticate(&mut wire, version, wrong.clone());
+            assert_eq!(response.error_code, 58, "{wrong:?}");
+            let why = response.error_message.expect("a sentence").to_string();
             assert!(!why.contains(PASSWORD) && !why.contains("wrong\0"), "{why}");
             said.push(why);
             assert!(wire.is_closed(), "{wrong:?}");
@@ -139,13 +139,16 @@ fn a_refused_token_is_answered_and_closed() {
 }
 
 #[test]
-fn unknown_users_and_wrong_passwords_get_the_same_answer() {
+fn unknown_users_and_wrong_passwords_get_the_same_response() {
     let node = node(&[]);
     let refuse = |user: &str| {
         let mut wire = Wire::connect(node.kafka);
-        let answer = wire.sign_in(user, &uuid::Uuid::new_v4().to_string());
+        let response = wire.sign_in(user, &uuid::Uuid::new_v4().to_string());
         assert!(wire.is_closed());
-        (answer.error_code, answer.error_message.expect("a sentence").to_string())
+        (
+            response.error_code,
+            response.error_message.expect("a sentence").to_string(),
+        )
     };
     for attempt in 0..3 {
         assert_eq!(refuse("billing"), refuse("nobody_at_all"), "{attempt}");
@@ -156,9 +159,9 @@ fn unknown_users_and_wrong_passwords_get_the_same_answer() {
     while waits(&refuse("billing").1).is_none_or(|seconds| seconds < 4) {}
     // The right password is delayed now, too.
     let mut wire = Wire::connect(node.kafka);
-    let answer = wire.sign_in("billing", PASSWORD);
-    assert_eq!(answer.error_code, 58);
-    let why = answer.error_message.expect("a sentence").to_string();
+    let response = wire.sign_in("billing", PASSWORD);
+    assert_eq!(response.error_code, 58);
+    let why = response.error_message.expect("a sentence").to_string();
     assert!(waits(&why).is_some(), "{why}");
     assert!(wire.is_closed());
     // Other users are not affected.
@@ -167,7 +170,7 @@ fn unknown_users_and_wrong_passwords_get_the_same_answer() {
 }
 
 #[test]
-fn before_sign_in_only_api_versions_and_sasl_are_answered() {
+fn before_sign_in_only_api_versions_and_sasl_get_a_response() {
     let node = node(&[]);
     let versions = ApiVersionsRequest::default();
     // An unsupported version gets the usual answer, and does not count as the request.
@@ -180,10 +183,10 @@ fn before_sign_in_only_api_versions_and_sasl_are_answered() {
     unknown.put_u8(0);
     wire.frame(&unknown);
     assert!(wire.next_frame().is_some());
-    let answer: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &versions);
-    assert_eq!(answer.error_code, 0);
+    let response: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &versions);
+    assert_eq!(response.error_code, 0);
     for key in [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate] {
-        assert!(answer.api_keys.iter().any(|k| k.api_key == key as i16));
+        assert!(response.api_keys.iter().any(|k| k.api_key == key as i16));
     }
     // A second request closes the connection, as in Kafka.
     let again: Option<ApiVersionsResponse> = wire.ask(ApiKey::ApiVersions, 2, &versions);
@@ -191,8 +194,8 @@ fn before_sign_in_only_api_versions_and_sasl_are_answered() {
 
     let mut wire = Wire::connect(node.kafka);
     let _: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &versions);
-    let answer = wire.sign_in("billing", PASSWORD);
-    assert_eq!(answer.error_code, 0);
+    let response = wire.sign_in("billing", PASSWORD);
+    assert_eq!(response.error_code, 0);
     let _: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &versions);
     assert!(is_in(&mut wire));
 
@@ -221,8 +224,8 @@ fn frames_are_small_until_one_has_signed_in() {
         metadata_request::MetadataRequestTopic::default().with_name(Some(TopicName(name)))
     });
     let request = MetadataRequest::default().with_topics(Some(topics.collect()));
-    let answer: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);
-    assert_eq!(answer.topics.len(), 40_000);
+    let response: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);
+    assert_eq!(response.topics.len(), 40_000);
 }
 
 #[test]
@@ -230,8 +233,8 @@ fn inside_the_exchange_other_requests_end_it() {
     let node = node(&[]);
     let mut wire = Wire::connect(node.kafka);
     handshake(&mut wire, 1, "PLAIN");
-    let answer: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &ApiVersionsRequest::default());
-    assert_eq!(answer.error_code, 34);
+    let response: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &ApiVersionsRequest::default());
+    assert_eq!(response.error_code, 34);
     assert!(wire.is_closed());
 
     let mut wire = Wire::connect(node.kafka);
@@ -276,15 +279,15 @@ fn requests_sent_behind_a_sign_in_are_judged_after_it() {
         let agreed: SaslHandshakeResponse = wire.receive(ApiKey::SaslHandshake, 1, handshake);
         assert_eq!(agreed.error_code, 0);
         if right {
-            let answer: SaslAuthenticateResponse = wire.receive(ApiKey::SaslAuthenticate, 2, token);
-            assert_eq!(answer.error_code, 0);
+            let response: SaslAuthenticateResponse = wire.receive(ApiKey::SaslAuthenticate, 2, token);
+            assert_eq!(response.error_code, 0);
             for correlation in behind {
                 let _: MetadataResponse = wire.receive(ApiKey::Metadata, 9, correlation);
             }
         } else {
             // The kernel may drop the response if the client has sent more data, but the connection still ends.
-            let answer: Option<SaslAuthenticateResponse> = wire.receive_or_close(ApiKey::SaslAuthenticate, 2, token);
-            assert!(answer.is_none_or(|a| a.error_code == 58));
+            let response: Option<SaslAuthenticateResponse> = wire.receive_or_close(ApiKey::SaslAuthenticate, 2, token);
+            assert!(response.is_none_or(|a| a.error_code == 58));
             assert!(wire.is_closed());
         }
     }
@@ -295,8 +298,8 @@ fn a_session_that_ends_is_renewed_by_its_own_user_or_closed() {
     let node = node(&["--kafka-session-seconds", "2"]);
     let sign_in = |user: &str| {
         let mut wire = Wire::connect(node.kafka);
-        let answer = wire.sign_in(user, PASSWORD);
-        assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 2000));
+        let response = wire.sign_in(user, PASSWORD);
+        assert_eq!((response.error_code, response.session_lifetime_ms), (0, 2000));
         wire
     };
     let (mut idle, mut renewed, mut stranger) = (sign_in("billing"), sign_in("billing"), sign_in("billing"));
@@ -305,8 +308,8 @@ fn a_session_that_ends_is_renewed_by_its_own_user_or_closed() {
     assert!(!is_in(&mut idle));
 
     assert_eq!(handshake(&mut renewed, 1, "PLAIN").0, 0);
-    let answer = authenticate(&mut renewed, 1, token("", "billing", PASSWORD));
-    assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 2000));
+    let response = authenticate(&mut renewed, 1, token("", "billing", PASSWORD));
+    assert_eq!((response.error_code, response.session_lifetime_ms), (0, 2000));
     assert!(is_in(&mut renewed));
 
     assert_eq!(handshake(&mut stranger, 1, "PLAIN").0, 0);

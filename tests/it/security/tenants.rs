@@ -89,17 +89,21 @@ fn assert_served(wire: &mut Wire, name: &str) {
 /// The topics in which a group has offsets.
 fn committed_topics(wire: &mut Wire, id: &str) -> Vec<String> {
     let request = OffsetFetchRequest::default().with_group_id(group(id)).with_topics(None);
-    let answer = harness::wait::until_some("the coordinator answers", || {
+    let response = harness::wait::until_some("the coordinator answers", || {
         Some(wire.call::<_, OffsetFetchResponse>(ApiKey::OffsetFetch, 7, &request))
-            .filter(|answer| answer.error_code != 14)
+            .filter(|response| response.error_code != 14)
     });
-    assert_eq!(answer.error_code, 0);
-    answer.topics.iter().map(|topic| topic.name.to_string()).collect()
+    assert_eq!(response.error_code, 0);
+    response.topics.iter().map(|topic| topic.name.to_string()).collect()
 }
 
 fn listed_groups(wire: &mut Wire) -> Vec<String> {
-    let answer: ListGroupsResponse = wire.call(ApiKey::ListGroups, 4, &ListGroupsRequest::default());
-    answer.groups.iter().map(|listed| listed.group_id.to_string()).collect()
+    let response: ListGroupsResponse = wire.call(ApiKey::ListGroups, 4, &ListGroupsRequest::default());
+    response
+        .groups
+        .iter()
+        .map(|listed| listed.group_id.to_string())
+        .collect()
 }
 
 /// Makes a stable group whose only member has 3 MB of metadata.

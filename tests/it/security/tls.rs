@@ -29,12 +29,12 @@ fn plain(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("timeout");
     stream.write_all(bytes).expect("sent");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The connection may be reset, because the node does not read everything.
-    if let Err(error) = stream.read_to_end(&mut answer) {
+    if let Err(error) = stream.read_to_end(&mut response) {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
     }
-    answer
+    response
 }
 
 /// Connects with Python's OpenSSL module and prints the result.
@@ -72,7 +72,7 @@ fn tls_is_1_3_and_nothing_older_gets_more_than_an_alert() {
         assert_eq!(shake(port, &authority, "TLSv1_2"), "TLSV1_ALERT_PROTOCOL_VERSION");
         assert_eq!(shake(port, &stranger, "TLSv1_3"), "CERTIFICATE_VERIFY_FAILED");
     }
-    assert_eq!(node.get("/health").map(|answer| answer.0), Some(200));
+    assert_eq!(node.get("/health").map(|response| response.0), Some(200));
 }
 
 #[test]

@@ -69,8 +69,8 @@ fn the_first_owner_comes_from_the_environment_and_closes_the_store() {
     let mut node = Process::start_in(&[], &FIRST);
     let (status, body) = node.try_script("INFO FOR STORE;");
     assert_eq!(status, 401, "{body}");
-    assert_eq!(http_get(node.http, "/metrics").map(|answer| answer.0), Some(401));
-    assert_eq!(http_get(node.http, "/health").map(|answer| answer.0), Some(200));
+    assert_eq!(http_get(node.http, "/metrics").map(|response| response.0), Some(401));
+    assert_eq!(http_get(node.http, "/health").map(|response| response.0), Some(200));
     assert_eq!(
         done(&node, "root", ROOTS, "INFO FOR USERS;"),
         "[{ name: 'root', role: 'owner' }]\n"
@@ -129,9 +129,9 @@ fn open_connections_need_a_sign_in_after_the_first_user() {
             script.len()
         );
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = [0; 4096];
-        let length = stream.read(&mut answer).unwrap();
-        String::from_utf8_lossy(&answer[9..length])
+        let mut response = [0; 4096];
+        let length = stream.read(&mut response).unwrap();
+        String::from_utf8_lossy(&response[9..length])
             .split(' ')
             .next()
             .unwrap()
@@ -154,14 +154,14 @@ fn wrong_passwords_make_a_name_wait_also_after_a_crash() {
         );
     }
     let waits = |node: &Process| {
-        let mut answer = refused(node, "ada", &guess(), "INFO FOR STORE;");
+        let mut response = refused(node, "ada", &guess(), "INFO FOR STORE;");
         // If the delay is already over, the next one is longer.
-        while answer == "authentication failed: wrong user name or password" {
-            answer = refused(node, "ada", &guess(), "INFO FOR STORE;");
+        while response == "authentication failed: wrong user name or password" {
+            response = refused(node, "ada", &guess(), "INFO FOR STORE;");
         }
         assert!(
-            answer.starts_with("too many wrong passwords; try again in "),
-            "{answer}"
+            response.starts_with("too many wrong passwords; try again in "),
+            "{response}"
         );
     };
     waits(&node);
@@ -173,12 +173,12 @@ fn wrong_passwords_make_a_name_wait_also_after_a_crash() {
         "each name by itself"
     );
     // At most a fourth attempt is checked, if the delay was over. A name without history would have three.
-    let answers = [(); 2].map(|()| refused(&node, "ada", &guess(), "INFO FOR STORE;"));
+    let responses = [(); 2].map(|()| refused(&node, "ada", &guess(), "INFO FOR STORE;"));
     assert!(
-        answers
+        responses
             .iter()
-            .any(|answer| answer.starts_with("too many wrong passwords")),
-        "{answers:?}"
+            .any(|response| response.starts_with("too many wrong passwords")),
+        "{responses:?}"
     );
     done(&node, "root", ROOTS, "INFO FOR STORE;");
 }

@@ -26,9 +26,9 @@ fn run(node: &Process, script: &str) -> String {
 
 /// The positions that `READ FROM` returns with this topic and these clauses.
 fn positions(node: &Process, read: &str) -> Vec<i64> {
-    let answer = run(node, &format!("READ FROM {read}"));
+    let response = run(node, &format!("READ FROM {read}"));
     let number = |rest: &str| rest.split(',').next().unwrap().parse().unwrap();
-    answer.split("position: ").skip(1).map(number).collect()
+    response.split("position: ").skip(1).map(number).collect()
 }
 
 fn until_left(node: &Process, topic: &str, left: &[i64]) {
@@ -133,10 +133,10 @@ fn redis_refuses_entries_without_a_key_and_trims_that_the_policy_forbids() {
         ("XTRIM both MAXLEN 0", "trim it with MINID"),
         ("XTRIM both MINID 99999999999999", ":1"),
     ] {
-        let answer = redis.ask(&command.split(' ').collect::<Vec<_>>());
+        let response = redis.ask(&command.split(' ').collect::<Vec<_>>());
         assert!(
-            answer.ends_with(expected) || answer.contains(&format!("{expected};")),
-            "{command}: {answer}"
+            response.ends_with(expected) || response.contains(&format!("{expected};")),
+            "{command}: {response}"
         );
     }
 }

@@ -24,8 +24,8 @@ fn append(wire: &mut Wire, topic: &str, offset: i64) {
         ..NewRecord::default()
     };
     builder.push(record).expect("a record");
-    let answer = produce(wire, topic, &[(0, builder.build().expect("a batch"))]).remove(0);
-    assert_eq!((answer.error_code, answer.base_offset), (0, offset));
+    let response = produce(wire, topic, &[(0, builder.build().expect("a batch"))]).remove(0);
+    assert_eq!((response.error_code, response.base_offset), (0, offset));
 }
 
 /// Reads and verifies the records before `end`. Returns their offsets.

@@ -112,10 +112,10 @@ fn a_member_whose_catalog_lags_grants_no_revoked_rights() {
     until("it is not ready", || {
         nodes[2].get("/ready").is_some_and(|(status, _)| status == 503)
     });
-    let answer = || nodes[2].try_script("READ FROM shop.orders.kept");
+    let response = || nodes[2].try_script("READ FROM shop.orders.kept");
     until("it refuses", || {
-        answer().0 == 401 || answer().1.contains("catalog lags behind")
+        response().0 == 401 || response().1.contains("catalog lags behind")
     });
     store.delay_syncs(Duration::ZERO);
-    until("it has caught up", || answer().0 == 401);
+    until("it has caught up", || response().0 == 401);
 }

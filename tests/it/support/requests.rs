@@ -147,8 +147,8 @@ pub fn produce(wire: &mut Wire, topic: &str, batches: &[(i32, Bytes)]) -> Vec<Pa
 
 /// Produces one batch and returns (error, base offset).
 pub fn produce_one(wire: &mut Wire, topic: &str, bytes: Bytes) -> (i16, i64) {
-    let answer = &produce(wire, topic, &[(0, bytes)])[0];
-    (answer.error_code, answer.base_offset)
+    let response = &produce(wire, topic, &[(0, bytes)])[0];
+    (response.error_code, response.base_offset)
 }
 
 pub fn fetch_partition(partition: i32, offset: i64, max_bytes: i32) -> FetchPartition {

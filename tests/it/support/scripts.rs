@@ -1,24 +1,24 @@
-//! Assertions about the answers to scripts.
+//! Assertions about the responses to scripts.
 
 use harness::process::Process;
 use harness::wait::eventually;
 
 #[track_caller]
 pub fn assert_says(node: &Process, script: &str, expected: &str) {
-    let answer = node.script(script);
-    assert!(answer.contains(expected), "{script}: {answer}");
+    let response = node.script(script);
+    assert!(response.contains(expected), "{script}: {response}");
 }
 
 #[track_caller]
 pub fn assert_fails(node: &Process, script: &str, why: &str) {
-    let (status, answer) = node.try_script(script);
-    assert!(status != 200 && answer.contains(why), "{script}: {status} {answer}");
+    let (status, response) = node.try_script(script);
+    assert!(status != 200 && response.contains(why), "{script}: {status} {response}");
 }
 
 #[track_caller]
 pub fn until_says(node: &Process, script: &str, expected: &str) {
     eventually(expected, || match node.ask(script) {
-        Some((200, answer)) if answer.contains(expected) => Ok(()),
+        Some((200, response)) if response.contains(expected) => Ok(()),
         other => Err(other),
     });
 }

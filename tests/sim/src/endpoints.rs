@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-/// Longest time that a client waits for an answer.
+/// Longest time that a client waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A node's life, as clients reach it.
@@ -30,7 +30,7 @@ pub struct Endpoints {
     pub history: History,
 }
 
-/// No answer came.
+/// No response came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
     /// No node listened: surely not done.
@@ -103,11 +103,11 @@ impl Endpoints {
         let serves = |life: &Life| life.node.get().is_some_and(|node| node.stop_reason.get().is_none());
         let life = life.filter(serves).ok_or(Gone::Closed)?;
         let runtime = life.runtime.clone();
-        let answer = runtime.spawn(async move { work(life).await });
-        match timeout(TIMEOUT, answer).await {
-            Ok(Ok(answer)) => {
+        let response = runtime.spawn(async move { work(life).await });
+        match timeout(TIMEOUT, response).await {
+            Ok(Ok(response)) => {
                 self.pause(3).await;
-                Ok(answer)
+                Ok(response)
             }
             // The node goes on with the work.
             Ok(Err(_)) | Err(_) => Err(Gone::Unknown),

@@ -3,7 +3,7 @@
 //! ```text
 //!   node A, its runtime:  Carrier::call --> Open, Ask, Ask ..    --+                  +--> answered by node B's services,
 //!                                                                  +--> queue by time +    in B's runtime
-//!   A gets the answer  <-- Head, Answer, Answer ..               --+                  +
+//!   A gets the response  <-- Head, Answer, Answer ..               --+                  +
 //! ```
 //!
 //! What a stream carries comes in order, as by TCP; calls overtake each other. A way that is held carries nothing until
@@ -72,7 +72,7 @@ struct Inner {
 #[derive(Clone)]
 struct Port {
     runtime: Handle,
-    answers: SimulatedServer,
+    responses: SimulatedServer,
 }
 
 /// The address of a node.
@@ -121,11 +121,11 @@ impl Net {
     }
 
     /// From now on a node is reached.
-    pub fn open(&self, line: &Line, runtime: Handle, answers: SimulatedServer) {
+    pub fn open(&self, line: &Line, runtime: Handle, responses: SimulatedServer) {
         let inner = &mut *self.inner.lock();
         if inner.lives.get(&line.node) == Some(&line.life) {
             inner.gone.remove(&line.node);
-            inner.ports.insert(line.node, Port { runtime, answers });
+            inner.ports.insert(line.node, Port { runtime, responses });
         }
     }
 
@@ -262,7 +262,7 @@ impl SimulatedNetwork for Line {
             }));
             net.inner.lock().pumped_by(begun.call, pump.abort_handle());
             let head = begun.head.await.map_err(|_| broken())??;
-            let mut response = http::Response::new(Body::new(Arriving::new(begun.answer, Some(waiting))));
+            let mut response = http::Response::new(Body::new(Arriving::new(begun.response, Some(waiting))));
             *response.status_mut() = head.status;
             *response.headers_mut() = head.headers;
             Ok(response)
@@ -296,8 +296,8 @@ async fn forward(body: Body, net: Net, call: u64, event: impl Fn(u64, Option<Fra
 }
 
 /// Answers a call in the node's runtime.
-async fn answer(net: Net, call: u64, answers: SimulatedServer, request: http::Request<Body>) {
-    let (parts, body) = answers.answer(request).await.into_parts();
+async fn respond(net: Net, call: u64, responses: SimulatedServer, request: http::Request<Body>) {
+    let (parts, body) = responses.respond(request).await.into_parts();
     net.send(Event::Head {
         call,
         head: Head {
@@ -305,5 +305,5 @@ async fn answer(net: Net, call: u64, answers: SimulatedServer, request: http::Re
             headers: parts.headers,
         },
     });
-    forward(body, net, call, |call, piece| Event::Answer { call, piece }).await;
+    forward(body, net, call, |call, piece| Event::ResponsePiece { call, piece }).await;
 }

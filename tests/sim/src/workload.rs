@@ -90,7 +90,8 @@ pub struct Shared {
     pub table_end: Mutex<i64>,
     /// The copies of both topics from the backup, once they are restored.
     pub restored: Mutex<Option<Restored>>,
-    /// Once the dropped topic is restored: the end of what was acknowledged, and what the response has named as missing.
+    /// Once the dropped topic is restored: the end of what was acknowledged, and what the response has named as
+    /// missing.
     pub undone_drop: Mutex<Option<(i64, Vec<LackingOffsets>)>>,
     pub drills: Mutex<Vec<Drill>>,
 }
@@ -190,7 +191,7 @@ impl Clients {
         *self.stage.borrow() >= Stage::Healed
     }
 
-    /// An answer that no client may get.
+    /// A response that no client may get.
     pub fn wrong(&self, client: &str, what: String) {
         self.endpoints.history.violate(Violation {
             invariant: "answers",

@@ -10,7 +10,7 @@ use serde::Serialize;
 pub const MAX_DECLARED_BYTES: u64 = 128 << 20;
 /// The memory of a row in its indexes.
 const ROW_BYTES: u64 = 64;
-/// A partition has an entry in each answer that lists its topic.
+/// A partition has an entry in each response that lists its topic.
 const PARTITION_BYTES: u64 = 256;
 /// A namespace, a database or a user. Their rows are far smaller, but some requests go through all of them.
 const CONTAINER_BYTES: u64 = 8 << 10;

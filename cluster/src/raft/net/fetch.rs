@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 /// Time limit for one chunk.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after no member had the chunk: the first, and the longest.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
@@ -109,13 +109,14 @@ impl Fetcher {
         };
         // A member that is down gets a request only after all others have failed: it may have the only copy.
         let has_alternative = self.failures + 1 < self.members.len();
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = self.down.until_down(node), if has_alternative => return Err(PeerError::Unreachable("it is down".into())),
-            answer = timeout(ANSWER_TIMEOUT, client.fetch(request)) => answer,
+            response = timeout(RESPONSE_TIMEOUT, client.fetch(request)) => response,
         };
-        let answer = answer.map_err(|_| PeerError::Unreachable(format!("no response in {ANSWER_TIMEOUT:?}")))??;
-        Ok(answer.into_inner().data)
+        let response =
+            response.map_err(|_| PeerError::Unreachable(format!("no response in {RESPONSE_TIMEOUT:?}")))??;
+        Ok(response.into_inner().data)
     }
 
     /// Waits, unless the range stops first.

@@ -21,13 +21,13 @@ use tokio_util::sync::CancellationToken;
 
 /// Most heartbeats that wait to be sent to a member, and most that the member handles at once.
 pub(super) const MAX_HEARTBEATS: usize = 4096;
-/// A stream ends after this time without an answer: it is unused, or its connection is dead.
+/// A stream ends after this time without a response: it is unused, or its connection is dead.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a stream has ended, before the next one opens.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
-type Answer = oneshot::Sender<Result<AppendResponse, PeerError>>;
-type Queue = mpsc::Sender<(AppendRequest, Answer)>;
+type HeartbeatWaiter = oneshot::Sender<Result<AppendResponse, PeerError>>;
+type Queue = mpsc::Sender<(AppendRequest, HeartbeatWaiter)>;
 
 /// The heartbeat streams of a node. Cheap to clone.
 #[derive(Clone)]
@@ -44,16 +44,16 @@ impl HeartbeatStreams {
         Self { queues, stop }
     }
 
-    /// Sends a heartbeat, and waits for its answer without a time limit.
+    /// Sends a heartbeat, and waits for its response without a time limit.
     pub async fn send(&self, peers: &Peers, to: NodeId, request: AppendRequest) -> Result<AppendResponse, PeerError> {
         let Some(queue) = self.queue(peers, to) else {
             let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
             return Ok(client.heartbeat(request).await?.into_inner());
         };
-        let (answer, answered) = oneshot::channel();
-        let sent = queue.try_send((request, answer));
+        let (response, responded) = oneshot::channel();
+        let sent = queue.try_send((request, response));
         sent.map_err(|_| unreachable("the heartbeat stream is full or has ended"))?;
-        answered
+        responded
             .await
             .map_err(|_| unreachable("the heartbeat stream has ended"))?
     }
@@ -77,20 +77,20 @@ impl HeartbeatStreams {
         self.queues.lock().remove(&to);
     }
 
-    /// Opens a stream, and hands out its answers until it ends.
+    /// Opens a stream, and hands out its responses until it ends.
     async fn carry(&self, peers: &Peers, to: NodeId) -> Result<(), PeerError> {
-        let unanswered = Arc::new(Mutex::new(BTreeMap::<u64, Answer>::new()));
+        let in_flight = Arc::new(Mutex::new(BTreeMap::<u64, HeartbeatWaiter>::new()));
         let (queue, queued) = mpsc::channel(MAX_HEARTBEATS);
-        let (sent, mut number) = (Arc::downgrade(&unanswered), 0);
-        let heartbeats = ReceiverStream::new(queued).map(move |(request, answer)| {
+        let (sent, mut number) = (Arc::downgrade(&in_flight), 0);
+        let heartbeats = ReceiverStream::new(queued).map(move |(request, response)| {
             number += 1;
-            if let Some(unanswered) = sent.upgrade() {
-                let mut unanswered = unanswered.lock();
+            if let Some(in_flight) = sent.upgrade() {
+                let mut in_flight = in_flight.lock();
                 // Forgets those whose sender has given up.
-                while let Some(oldest) = unanswered.first_entry().filter(|oldest| oldest.get().is_closed()) {
+                while let Some(oldest) = in_flight.first_entry().filter(|oldest| oldest.get().is_closed()) {
                     oldest.remove();
                 }
-                unanswered.insert(number, answer);
+                in_flight.insert(number, response);
             }
             let request = Some(request);
             NumberedHeartbeat { number, request }
@@ -99,12 +99,12 @@ impl HeartbeatStreams {
         let silent = |_| unreachable("no response");
         let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
         let opened = timeout(IDLE_TIMEOUT, client.heartbeat_stream(heartbeats)).await;
-        let mut answers = opened.map_err(silent)??.into_inner();
+        let mut responses = opened.map_err(silent)??.into_inner();
         self.queues.lock().insert(to, Some(queue));
-        while let Some(answer) = timeout(IDLE_TIMEOUT, answers.message()).await.map_err(silent)?? {
-            if let Some(waiter) = unanswered.lock().remove(&answer.number) {
+        while let Some(response) = timeout(IDLE_TIMEOUT, responses.message()).await.map_err(silent)?? {
+            if let Some(waiter) = in_flight.lock().remove(&response.number) {
                 // Its sender may have given up.
-                let _ = waiter.send(answer.response.ok_or(PeerError::Unreachable(answer.error)));
+                let _ = waiter.send(response.response.ok_or(PeerError::Unreachable(response.error)));
             }
         }
         Ok(())
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn each_heartbeat_gets_its_own_answer_and_the_stream_returns_after_a_restart() {
+    async fn each_heartbeat_gets_its_own_response_and_the_stream_returns_after_a_restart() {
         let mut cluster = RaftCluster::formed(3, config(), None).await;
         let peers = cluster.host(1).inner.peers.clone().unwrap();
         let (streams, to) = (HeartbeatStreams::new(CancellationToken::new()), NodeId(2));

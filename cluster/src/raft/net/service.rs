@@ -118,11 +118,11 @@ async fn heartbeat(host: &RangeHost, request: proto::AppendRequest) -> Result<pr
     let range = running(host, request.range)?;
     let request = convert::append_from(request)?;
     let prev = request.prev_log_id;
-    let answer = range.raft().append_entries(request).await.map_err(stopped)?;
-    if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+    let response = range.raft().append_entries(request).await.map_err(stopped)?;
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
         range.state().has_heartbeat.store(true, Relaxed);
     }
-    Ok(convert::appended_to(answer.into_stream_result(prev, prev)))
+    Ok(convert::appended_to(response.into_stream_result(prev, prev)))
 }
 
 #[tonic::async_trait]
@@ -136,16 +136,16 @@ impl RaftRpc for Service {
         let host = self.host.clone();
         let mut input = request.into_inner();
         // The caller waits for this response before it sends its first request.
-        let answers = stream::once(async move {
+        let responses = stream::once(async move {
             let Some(first) = input.message().await? else {
                 return Ok(stream::empty().boxed());
             };
             let raft = replica(&host, first.range)?;
-            let answers = raft.stream_append(requests(host, first, input));
-            let answers = answers.map(|answer| answer.map(convert::appended_to).map_err(stopped));
-            Ok::<_, Status>(answers.boxed())
+            let responses = raft.stream_append(requests(host, first, input));
+            let responses = responses.map(|response| response.map(convert::appended_to).map_err(stopped));
+            Ok::<_, Status>(responses.boxed())
         });
-        Ok(Response::new(answers.try_flatten().boxed()))
+        Ok(Response::new(responses.try_flatten().boxed()))
     }
 
     async fn heartbeat(
@@ -155,40 +155,40 @@ impl RaftRpc for Service {
         heartbeat(&self.host, request.into_inner()).await.map(Response::new)
     }
 
-    type HeartbeatStreamStream = BoxStream<'static, Result<proto::HeartbeatAnswer, Status>>;
+    type HeartbeatStreamStream = BoxStream<'static, Result<proto::NumberedHeartbeatResponse, Status>>;
 
     async fn heartbeat_stream(
         &self,
         request: Request<Streaming<proto::NumberedHeartbeat>>,
     ) -> Result<Response<Self::HeartbeatStreamStream>, Status> {
         let (host, stopped) = (self.host.clone(), self.host.inner.stop.clone().cancelled_owned());
-        let answers = request.into_inner().map_ok(move |numbered| {
+        let responses = request.into_inner().map_ok(move |numbered| {
             let host = host.clone();
             async move {
                 let response = heartbeat(&host, numbered.request.unwrap_or_default()).await;
-                Ok(proto::HeartbeatAnswer {
+                Ok(proto::NumberedHeartbeatResponse {
                     number: numbered.number,
                     error: response.as_ref().err().map_or("", Status::message).to_owned(),
                     response: response.ok(),
                 })
             }
         });
-        let answers = answers.try_buffer_unordered(MAX_HEARTBEATS);
-        Ok(Response::new(answers.take_until(stopped).boxed()))
+        let responses = responses.try_buffer_unordered(MAX_HEARTBEATS);
+        Ok(Response::new(responses.take_until(stopped).boxed()))
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteResponse>, Status> {
         let request = request.into_inner();
         let raft = replica(&self.host, request.range)?;
-        let answer = raft.vote(convert::vote_request_from(request)?).await;
-        Ok(Response::new(convert::vote_response_to(&answer.map_err(stopped)?)))
+        let response = raft.vote(convert::vote_request_from(request)?).await;
+        Ok(Response::new(convert::vote_response_to(&response.map_err(stopped)?)))
     }
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteResponse>, Status> {
         let request = request.into_inner();
         let raft = replica(&self.host, request.range)?;
-        let answer = raft.pre_vote(convert::vote_request_from(request)?).await;
-        Ok(Response::new(convert::vote_response_to(&answer.map_err(stopped)?)))
+        let response = raft.pre_vote(convert::vote_request_from(request)?).await;
+        Ok(Response::new(convert::vote_response_to(&response.map_err(stopped)?)))
     }
 
     async fn snapshot(
@@ -218,7 +218,7 @@ impl RaftRpc for Service {
         Ok(Response::new(proto::SnapshotResponse { vote }))
     }
 
-    async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<proto::FetchReply>, Status> {
+    async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<proto::FetchResponse>, Status> {
         let proto::FetchRequest {
             range,
             chunk,
@@ -239,7 +239,7 @@ impl RaftRpc for Service {
             applied.map_err(stopped)?;
             read = self.read_chunk(bulk, chunk).await;
         }
-        Ok(Response::new(proto::FetchReply { data: read? }))
+        Ok(Response::new(proto::FetchResponse { data: read? }))
     }
 
     async fn transfer_leader(
@@ -253,9 +253,9 @@ impl RaftRpc for Service {
             proto::node_id(&request.to)?,
             convert::log_id_from(request.last),
         );
-        let answer = raft.handle_transfer_leader(transfer).await.map_err(stopped)?;
+        let response = raft.handle_transfer_leader(transfer).await.map_err(stopped)?;
         Ok(Response::new(proto::TransferResponse {
-            refused: answer.err().map(|refused| refused.to_string()).unwrap_or_default(),
+            refused: response.err().map(|refused| refused.to_string()).unwrap_or_default(),
         }))
     }
 }

@@ -26,28 +26,29 @@ const MAX_IN_FLIGHT: usize = 64;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A session ends if the follower answers nothing for this time while requests are unanswered. The time is long
 /// compared to the sync of a slow disk and to a long entry on a slow link.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Session<S> {
     range: RangeId,
     /// The session ends if the follower lacks an entry up to this index, because the log must be purged.
     floor: watch::Receiver<u64>,
-    /// Index up to which the follower holds the log. Before its first answer: the index that the first request assumes.
+    /// Index up to which the follower holds the log. Before its first response: the index that the first request
+    /// assumes.
     held: u64,
     /// `None` once the input has ended.
     input: Option<S>,
     out: mpsc::Sender<AppendRequest>,
-    answers: Streaming<AppendResponse>,
+    responses: Streaming<AppendResponse>,
     /// Size of each unanswered request.
     in_flight: VecDeque<usize>,
-    /// Most unanswered requests: one until the first answer. Only an answer ends openraft's backoff, so a second
+    /// Most unanswered requests: one until the first response. Only a response ends openraft's backoff, so a second
     /// request that was taken earlier would be delayed by up to a second, and all others behind it.
     max_in_flight: usize,
-    /// Time of the last answer, or of the first request after a pause.
-    last_answer: Instant,
+    /// Time of the last response, or of the first request after a pause.
+    last_response: Instant,
 }
 
-/// Opens a session. The stream of answers drives it: dropped, the session ends and `input` with it.
+/// Opens a session. The stream of responses drives it: dropped, the session ends and `input` with it.
 ///
 /// Errors are returned in the stream, after the first request was taken from `input`: openraft waits out its backoff
 /// while it makes that request. An error before it, even that a peer has no address, would be retried without a pause.
@@ -78,16 +79,16 @@ where
             held,
             input: Some(input),
             out,
-            answers: opened.into_inner(),
+            responses: opened.into_inner(),
             in_flight,
             max_in_flight: 1,
-            last_answer: Instant::now(),
+            last_response: Instant::now(),
         };
-        let answers = stream::try_unfold(session, |mut session| async move {
-            let answer = session.next().await?;
-            Ok(answer.map(|answer| (answer, session)))
+        let responses = stream::try_unfold(session, |mut session| async move {
+            let response = session.next().await?;
+            Ok(response.map(|response| (response, session)))
         });
-        Ok(answers.right_stream())
+        Ok(responses.right_stream())
     };
     Box::pin(stream::once(session).try_flatten())
 }
@@ -96,7 +97,7 @@ impl<S> Session<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
-    /// Sends while the window allows, until an answer arrives. `None` once all requests are answered and no more will
+    /// Sends while the window allows, until a response arrives. `None` once all requests are answered and no more will
     /// come.
     async fn next(&mut self) -> Result<Option<StreamAppendResult<Types>>, RPCError<Types>> {
         let Self {
@@ -105,10 +106,10 @@ where
             held,
             input,
             out,
-            answers,
+            responses,
             in_flight,
             max_in_flight,
-            last_answer,
+            last_response,
         } = self;
         loop {
             if input.is_none() && in_flight.is_empty() {
@@ -118,19 +119,19 @@ where
             // Cancel-safe: a permit is returned, and the input keeps its position.
             let request = async {
                 let input = input.as_mut()?;
-                // If the connection is closed, its error arrives with the answers.
+                // If the connection is closed, its error arrives with the responses.
                 let permit = out.reserve().await.ok()?;
                 Some((permit, input.next().await))
             };
             tokio::select! {
                 biased;
-                answer = answers.message() => {
+                response = responses.message() => {
                     let ended = || unreachable(PeerError::Unreachable("the peer ended the session".into()));
-                    let answer = answer.map_err(unreachable)?.ok_or_else(ended)?;
-                    let result = convert::appended_from(answer).map_err(invalid_message)?;
+                    let response = response.map_err(unreachable)?.ok_or_else(ended)?;
+                    let result = convert::appended_from(response).map_err(invalid_message)?;
                     in_flight.pop_front();
                     *max_in_flight = MAX_IN_FLIGHT;
-                    *last_answer = Instant::now();
+                    *last_response = Instant::now();
                     if let Ok(Some(last)) = &result {
                         *held = last.index.max(*held);
                     }
@@ -140,7 +141,7 @@ where
                     Some(request) => {
                         let request = convert::append_to(*range, request).map_err(invalid_message)?;
                         if in_flight.is_empty() {
-                            *last_answer = Instant::now();
+                            *last_response = Instant::now();
                         }
                         in_flight.push_back(size(&request));
                         permit.send(request);
@@ -153,7 +154,7 @@ where
                     // `Unreachable` would start the backoff, during which the follower falls behind again.
                     return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());
                 }
-                () = sleep_until(*last_answer + ANSWER_TIMEOUT), if !in_flight.is_empty() => return Err(silent(ANSWER_TIMEOUT)),
+                () = sleep_until(*last_response + RESPONSE_TIMEOUT), if !in_flight.is_empty() => return Err(silent(RESPONSE_TIMEOUT)),
             }
         }
     }
@@ -195,7 +196,7 @@ mod tests {
 
     /// Regression test: after one snapshot, a follower got one request a second, and so needed the next snapshot.
     #[tokio::test]
-    async fn a_follower_that_answers_does_not_wait_for_the_backoff() {
+    async fn a_follower_that_responds_does_not_wait_for_the_backoff() {
         let cluster = RaftCluster::formed(2, HostConfig::default(), None).await;
         let peers = cluster.host(1).inner.peers.clone().unwrap();
         let client = RaftClient::new(peers.channel(NodeId(2), Class::Replication).unwrap());
@@ -206,11 +207,11 @@ mod tests {
             request()
         });
         let (raise_floor, floor) = watch::channel(0);
-        let mut answers = open(Ok(client), RangeId(1), floor, input.take(2).chain(stream::pending()));
-        assert!(matches!(answers.next().await, Some(Ok(_))));
+        let mut responses = open(Ok(client), RangeId(1), floor, input.take(2).chain(stream::pending()));
+        assert!(matches!(responses.next().await, Some(Ok(_))));
         assert_eq!(taken.load(Ordering::Relaxed), 1);
         raise_floor.send_replace(u64::MAX);
-        let end = answers.try_collect::<Vec<_>>().await;
+        let end = responses.try_collect::<Vec<_>>().await;
         assert!(matches!(end, Err(RPCError::Network(_))), "{end:?}");
     }
 
@@ -223,9 +224,9 @@ mod tests {
         }));
         let no_address = unreachable(PeerError::NoAddress(NodeId(2)));
         let (_floor, floor) = watch::channel(0);
-        let mut answers = open(Err(no_address), RangeId(1), floor, input);
-        assert!(matches!(answers.next().await, Some(Err(RPCError::Unreachable(_)))));
+        let mut responses = open(Err(no_address), RangeId(1), floor, input);
+        assert!(matches!(responses.next().await, Some(Err(RPCError::Unreachable(_)))));
         assert!(is_made.try_recv().is_ok());
-        assert!(answers.next().await.is_none());
+        assert!(responses.next().await.is_none());
     }
 }

@@ -72,8 +72,8 @@ async fn a_deposed_leader_cannot_replace_entries_that_were_applied_without_a_lea
     let (_host, range, history) = follower().await;
     range.apply_without_leader(id(3), 5).await.unwrap();
     history.check(3);
-    let answer = replicate(&range, 4, 1).await;
-    assert!(matches!(answer, AppendEntriesResponse::HigherVote(_)), "{answer:?}");
+    let response = replicate(&range, 4, 1).await;
+    assert!(matches!(response, AppendEntriesResponse::HigherVote(_)), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

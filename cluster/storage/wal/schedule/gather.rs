@@ -1,7 +1,7 @@
 //! Keeps a least interval between small writes. Each costs a page and several requests to the device.
 //!
-//! That helps only if appends arrive independently of the answers. Producers that wait for their answers send their next
-//! records right after a write, and then nothing. So gathering goes on only while jobs arrive late in the waits.
+//! That helps only if appends arrive independently of the responses. Producers that wait for their responses send their
+//! next records right after a write, and then nothing. So gathering goes on only while jobs arrive late in the waits.
 
 use std::time::{Duration, Instant};
 

@@ -21,7 +21,7 @@ fn shell(script: &str) -> ExecRun {
 }
 
 #[tokio::test]
-async fn answers_may_come_in_any_order() {
+async fn responses_may_come_in_any_order() {
     let run = shell(
         r#"read a; read b; echo "${b%\}},\"status\":200,\"run\":\"second\"}"; echo "${a%\}},\"status\":422,\"error\":\"no\"}""#,
     );
@@ -80,7 +80,7 @@ async fn a_command_that_hangs_is_started_again() {
     while run.deliver(&event("1")).await != (Verdict::Accepted { run: None }) {}
 }
 
-fn push(waiting: &mut Unanswered, id: &str, now: Instant) -> oneshot::Receiver<Result<Verdict, Interrupted>> {
+fn push(waiting: &mut PendingEvents, id: &str, now: Instant) -> oneshot::Receiver<Result<Verdict, Interrupted>> {
     let (reply, outcome) = oneshot::channel();
     waiting.push(id.into(), reply, now);
     outcome
@@ -108,10 +108,10 @@ async fn a_crash_is_blamed_only_on_the_event_that_causes_it() {
 #[test]
 fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
     let (start, timeout) = (Instant::now(), Duration::from_secs(10));
-    let mut waiting = Unanswered::default();
+    let mut waiting = PendingEvents::default();
     let [_, mut second, _] = ["1", "2", "3"].map(|id| push(&mut waiting, id, start));
-    waiting.answer("1", Verdict::Accepted { run: None }, start + timeout / 2);
-    waiting.answer("3", Verdict::Accepted { run: None }, start + timeout);
+    waiting.respond("1", Verdict::Accepted { run: None }, start + timeout / 2);
+    waiting.respond("3", Verdict::Accepted { run: None }, start + timeout);
     assert!(!waiting.expire(timeout, start + timeout));
     assert!(second.try_recv().is_err());
     assert!(
@@ -138,7 +138,7 @@ async fn a_command_does_not_go_on_with_events_that_were_cut_off() {
 
 #[test]
 fn a_hang_is_blamed_on_none_of_several_events() {
-    let (mut waiting, start) = (Unanswered::default(), Instant::now());
+    let (mut waiting, start) = (PendingEvents::default(), Instant::now());
     let outcomes = ["1", "2"].map(|id| push(&mut waiting, id, start));
     assert!(waiting.expire(EXIT_TIMEOUT, start + EXIT_TIMEOUT));
     waiting.end("hangs");

@@ -70,7 +70,7 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
 }
 
 #[test]
-fn a_repeat_is_answered_and_not_stored() {
+fn a_repeat_gets_a_response_and_not_stored() {
     let mut node = node();
     let id = partition(1, 0);
     let first = batch(Some((9, 0, 0)), 3);
@@ -116,7 +116,7 @@ fn invalid_batches_are_refused() {
     assert_eq!(stored(got[0]), (0, false));
     assert_eq!(got[1], BatchVerdict::Unreadable, "a part is missing");
     for head in [&b""[..], &[1], &[1, 1, 0, 0]] {
-        assert_eq!(node.apply(1, 1, Payload::head(head)), RangeAnswer::default().encode());
+        assert_eq!(node.apply(1, 1, Payload::head(head)), RangeResponse::default().encode());
     }
     assert_eq!(node.logs.partition(id).log_end(), Offset(3));
 }

@@ -150,8 +150,8 @@ fn a_checkpoint_writes_only_the_producer_tables_that_changed() {
     node.checkpoint(b"3").unwrap();
     let mut node = node.crash();
     let repeats = vec![(id, batch(Some((9, 0, 0)), 3)), (id, batch(Some((9, 0, 3)), 1))];
-    let answers = node.append(1, repeats).into_iter().map(stored);
-    assert_eq!(answers.collect::<Vec<_>>(), [(0, true), (4, true)]);
+    let responses = node.append(1, repeats).into_iter().map(stored);
+    assert_eq!(responses.collect::<Vec<_>>(), [(0, true), (4, true)]);
 }
 
 /// Regression: a restart discarded what a member had fetched, so one that restarted now and then never caught up.

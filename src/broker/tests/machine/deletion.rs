@@ -3,8 +3,8 @@
 use super::*;
 use partition_log::Offset;
 
-fn trimmed(answer: &[u8]) -> Vec<Option<i64>> {
-    RangeAnswer::decode(answer)
+fn trimmed(response: &[u8]) -> Vec<Option<i64>> {
+    RangeResponse::decode(response)
         .log_starts
         .into_iter()
         .map(|start| start.map(|start| start.0))
@@ -16,11 +16,11 @@ fn a_producer_survives_the_deletion_of_its_records() {
     let mut node = node();
     let id = partition(1, 0);
     node.append(1, vec![(id, batch(Some((9, 0, 0)), 3))]);
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![
+    let response = node.run(&RangeCommand::TrimLogStart(vec![
         (id, Offset(3)),
         (partition(1, 5), Offset(0)),
     ]));
-    assert_eq!(trimmed(&answer), [Some(3), Some(0)]);
+    assert_eq!(trimmed(&response), [Some(3), Some(0)]);
     let late = node.append(1, vec![(id, batch(Some((9, 0, 8)), 1))])[0];
     assert_eq!(late, BatchVerdict::OutOfOrder { expected: 3, got: 8 });
     // No producer was forgotten, so an unknown one never wrote, whatever the log holds.
@@ -35,10 +35,10 @@ fn a_trim_goes_no_further_than_the_log_end() {
     let mut node = node();
     let id = partition(1, 0);
     node.append(1, vec![(id, batch(None, 3))]);
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(100))]));
-    assert_eq!(trimmed(&answer), [Some(3)]);
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(1))]));
-    assert_eq!(trimmed(&answer), [Some(3)], "never back");
+    let response = node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(100))]));
+    assert_eq!(trimmed(&response), [Some(3)]);
+    let response = node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(1))]));
+    assert_eq!(trimmed(&response), [Some(3)], "never back");
 }
 
 #[test]
@@ -58,8 +58,8 @@ fn a_dropped_topic_refuses_appends_for_ever() {
     );
     assert_eq!(late[..2], [BatchVerdict::Gone, BatchVerdict::Gone]);
     assert_eq!(stored(late[2]), (3, false));
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![(gone, Offset(1))]));
-    assert_eq!(trimmed(&answer), [None]);
+    let response = node.run(&RangeCommand::TrimLogStart(vec![(gone, Offset(1))]));
+    assert_eq!(trimmed(&response), [None]);
     node.checkpoint(b"two").unwrap();
     assert!(node.logs.get(gone).is_none(), "its files are given up");
     let mut node = node.crash();

@@ -56,13 +56,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// An answer without its log starts: a trim may have moved them before a replay.
-fn comparable(answer: &[u8]) -> String {
-    let RangeAnswer {
+/// A response without its log starts: a trim may have moved them before a replay.
+fn comparable(response: &[u8]) -> String {
+    let RangeResponse {
         mut verdicts,
         positions,
         ..
-    } = RangeAnswer::decode(answer);
+    } = RangeResponse::decode(response);
     for verdict in &mut verdicts {
         if let BatchVerdict::Stored { log_start, .. } = verdict {
             *log_start = Offset(0);
@@ -100,11 +100,11 @@ impl Pair {
 
     fn apply(&mut self, command: Payload) -> Bytes {
         let (index, term) = (self.entries.len() as u64 + 1, self.term);
-        let answer = self.steady.apply(index, term, command.clone());
+        let response = self.steady.apply(index, term, command.clone());
         let again = self.node().apply(index, term, command.clone());
-        assert_eq!(comparable(&again), comparable(&answer));
-        self.entries.push((term, command, comparable(&answer)));
-        answer
+        assert_eq!(comparable(&again), comparable(&response));
+        self.entries.push((term, command, comparable(&response)));
+        response
     }
 
     fn step(&mut self, step: Step) {
@@ -119,8 +119,8 @@ impl Pair {
                 }
                 self.now_ms += 1;
                 let plain = batches.iter().map(|(id, _, b)| (*id, b.clone())).collect();
-                let answer = self.apply(append_bounded(self.now_ms, FEW_PRODUCERS, plain));
-                for ((id, producer, bytes), verdict) in batches.into_iter().zip(verdicts(&answer)) {
+                let response = self.apply(append_bounded(self.now_ms, FEW_PRODUCERS, plain));
+                for ((id, producer, bytes), verdict) in batches.into_iter().zip(verdicts(&response)) {
                     if let BatchVerdict::Stored { repeat: false, .. } = verdict {
                         let header = BatchHeader::parse(&bytes).unwrap();
                         self.sequences
@@ -189,11 +189,11 @@ impl Pair {
         let marker = node.machine.recovered();
         let applied: usize = marker.map_or(0, |m| String::from_utf8(m).unwrap().parse().unwrap());
         assert!(applied <= self.entries.len());
-        for (at, (term, command, answer)) in self.entries.iter().enumerate().skip(applied) {
+        for (at, (term, command, response)) in self.entries.iter().enumerate().skip(applied) {
             let again = node.apply(at as u64 + 1, *term, command.clone());
             assert_eq!(
                 comparable(&again),
-                *answer,
+                *response,
                 "entry {at} of {} from {applied}",
                 self.entries.len()
             );

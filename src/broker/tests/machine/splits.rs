@@ -65,8 +65,8 @@ fn the_parent_refuses_the_partitions_that_it_gave_away() {
             verdicts[..],
             [BatchVerdict::Moved, BatchVerdict::Moved, BatchVerdict::Stored { .. }]
         ));
-        let answer = node.run(&RangeCommand::TrimLogStart(vec![(LEAVES, Offset(3))]));
-        assert_eq!(RangeAnswer::decode(&answer).log_starts, [None]);
+        let response = node.run(&RangeCommand::TrimLogStart(vec![(LEAVES, Offset(3))]));
+        assert_eq!(RangeResponse::decode(&response).log_starts, [None]);
         assert_eq!(node.logs.partition(LEAVES).bounds(), (Offset(0), Offset(3)));
         node.checkpoint(b"split").unwrap();
         node = node.crash();

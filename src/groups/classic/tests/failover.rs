@@ -34,11 +34,11 @@ fn members_keep_a_generation_whose_assignment_was_not_stored() {
     let generation = rig.joined(joined).generation;
     rig.fail_over();
     for id in ["a", "b", "c"] {
-        let answer = rig.group.heartbeat(&claim(id, None, generation), rig.now);
-        assert_eq!(answer, Err(GroupError::RebalanceInProgress));
+        let response = rig.group.heartbeat(&claim(id, None, generation), rig.now);
+        assert_eq!(response, Err(GroupError::RebalanceInProgress));
     }
-    let missed_answer = claim("b", None, generation - 1);
-    assert_eq!(rig.group.check_commit(&missed_answer, rig.now), Ok(()));
+    let missed_response = claim("b", None, generation - 1);
+    assert_eq!(rig.group.check_commit(&missed_response, rig.now), Ok(()));
     let joins = ["a", "b", "c"].map(|id| rig.join(known(id)));
     assert_eq!(rig.joined(joins[0]).generation, generation + 1);
 }

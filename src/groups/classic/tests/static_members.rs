@@ -23,10 +23,10 @@ fn a_restart_keeps_the_generation_and_the_assignment_and_fences_the_old_id() {
     let mut rig = two_static();
     let generation = rig.group.generation;
     let t = rig.join(named("two", "two-2"));
-    let answer = rig.joined(t).clone();
-    assert_eq!((answer.error, answer.generation), (None, generation));
-    assert_eq!((&*answer.leader, &*answer.member_id), ("one-1", "two-2"));
-    assert!(!answer.skip_assignment && answer.members.is_empty());
+    let response = rig.joined(t).clone();
+    assert_eq!((response.error, response.generation), (None, generation));
+    assert_eq!((&*response.leader, &*response.member_id), ("one-1", "two-2"));
+    assert!(!response.skip_assignment && response.members.is_empty());
     let s = rig.sync("two-2", &[]);
     assert_eq!(&rig.synced(s).assignment[..], b"p1");
     assert_eq!(rig.heartbeat("one-1"), Ok(()), "others notice nothing");
@@ -50,10 +50,10 @@ fn a_restarted_leader_skips_the_assignment_from_version_9_on() {
         can_skip_assignment: true,
         ..named("one", "one-2")
     });
-    let answer = rig.joined(t);
-    assert!(answer.skip_assignment);
-    assert_eq!(&*answer.leader, "one-2");
-    assert_eq!(answer.members.len(), 2);
+    let response = rig.joined(t);
+    assert!(response.skip_assignment);
+    assert_eq!(&*response.leader, "one-2");
+    assert_eq!(response.members.len(), 2);
     let s = rig.sync("one-2", &[]);
     assert_eq!(&rig.synced(s).assignment[..], b"p0");
 }

@@ -1,18 +1,18 @@
 //! Groups that change their type while they have members.
 
 use super::*;
-use crate::answer::{GroupEffect, GroupType, JoinAnswer};
 use crate::consumer::property_tests::{classic_join, classic_sync};
 use crate::consumer_protocol::{assigned, encode_assignment};
 use crate::member::{JoinRequest, Ticket};
+use crate::results::{GroupEffect, GroupType, JoinResult};
 use bytes::Bytes;
 
 impl Rig {
-    fn join(&mut self, join: JoinRequest) -> Option<JoinAnswer> {
+    fn join(&mut self, join: JoinRequest) -> Option<JoinResult> {
         self.group.join(join, Ticket(0), &self.view, self.now);
         self.finish_step();
         match self.group.take_effects().0.pop()? {
-            GroupEffect::Joined(_, answer) => Some(answer),
+            GroupEffect::Joined(_, response) => Some(response),
             GroupEffect::Synced(..) => None,
         }
     }
@@ -22,10 +22,10 @@ impl Rig {
         let sync = classic_sync("old", generation, vec![("old".into(), assignment)]);
         self.group.sync(sync, Ticket(0), &self.view, self.now);
         self.finish_step();
-        let Some(GroupEffect::Synced(_, answer)) = self.group.take_effects().0.pop() else {
+        let Some(GroupEffect::Synced(_, response)) = self.group.take_effects().0.pop() else {
             panic!("SyncGroup should not wait");
         };
-        assigned(&answer.assignment)
+        assigned(&response.assignment)
             .unwrap()
             .into_iter()
             .flat_map(|(_, indexes)| indexes)

@@ -1,7 +1,7 @@
 //! KIP-848 groups with a real broker, and what a takeover does for both types.
 
 use super::*;
-use crate::{ConsumerHeartbeat, HeartbeatAnswer};
+use crate::{ConsumerHeartbeat, HeartbeatResult};
 
 fn joining(member: &str, pattern: Option<&str>) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
@@ -19,7 +19,7 @@ async fn reach(groups: &Coordinator, address: &GroupAddress, member: &mut Consum
     soon(async {
         while member.owned.as_ref().unwrap().len() != count {
             match groups.consumer_heartbeat(address, member).await {
-                Ok(HeartbeatAnswer { epoch, assignment, .. }) => {
+                Ok(HeartbeatResult { epoch, assignment, .. }) => {
                     (member.epoch, member.owned) = (epoch, Some(assignment.unwrap().into_iter().collect()));
                 }
                 Err(error) => panic!("{error}"),
@@ -42,8 +42,8 @@ async fn a_member_with_a_pattern_survives_a_crash_and_gets_later_topics() {
 
     let store = store.crash().await;
     let groups = Coordinator::new(store.broker.clone(), quick());
-    let answer = groups.consumer_heartbeat(&address, &member).await.unwrap();
-    assert_eq!((answer.epoch, answer.assignment.unwrap().len()), (member.epoch, 2));
+    let response = groups.consumer_heartbeat(&address, &member).await.unwrap();
+    assert_eq!((response.epoch, response.assignment.unwrap().len()), (member.epoch, 2));
     store.topic("ordars", partitions(3)).await;
     reach(&groups, &address, &mut member, 5).await;
 }

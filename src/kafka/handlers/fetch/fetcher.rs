@@ -4,7 +4,7 @@ use super::racks::ClientRack;
 use super::{FetchLimits, FetchPass, SCARCE_MEMORY_LIMIT};
 use crate::access::Access;
 use crate::call::KafkaCall;
-use crate::fetch_response::PartitionAnswer;
+use crate::fetch_response::FetchPartitionResponse;
 use crate::fetch_sessions::{IdlePartitions, ReadRoute, ReadSource, RequestedPartition, RequestedPartitions, TopicKey};
 use crate::{errors, partitions};
 use auth::Action;
@@ -50,7 +50,8 @@ impl<'c> Fetcher<'c> {
         }
     }
 
-    /// Resolves and authorizes new topics, or all if the catalog has changed. So a revoked right takes effect during a wait.
+    /// Resolves and authorizes new topics, or all if the catalog has changed. So a revoked right takes effect during a
+    /// wait.
     pub fn look_up(&mut self) {
         let state = self.call.view();
         if self.catalog_version != state.version() {
@@ -100,7 +101,8 @@ impl<'c> Fetcher<'c> {
     }
 
     /// Whether the client is ahead of a copy that has not caught up yet. A follower learns of commits after its leader.
-    /// If the leader served such a fetch, a consumer at the end of the log would stay ahead, and never return to the copy.
+    /// If the leader served such a fetch, a consumer at the end of the log would stay ahead, and never return to the
+    /// copy.
     fn must_catch_up(&self, range: RangeId, id: PartitionId, from: &FetchFrom) -> bool {
         !self.caught_up.contains(&range) && self.call.broker().local.is_copy_behind(id, from)
     }
@@ -119,7 +121,11 @@ impl<'c> Fetcher<'c> {
     pub async fn read_first(&mut self, bounds: &FetchLimits, rack: &str) -> FetchPass {
         self.plan();
         let pass = self.read(bounds).await;
-        if pass.answers.iter().all(|answer| answer.preferred_replica.is_none()) {
+        if pass
+            .responses
+            .iter()
+            .all(|response| response.preferred_replica.is_none())
+        {
             return pass;
         }
         drop(pass);
@@ -184,10 +190,10 @@ impl<'c> Fetcher<'c> {
             needs_leader: self.idle.routes().any(|(route, _)| route.source != ReadSource::Leader),
             ..FetchPass::default()
         };
-        pass.answers.reserve_exact(self.wants.partitions.len());
+        pass.responses.reserve_exact(self.wants.partitions.len());
         for (wanted, route) in self.wants.partitions.iter().zip(&self.routes) {
-            let answer = self.read_partition(wanted, *route, reads, &mut pass);
-            pass.add(answer);
+            let response = self.read_partition(wanted, *route, reads, &mut pass);
+            pass.add(response);
         }
         self.failed_copies.extend(&pass.failed_copies);
         pass
@@ -199,14 +205,14 @@ impl<'c> Fetcher<'c> {
         route: Option<ReadRoute>,
         reads: &mut ReadPass,
         pass: &mut FetchPass,
-    ) -> PartitionAnswer {
+    ) -> FetchPartitionResponse {
         let (topic, index) = match self.find(wanted) {
             Ok(found) => found,
             Err(error) => return refusal(wanted, error),
         };
         if is_remote(route) {
             pass.needs_leader = true;
-            return PartitionAnswer::default();
+            return FetchPartitionResponse::default();
         }
         let broker = self.call.broker();
         let partition = PartitionId { topic: topic.id, index };
@@ -218,7 +224,7 @@ impl<'c> Fetcher<'c> {
             && self.must_catch_up(range, partition, &wanted.from)
         {
             pass.needs_leader = true;
-            return PartitionAnswer::default();
+            return FetchPartitionResponse::default();
         }
         let preferred_replica = self.rack.preferred_replica(topic, index);
         let fetch = |mut limit: ReadLimit, disk| {
@@ -241,13 +247,13 @@ impl<'c> Fetcher<'c> {
                     pass.needs_leader |= !broker.copies.is_backlog(partition, &fetched);
                 }
                 pass.available += fetched.available(wanted.from.max_bytes);
-                PartitionAnswer {
+                FetchPartitionResponse {
                     preferred_replica: preferred_replica.filter(|_| fetched.diverging.is_none()),
                     local: Some(partition),
-                    ..answer(wanted, fetched)
+                    ..partition_response(wanted, fetched)
                 }
             }
-            Ok(None) => PartitionAnswer::default(),
+            Ok(None) => FetchPartitionResponse::default(),
             Err(error) => {
                 pass.failed_copies.extend(followed);
                 pass.needs_leader |= followed.is_some();
@@ -261,8 +267,8 @@ fn is_remote(route: Option<ReadRoute>) -> bool {
     route.is_some_and(|route| matches!(route.source, ReadSource::Remote(_)))
 }
 
-pub(super) fn answer(wanted: &RequestedPartition, fetched: Fetched) -> PartitionAnswer {
-    PartitionAnswer {
+pub(super) fn partition_response(wanted: &RequestedPartition, fetched: Fetched) -> FetchPartitionResponse {
+    FetchPartitionResponse {
         topic: wanted.topic,
         partition: wanted.partition,
         high_watermark: fetched.offsets.high_watermark.0,
@@ -274,8 +280,8 @@ pub(super) fn answer(wanted: &RequestedPartition, fetched: Fetched) -> Partition
     }
 }
 
-pub(super) fn refusal(wanted: &RequestedPartition, error: ResponseError) -> PartitionAnswer {
-    PartitionAnswer {
+pub(super) fn refusal(wanted: &RequestedPartition, error: ResponseError) -> FetchPartitionResponse {
+    FetchPartitionResponse {
         topic: wanted.topic,
         partition: wanted.partition,
         error: Some(error),

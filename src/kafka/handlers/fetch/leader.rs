@@ -1,4 +1,4 @@
-//! The part of a fetch that another member leads: its request, its answers so far, and their memory.
+//! The part of a fetch that another member leads: its request, its responses so far, and their memory.
 
 use super::SCARCE_MEMORY_LIMIT;
 use crate::call::KafkaCall;
@@ -26,18 +26,18 @@ pub(super) struct RemoteLeader {
     pub idle_count: usize,
     /// The leader has failed the fetch, does not answer, or no longer leads.
     pub is_lost: bool,
-    has_answered: bool,
+    has_responded: bool,
     /// The response stream, while more may follow.
-    pub responses: Option<RemoteFetch>,
-    pub answers: Vec<Result<Fetched, AccessError>>,
-    /// Bytes of the answers that count towards `min_bytes`.
+    pub stream: Option<RemoteFetch>,
+    pub results: Vec<Result<Fetched, AccessError>>,
+    /// Bytes of the responses that count towards `min_bytes`.
     pub received_bytes: usize,
     /// The same for the bytes that could be read there now.
     pub bytes_at_leader: usize,
     pub needs_reaction: bool,
-    /// The records in `answers` were released during a wait.
+    /// The records in `results` were released during a wait.
     pub is_released: bool,
-    /// Memory for the bytes in `answers`.
+    /// Memory for the bytes in `results`.
     pub held: BytePermit,
     /// Memory for the pass that is arriving.
     taken: BytePermit,
@@ -49,22 +49,23 @@ impl RemoteLeader {
         self.indexes.len() + self.idle_count
     }
 
-    fn take(&mut self, answers: Vec<Result<Fetched, AccessError>>) {
-        let fetched = self.parts.iter().zip(&answers);
-        let fetched = fetched.filter_map(|((_, from), answer)| Some((from, answer.as_ref().ok()?)));
+    fn take(&mut self, results: Vec<Result<Fetched, AccessError>>) {
+        let fetched = self.parts.iter().zip(&results);
+        let fetched = fetched.filter_map(|((_, from), response)| Some((from, response.as_ref().ok()?)));
         self.received_bytes = fetched.map(|(from, fetched)| fetched.available(from.max_bytes)).sum();
         self.bytes_at_leader = self.received_bytes;
-        let is_good = |answer: &Result<Fetched, _>| answer.as_ref().is_ok_and(|fetched| fetched.diverging.is_none());
-        self.needs_reaction = !answers.iter().all(is_good);
-        self.answers = answers;
-        self.has_answered = true;
+        let is_good =
+            |response: &Result<Fetched, _>| response.as_ref().is_ok_and(|fetched| fetched.diverging.is_none());
+        self.needs_reaction = !results.iter().all(is_good);
+        self.results = results;
+        self.has_responded = true;
         self.is_released = false;
         self.held = std::mem::take(&mut self.taken);
     }
 
     /// Releases the records and their memory. They must be requested again.
     pub fn release(&mut self) {
-        for fetched in self.answers.iter_mut().flatten() {
+        for fetched in self.results.iter_mut().flatten() {
             self.is_released |= fetched.slice.bytes > 0;
             fetched.slice.pieces = Vec::new();
         }
@@ -78,7 +79,7 @@ impl RemoteLeader {
         self.taken = BytePermit::default();
         self.take(lost);
         self.is_lost = true;
-        self.responses = None;
+        self.stream = None;
     }
 
     /// Requests what the leader has now. Marks it as lost if it does not answer.
@@ -90,12 +91,12 @@ impl RemoteLeader {
     ) -> Self {
         // At most twice: if there is no memory for the response, a small one is requested.
         loop {
-            let responses = call
+            let stream = call
                 .broker()
                 .remote
                 .fetch_in_session(self.node, request.clone(), session.as_ref());
-            match timeout(FIRST_RESPONSE_TIMEOUT, responses).await {
-                Ok(Ok(responses)) => self.responses = Some(responses),
+            match timeout(FIRST_RESPONSE_TIMEOUT, stream).await {
+                Ok(Ok(stream)) => self.stream = Some(stream),
                 lost => {
                     if let Ok(Err(lost)) = lost {
                         tracing::debug!(node = %self.node, %lost, "fetch");
@@ -114,16 +115,16 @@ impl RemoteLeader {
 
     /// Receives the first pass, or the end of the stream. False if there is no memory for it.
     async fn first_pass(&mut self, memory: &BytePool, may_exceed_memory: bool) -> bool {
-        let first = timeout(FIRST_RESPONSE_TIMEOUT, next(&mut self.responses)).await;
+        let first = timeout(FIRST_RESPONSE_TIMEOUT, next(&mut self.stream)).await;
         let mut message = first.unwrap_or(Err(LeaderLost));
         if let Ok(Some(RemoteFetchPart::Begins(bytes))) = message {
             let taken = memory.try_take(bytes);
             if taken.is_none() && !may_exceed_memory {
-                self.responses = None;
+                self.stream = None;
                 return false;
             }
             self.taken = taken.unwrap_or_default();
-            message = next(&mut self.responses).await;
+            message = next(&mut self.stream).await;
         }
         self.receive(memory, message);
         true
@@ -131,11 +132,11 @@ impl RemoteLeader {
 
     pub fn receive(&mut self, memory: &BytePool, message: LeaderMessage) {
         match message {
-            Ok(Some(RemoteFetchPart::Pass(answers))) => {
-                let woken = self.responses.as_ref().map(RemoteFetch::woken).unwrap_or_default();
+            Ok(Some(RemoteFetchPart::Pass(results))) => {
+                let woken = self.stream.as_ref().map(RemoteFetch::woken).unwrap_or_default();
                 self.parts.extend(woken.iter().skip(self.woken_count));
                 self.woken_count = woken.len();
-                self.take(answers);
+                self.take(results);
             }
             Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
             Ok(Some(RemoteFetchPart::Begins(bytes))) => match memory.try_take(bytes) {
@@ -143,16 +144,16 @@ impl RemoteLeader {
                 // No memory for the new pass: keep the previous one and count the new bytes as ready. A leader ends its
                 // wait only with enough bytes, so the next round requests them again.
                 None => {
-                    let woken = self.responses.as_ref().map(RemoteFetch::woken).unwrap_or_default();
+                    let woken = self.stream.as_ref().map(RemoteFetch::woken).unwrap_or_default();
                     let most = self.parts.iter().chain(woken).map(|(_, from)| from.max_bytes).sum();
                     self.bytes_at_leader = bytes.max(most);
-                    self.responses = None;
+                    self.stream = None;
                 }
             },
-            Ok(None) => self.responses = None,
+            Ok(None) => self.stream = None,
             Err(LeaderLost) => self.mark_lost(),
         }
-        if !self.has_answered && self.responses.is_none() {
+        if !self.has_responded && self.stream.is_none() {
             self.mark_lost();
         }
     }
@@ -164,8 +165,8 @@ pub(super) struct LeaderLost;
 /// A part of a leader's response; `None` at its end.
 pub(super) type LeaderMessage = Result<Option<RemoteFetchPart>, LeaderLost>;
 
-async fn next(responses: &mut Option<RemoteFetch>) -> LeaderMessage {
-    let Some(fetch) = responses else { return Ok(None) };
+async fn next(stream: &mut Option<RemoteFetch>) -> LeaderMessage {
+    let Some(fetch) = stream else { return Ok(None) };
     fetch.next().await.map_err(|lost| {
         tracing::debug!(%lost, "fetch");
         LeaderLost
@@ -175,8 +176,8 @@ async fn next(responses: &mut Option<RemoteFetch>) -> LeaderMessage {
 /// The next message of any leader; never resolves if all streams have ended.
 pub(super) async fn next_of_any(leaders: &mut [RemoteLeader]) -> (usize, LeaderMessage) {
     let open = leaders.iter_mut().enumerate();
-    let open = open.filter(|(_, leader)| leader.responses.is_some());
-    let messages = open.map(|(at, leader)| Box::pin(async move { (at, next(&mut leader.responses).await) }));
+    let open = open.filter(|(_, leader)| leader.stream.is_some());
+    let messages = open.map(|(at, leader)| Box::pin(async move { (at, next(&mut leader.stream).await) }));
     let messages: Vec<_> = messages.collect();
     if messages.is_empty() {
         std::future::pending().await
@@ -257,7 +258,7 @@ mod tests {
         let others = memory.try_take(1500).expect("free");
         leader.receive(&memory, Ok(Some(RemoteFetchPart::Begins(600))));
         assert_eq!(leader.bytes_at_leader, 1000, "all requested bytes are ready there");
-        assert_eq!(leader.answers.len(), 1, "what came before stands");
+        assert_eq!(leader.results.len(), 1, "what came before stands");
         drop(others);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::fetcher::Fetcher;
 use crate::access::Access;
-use crate::fetch_response::PartitionAnswer;
+use crate::fetch_response::FetchPartitionResponse;
 use crate::fetch_sessions::{ReadRoute, RequestedPartitions, TopicKey};
 use auth::Action;
 use storage::ids::PartitionId;
@@ -36,26 +36,26 @@ impl Fetcher<'_> {
         routes
     }
 
-    /// Records what the client receives, and lets the partitions without news become idle. Returns the others, beginning
-    /// with the place `first`. With `changed_only`, removes the answers that the client knows.
+    /// Records what the client receives, and lets the partitions without news become idle. Returns the others,
+    /// beginning with the place `first`. With `changed_only`, removes the responses that the client knows.
     pub fn record_sent(
         &mut self,
-        answers: &mut Vec<PartitionAnswer>,
+        responses: &mut Vec<FetchPartitionResponse>,
         changed_only: bool,
         first: usize,
     ) -> RequestedPartitions {
         let (mut early, mut late) = (Vec::new(), Vec::new());
         let partitions = std::mem::take(&mut self.wants.partitions).into_iter();
-        for (place, (mut wanted, answer)) in partitions.zip(std::mem::take(answers)).enumerate() {
-            let has_content = answer.bytes > 0 || answer.needs_reaction();
+        for (place, (mut wanted, response)) in partitions.zip(std::mem::take(responses)).enumerate() {
+            let has_content = response.bytes > 0 || response.needs_reaction();
             let has_new_offsets =
-                answer.high_watermark != wanted.sent_high_watermark || answer.log_start != wanted.sent_log_start;
-            let is_at_end = !has_content && answer.high_watermark == wanted.from.offset.0;
+                response.high_watermark != wanted.sent_high_watermark || response.log_start != wanted.sent_log_start;
+            let is_at_end = !has_content && response.high_watermark == wanted.from.offset.0;
             // An error is recorded as -1, so that its end counts as a change.
-            wanted.sent_high_watermark = answer.high_watermark;
-            wanted.sent_log_start = answer.log_start;
+            wanted.sent_high_watermark = response.high_watermark;
+            wanted.sent_log_start = response.log_start;
             if has_content || has_new_offsets || !changed_only {
-                answers.push(answer);
+                responses.push(response);
             }
             let key = &self.wants.topics[wanted.topic];
             if is_at_end

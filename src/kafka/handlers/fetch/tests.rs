@@ -95,7 +95,7 @@ fn errors(response: &FetchResponse) -> BTreeMap<u32, i16> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_member_answers_for_all_partitions() {
+async fn one_member_responds_for_all_partitions() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
     for index in 0..6 {
@@ -188,8 +188,8 @@ async fn a_sleeping_fetch_wakes_for_what_any_member_takes() {
         let waiting = || [2, 3].iter().all(|id| trio.get(*id).broker.local.waiting() > 0);
         until("both leaders are waited at", waiting).await;
         trio.append(&topic, index, &[1]).await;
-        let answer = client.receive::<FetchRequest>(VERSION).await;
-        assert_eq!(bytes(&answer), BTreeMap::from([(index, one)]));
+        let response = client.receive::<FetchRequest>(VERSION).await;
+        assert_eq!(bytes(&response), BTreeMap::from([(index, one)]));
         let none = || [2, 3].iter().all(|id| trio.get(*id).broker.local.waiting() == 0);
         until("the others are waited at no longer", none).await;
         *offsets.entry(index).or_insert(0) += 1;
@@ -203,8 +203,8 @@ async fn a_sleeping_fetch_wakes_for_what_any_member_takes() {
     for index in both {
         trio.append(&topic, index, &[1]).await;
     }
-    let answer = client.receive::<FetchRequest>(VERSION).await;
-    assert_eq!(bytes(&answer), both.map(|index| (index, one)).into());
+    let response = client.receive::<FetchRequest>(VERSION).await;
+    assert_eq!(bytes(&response), both.map(|index| (index, one)).into());
     test_port.close().await;
 }
 
@@ -231,8 +231,8 @@ async fn a_fetch_returns_at_once_if_a_leader_has_enough() {
     }
     let woken = client.receive::<FetchRequest>(VERSION).await;
     let found = client.call(VERSION, &request).await;
-    for answer in [woken, found] {
-        assert_eq!(bytes(&answer), BTreeMap::from([(index, 2 * one)]));
+    for response in [woken, found] {
+        assert_eq!(bytes(&response), BTreeMap::from([(index, 2 * one)]));
     }
     test_port.close().await;
 }
@@ -252,8 +252,8 @@ async fn a_fetch_returns_what_there_is_at_its_deadline() {
     let request = fetch(&topic, &BTreeMap::new())
         .with_max_wait_ms(300)
         .with_min_bytes(3 * one as i32);
-    let answer = client.call(VERSION, &request).await;
-    assert_eq!(bytes(&answer), both.map(|index| (index, one)).into());
+    let response = client.call(VERSION, &request).await;
+    assert_eq!(bytes(&response), both.map(|index| (index, one)).into());
     port.close().await;
 }
 
@@ -266,9 +266,9 @@ async fn an_empty_fetch_returns_the_watermarks() {
     let test_port = TestPort::open(&trio).await;
     let mut client = test_port.client().await;
     let request = fetch(&topic, &BTreeMap::from([(index, 4)])).with_max_wait_ms(30);
-    let answer = client.call(VERSION, &request).await;
-    assert!(bytes(&answer).is_empty() && errors(&answer).is_empty());
-    assert_eq!(answer.responses[0].partitions[index as usize].high_watermark, 4);
+    let response = client.call(VERSION, &request).await;
+    assert!(bytes(&response).is_empty() && errors(&response).is_empty());
+    assert_eq!(response.responses[0].partitions[index as usize].high_watermark, 4);
     test_port.close().await;
 }
 
@@ -288,18 +288,18 @@ async fn the_partitions_of_a_leader_that_dies_are_refused_and_the_others_are_not
     trio.kill(3).await;
     let first = client.receive::<FetchRequest>(VERSION).await;
     // The leader's ranges stop one by one, and it may have answered before the last did.
-    let answer = if errors(&first).len() < lost.len() {
+    let response = if errors(&first).len() < lost.len() {
         client.call(VERSION, &fetch(&topic, &BTreeMap::new())).await
     } else {
         first
     };
-    assert_eq!(errors(&answer), lost.iter().map(|index| (*index, 6)).collect());
+    assert_eq!(errors(&response), lost.iter().map(|index| (*index, 6)).collect());
     // Partitions of the other leaders are served as before.
     let index = trio.partition_of(&topic, 2);
     trio.append(&topic, index, &[1]).await;
-    let answer = client.call(VERSION, &fetch(&topic, &BTreeMap::new())).await;
-    assert!(bytes(&answer).contains_key(&index));
-    assert_eq!(errors(&answer).len(), lost.len());
+    let response = client.call(VERSION, &fetch(&topic, &BTreeMap::new())).await;
+    assert!(bytes(&response).contains_key(&index));
+    assert_eq!(errors(&response).len(), lost.len());
     test_port.close().await;
 }
 
@@ -329,8 +329,8 @@ async fn a_fetch_without_response_memory_wakes_for_remote_records() {
     client.send(VERSION, &request).await;
     until("the leader is waited at", || trio.get(2).broker.local.waiting() > 0).await;
     trio.append(&topic, index, &[1]).await;
-    let answer = client.receive::<FetchRequest>(VERSION).await;
-    assert_eq!(bytes(&answer), BTreeMap::from([(index, 2 * one)]));
+    let response = client.receive::<FetchRequest>(VERSION).await;
+    assert_eq!(bytes(&response), BTreeMap::from([(index, 2 * one)]));
     drop(used);
     port.close().await;
 }
@@ -413,13 +413,13 @@ async fn no_fetch_waits_for_the_disk_on_an_async_worker() {
     }
     cool(&trio, &topic);
     let test_port = TestPort::open(&trio).await;
-    let answer = test_port
+    let response = test_port
         .client()
         .await
         .call(VERSION, &fetch(&topic, &BTreeMap::new()))
         .await;
     let one = batch_at(&[1; 10]).len();
-    assert_eq!(bytes(&answer), (0..6).map(|index| (index, 50 * one)).collect());
+    assert_eq!(bytes(&response), (0..6).map(|index| (index, 50 * one)).collect());
     let waited: Vec<_> = (1..=3).flat_map(|id| trio.get(id).files.waited()).collect();
     assert!(!waited.is_empty());
     let here = std::thread::current().id();
@@ -446,13 +446,13 @@ async fn a_bit_that_flipped_on_the_disk_is_not_served() {
     let segment = segment.unwrap();
     files.flip_bit(&dir.join(segment.name), 8 * (segment.len - 1)).unwrap();
     let test_port = TestPort::open(&trio).await;
-    let answer = test_port
+    let response = test_port
         .client()
         .await
         .call(VERSION, &fetch(&topic, &BTreeMap::new()))
         .await;
-    assert_eq!(errors(&answer), BTreeMap::from([(index, 56)]));
-    assert!(!bytes(&answer).contains_key(&index));
+    assert_eq!(errors(&response), BTreeMap::from([(index, 56)]));
+    assert!(!bytes(&response).contains_key(&index));
     test_port.close().await;
 }
 

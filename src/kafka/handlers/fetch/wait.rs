@@ -1,5 +1,5 @@
-//! Waits until a fetch has enough bytes. A partition is read from this member's copy if that is current, and otherwise at
-//! its leader. All leaders get their requests in parallel.
+//! Waits until a fetch has enough bytes. A partition is read from this member's copy if that is current, and otherwise
+//! at its leader. All leaders get their requests in parallel.
 //!
 //! ```text
 //!   read local partitions      --+
@@ -12,7 +12,7 @@
 //! leader's data is read. If too little is free, less is requested. No records are kept during a wait: they are read
 //! again at its end.
 
-use super::fetcher::{Fetcher, answer, failed, refusal};
+use super::fetcher::{Fetcher, failed, partition_response, refusal};
 use super::leader::{RemoteLeader, next_of_any};
 use super::{FetchLimits, FetchPass};
 use crate::fetch_sessions::ReadSource;
@@ -168,7 +168,7 @@ impl Round {
                 for route in fetcher.wake(woken.collect()) {
                     leader.indexes.push(fetcher.routes.len());
                     fetcher.routes.push(Some(route));
-                    self.local.answers.push(Default::default());
+                    self.local.responses.push(Default::default());
                 }
                 // This member may have woken one of them meanwhile.
                 self.must_reroute |= leader.parts.len() != leader.indexes.len();
@@ -188,7 +188,7 @@ impl Round {
                 return WaitEnd::ReadAgain;
             }
             let mut until = self.bounds.deadline;
-            if self.leaders.iter().any(|leader| leader.responses.is_some()) {
+            if self.leaders.iter().any(|leader| leader.stream.is_some()) {
                 until += DEADLINE_GRACE;
             }
             self.release_records();
@@ -238,8 +238,8 @@ impl Round {
 
     /// A wait may be long, so it keeps no records in memory.
     fn release_records(&mut self) {
-        for answer in &mut self.local.answers {
-            answer.pieces = Vec::new();
+        for response in &mut self.local.responses {
+            response.pieces = Vec::new();
         }
         // After the deadline, the leaders' final results arrive.
         if Instant::now() < self.bounds.deadline {
@@ -261,7 +261,7 @@ impl Round {
         }
     }
 
-    /// Merges all answers in pass order, within the limits.
+    /// Merges all responses in pass order, within the limits.
     async fn merge(self, fetcher: &mut Fetcher<'_>, bounds: &FetchLimits) -> (FetchPass, BytePermit) {
         // Rights that were lost during the wait apply to the received answers, too.
         fetcher.look_up();
@@ -269,16 +269,16 @@ impl Round {
         let mut remote: BTreeMap<usize, Result<Fetched, AccessError>> = BTreeMap::new();
         for leader in self.leaders {
             held = held.absorb(leader.held);
-            remote.extend(leader.indexes.into_iter().zip(leader.answers));
+            remote.extend(leader.indexes.into_iter().zip(leader.results));
         }
         let (local, own) = fetcher.reserve_memory(bounds, self.local).await;
         held = held.absorb(own);
         let mut pass = FetchPass::default();
-        for ((place, wanted), own) in fetcher.wants.partitions.iter().enumerate().zip(local.answers) {
+        for ((place, wanted), own) in fetcher.wants.partitions.iter().enumerate().zip(local.responses) {
             let mut response = match (remote.remove(&place), fetcher.find(wanted)) {
                 (_, Err(error)) => refusal(wanted, error),
                 (None, Ok(_)) => own,
-                (Some(Ok(fetched)), Ok(_)) => answer(wanted, fetched),
+                (Some(Ok(fetched)), Ok(_)) => partition_response(wanted, fetched),
                 (Some(Err(error)), Ok((topic, index))) => refusal(wanted, failed(topic, index, &error)),
             };
             if pass.bytes > 0 && pass.bytes + response.bytes > bounds.max_bytes {

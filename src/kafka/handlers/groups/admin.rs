@@ -56,11 +56,11 @@ pub(super) async fn to_describe(
 
 async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> DescribedGroup {
     let hidden = !may_see(call, access, address).await;
-    let answer = DescribedGroup::default();
+    let response = DescribedGroup::default();
     match call.shared.groups.describe(address).await {
         Ok(Some(_)) if hidden => {
             let error = ResponseError::GroupAuthorizationFailed;
-            answer.with_error_code(access.refused(Action::Read, &address.name, error).code())
+            response.with_error_code(access.refused(Action::Read, &address.name, error).code())
         }
         Ok(Some(group)) if group.group_type == GroupType::Classic => {
             let members = group.members.into_iter().map(|m| {
@@ -72,7 +72,7 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
                     .with_member_metadata(m.metadata)
                     .with_member_assignment(m.assignment)
             });
-            answer
+            response
                 .with_group_state(StrBytes::from_static_str(group.state.name()))
                 .with_protocol_type(string(&group.protocol_type))
                 .with_protocol_data(string(&group.protocol))
@@ -84,15 +84,15 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
             } else {
                 "not found"
             };
-            let answer = answer.with_group_state(StrBytes::from_static_str("Dead"));
+            let response = response.with_group_state(StrBytes::from_static_str("Dead"));
             match call.version {
-                6.. => answer
+                6.. => response
                     .with_error_code(ResponseError::GroupIdNotFound.code())
                     .with_error_message(Some(string(&format!("Group {} {problem}.", address.name)))),
-                _ => answer,
+                _ => response,
             }
         }
-        Err(refusal) => answer.with_error_code(error(refusal).code()),
+        Err(refusal) => response.with_error_code(error(refusal).code()),
     }
 }
 

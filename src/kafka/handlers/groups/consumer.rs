@@ -67,13 +67,13 @@ async fn heartbeat(
         owned: request.topic_partitions.as_deref().map(|topics| owned(&state, topics)),
     };
     drop(request);
-    let answer = call.shared.groups.consumer_heartbeat(&address, &heartbeat).await;
-    let answer = answer.map_err(refused)?;
+    let response = call.shared.groups.consumer_heartbeat(&address, &heartbeat).await;
+    let response = response.map_err(refused)?;
     Ok(ConsumerGroupHeartbeatResponse::default()
         .with_member_id(Some(string(&heartbeat.member_id)))
-        .with_member_epoch(answer.epoch)
-        .with_heartbeat_interval_ms(answer.interval as i32)
-        .with_assignment(answer.assignment.map(|ids| assignment(&call.view(), &ids))))
+        .with_member_epoch(response.epoch)
+        .with_heartbeat_interval_ms(response.interval as i32)
+        .with_assignment(response.assignment.map(|ids| assignment(&call.view(), &ids))))
 }
 
 /// The group of a heartbeat that subscribes to these topics, if the caller has the rights.
@@ -227,16 +227,16 @@ async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<D
     let state = call.view();
     let access = Access::new(call, &state);
     let (group, operations) = visible_group(call, &access, id, GroupType::Consumer).await?;
-    let mut answer = DescribedGroup::default()
+    let mut response = DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(group.state.name()))
         .with_group_epoch(group.epoch)
         .with_assignment_epoch(group.assignment_epoch)
         .with_assignor_name(StrBytes::from_static_str(group.assignor.name()))
         .with_members(group.members.iter().map(|one| member(&access, one)).collect());
     if with_operations {
-        answer.authorized_operations = operations;
+        response.authorized_operations = operations;
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn member(access: &Access<'_>, member: &DescribedConsumer) -> described::Member {

@@ -140,10 +140,10 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
             let requested: RequestedTopics =
                 topics.map(|topics| topics.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
             let found = fetch(call, &group.group_id, requested).await;
-            let answer = OffsetFetchResponseGroup::default()
+            let response = OffsetFetchResponseGroup::default()
                 .with_error_code(found.as_ref().map_or_else(ResponseError::code, |_| 0))
                 .with_group_id(group.group_id);
-            groups.push(answer.with_topics(found.unwrap_or_default()));
+            groups.push(response.with_topics(found.unwrap_or_default()));
         }
         return OffsetFetchResponse::default().with_groups(groups);
     }
@@ -154,19 +154,19 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
     match fetch(call, &request.group_id, requested).await {
         Ok(found) => OffsetFetchResponse::default().with_topics(found.into_iter().map(before_version_8).collect()),
         Err(error) => {
-            let answer = OffsetFetchResponse::default().with_error_code(error.code());
+            let response = OffsetFetchResponse::default().with_error_code(error.code());
             // In version 1, only partitions have an error code.
             let each = names.filter(|_| call.version < 2).into_iter().flatten();
             let none =
                 each.map(|(name, indexes)| topic_offsets(name, indexes.into_iter().map(|i| offset(i, Err(error)))));
-            answer.with_topics(none.map(before_version_8).collect())
+            response.with_topics(none.map(before_version_8).collect())
         }
     }
 }
 
-/// The offsets of one group. While its coordinator changes, the client is told to ask this member again, which forwards.
-/// librdkafka would look for the coordinator, but not repeat the request, and never read the partitions. If this member has
-/// lost its majority, the next request fails at the read barrier, and the client moves on.
+/// The offsets of one group. While its coordinator changes, the client is told to ask this member again, which
+/// forwards. librdkafka would look for the coordinator, but not repeat the request, and never read the partitions. If
+/// this member has lost its majority, the next request fails at the read barrier, and the client moves on.
 async fn fetch(
     call: &KafkaCall,
     group: &str,

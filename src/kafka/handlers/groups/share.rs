@@ -43,22 +43,22 @@ async fn heartbeat(
         topics: subscribed.map(|_| names().map(str::to_owned).collect()),
         ..ConsumerHeartbeat::default()
     };
-    let answer = call
+    let response = call
         .shared
         .groups
         .share_heartbeat(&address, &heartbeat)
         .await
         .map_err(refused)?;
     let state = call.view();
-    let assignment = answer.assignment.map(|partitions| {
+    let assignment = response.assignment.map(|partitions| {
         let topics = by_topic_id(&state, &partitions);
         let topics = topics.map(|(id, indexes)| TopicPartitions::default().with_topic_id(id).with_partitions(indexes));
         Assignment::default().with_topic_partitions(topics.collect())
     });
     Ok(ShareGroupHeartbeatResponse::default()
         .with_member_id(Some(request.member_id))
-        .with_member_epoch(answer.epoch)
-        .with_heartbeat_interval_ms(answer.interval as i32)
+        .with_member_epoch(response.epoch)
+        .with_heartbeat_interval_ms(response.interval as i32)
         .with_assignment(assignment))
 }
 
@@ -87,21 +87,21 @@ pub(crate) async fn share_group_describe(
     for id in request.group_ids.into_iter().unique() {
         let state = call.view();
         let access = Access::new(call, &state);
-        let mut answer = DescribedGroup::default();
+        let mut response = DescribedGroup::default();
         match visible_group(call, &access, &id, GroupType::Share).await {
             Ok((group, operations)) => {
-                answer.group_state = string(group.state.name());
-                answer.group_epoch = group.epoch;
-                answer.assignment_epoch = group.assignment_epoch;
-                answer.assignor_name = string("simple");
-                answer.members = group.members.iter().map(|one| member(&access, one)).collect();
+                response.group_state = string(group.state.name());
+                response.group_epoch = group.epoch;
+                response.assignment_epoch = group.assignment_epoch;
+                response.assignor_name = string("simple");
+                response.members = group.members.iter().map(|one| member(&access, one)).collect();
                 if request.include_authorized_operations {
-                    answer.authorized_operations = operations;
+                    response.authorized_operations = operations;
                 }
             }
-            Err(error) => (answer.error_code, answer.error_message) = AdminError::fields(Err(error)),
+            Err(error) => (response.error_code, response.error_message) = AdminError::fields(Err(error)),
         }
-        groups.push(answer.with_group_id(id));
+        groups.push(response.with_group_id(id));
     }
     ShareGroupDescribeResponse::default().with_groups(groups)
 }

@@ -1,4 +1,5 @@
-//! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92), for `kafka-share-groups`.
+//! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92), for
+//! `kafka-share-groups`.
 
 use super::consumer::refused;
 use super::{address, reserve_for_group};
@@ -86,10 +87,10 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
         }
         topics.push(described);
     }
-    let answers = call.broker().queues.inspect(&targets, Inspection::default()).await;
-    for ((topic, place), answer) in places.into_iter().zip(answers) {
+    let responses = call.broker().queues.inspect(&targets, Inspection::default()).await;
+    for ((topic, place), response) in places.into_iter().zip(responses) {
         // Tools ask again after this error. They would leave out a partition with an error of its own.
-        let summary = answer.map_err(|_| ResponseError::CoordinatorLoadInProgress)?.summary;
+        let summary = response.map_err(|_| ResponseError::CoordinatorLoadInProgress)?.summary;
         let partition = &mut topics[topic].partitions[place];
         partition.start_offset = summary.start;
         partition.lag = summary.lag();
@@ -143,7 +144,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
             .with_topic_id(topic.map(|topic| topic.uuid).unwrap_or_default())
             .with_partitions(partitions.collect())
     };
-    let answers = request.topics.iter().map(&mut check).collect();
+    let responses = request.topics.iter().map(&mut check).collect();
     let reset = async {
         call.shared
             .groups
@@ -166,7 +167,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
     };
     call.audited(audit_line(&address, &topics), reset)
         .await
-        .map(|()| answers)
+        .map(|()| responses)
 }
 
 fn audit_line(address: &GroupAddress, topics: &[&Arc<Topic>]) -> String {
@@ -194,22 +195,22 @@ async fn delete(call: &KafkaCall, request: DeleteShareGroupOffsetsRequest) -> Re
     let access = Access::new(call, &state);
     let address = address(call, &access, Action::Delete, &request.group_id)?;
     let mut topics = Vec::new();
-    let mut answers = Vec::with_capacity(request.topics.len());
+    let mut responses = Vec::with_capacity(request.topics.len());
     for name in request.topics.into_iter().map(|topic| topic.topic_name).unique() {
-        let mut answer = DeletedTopic::default();
+        let mut response = DeletedTopic::default();
         match access.topic(Action::Read, &name) {
             Ok(topic) if queue_of(&access, &address, topic).is_some() => {
-                answer.topic_id = topic.uuid;
+                response.topic_id = topic.uuid;
                 topics.push(topic);
             }
-            Ok(_) => answer.error_code = ResponseError::UnknownTopicOrPartition.code(),
-            Err(error) => answer.error_code = error.code(),
+            Ok(_) => response.error_code = ResponseError::UnknownTopicOrPartition.code(),
+            Err(error) => response.error_code = error.code(),
         }
-        answers.push(answer.with_topic_name(name));
+        responses.push(response.with_topic_name(name));
     }
     let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
     let deleted = call.shared.groups.delete_share_offsets(&address, &ids).map_err(refused);
     call.audited(audit_line(&address, &topics), deleted)
         .await
-        .map(|()| answers)
+        .map(|()| responses)
 }

@@ -57,8 +57,8 @@ async fn every_member_reports_the_ends_of_earlier_epochs() {
             let mut client = cluster.client(at).await;
             for version in 2..=4 {
                 for requested in 0..=current + 2 {
-                    let answer = client.call(version, &ask(&name, requested, -1)).await;
-                    let reported = &answer.topics[0].partitions[0];
+                    let response = client.call(version, &ask(&name, requested, -1)).await;
+                    let reported = &response.topics[0].partitions[0];
                     assert_eq!(
                         (reported.error_code, (reported.leader_epoch, reported.end_offset)),
                         (0, end(&written, current, log_end, requested)),
@@ -67,8 +67,11 @@ async fn every_member_reports_the_ends_of_earlier_epochs() {
                 }
                 // A client with the wrong current epoch gets an error for any requested epoch.
                 for (known, error) in [(current - 1, 74), (current, 0), (current + 1, 75)] {
-                    let answer = client.call(version, &ask(&name, 1, known)).await;
-                    assert_eq!(answer.topics[0].partitions[0].error_code, error, "{known} of {current}");
+                    let response = client.call(version, &ask(&name, 1, known)).await;
+                    assert_eq!(
+                        response.topics[0].partitions[0].error_code, error,
+                        "{known} of {current}"
+                    );
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Decides which valid batches are submitted. It refuses unknown producers, sends clients to the leader where they must
 //! connect there, and lets producers of an earlier topic or store continue their sequences.
 
-use super::answers::{BatchError, name_leaders, refuse};
+use super::results::{BatchError, name_leaders, refuse};
 use super::{ReceivedBatch, Target};
 use crate::call::KafkaCall;
 use crate::redirect::Repeatable;
@@ -21,7 +21,8 @@ pub(super) struct SubmittedBatch {
     pub is_gap_retriable: bool,
 }
 
-/// Returns the batches to append, and what their answers will need. Writes the refusals of the others into `response`.
+/// Returns the batches to append, and what their responses will need. Writes the refusals of the others into
+/// `response`.
 pub(super) async fn admit(
     call: &KafkaCall,
     state: &CatalogState,

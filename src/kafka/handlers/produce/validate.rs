@@ -1,7 +1,7 @@
 //! Checks the batches of a produce request: their records, and the topic's rules for timestamps.
 
 use super::ReceivedBatch;
-use super::answers::BatchError;
+use super::results::BatchError;
 use crate::call::KafkaCall;
 use crate::topic_configs::MAX_AHEAD_MS;
 use broker::AppendBatch;

@@ -47,10 +47,10 @@ async fn fetch(call: &KafkaCall, request: &ShareFetchRequest) -> Result<ShareFet
         return Err(ResponseError::InvalidRequest);
     }
     let mut session = group.session(call, request.member_id.as_ref(), epoch)?;
-    let mut answers: BTreeMap<SharePartition, PartitionData> = BTreeMap::new();
+    let mut responses: BTreeMap<SharePartition, PartitionData> = BTreeMap::new();
     for partition in named {
         if session.partitions.insert(partition) {
-            answers.entry(partition).or_default();
+            responses.entry(partition).or_default();
         }
     }
     for topic in &request.forgotten_topics_data {
@@ -64,17 +64,17 @@ async fn fetch(call: &KafkaCall, request: &ShareFetchRequest) -> Result<ShareFet
         call.shared.auth.account(&call.subject),
     )?;
     for (partition, code) in requested.apply(call, &group, &session.worker).await {
-        answers.entry(partition).or_default().acknowledge_error_code = code;
+        responses.entry(partition).or_default().acknowledge_error_code = code;
     }
     let mut bytes = 0;
     if epoch != CLOSE_EPOCH && request.max_records > 0 {
         for (partition, result) in acquire(call, request, &mut session).await {
             bytes += result.as_ref().map_or(0, Records::bytes);
-            fill(answers.entry(partition).or_default(), result);
+            fill(responses.entry(partition).or_default(), result);
         }
     }
     call.peer.share_sessions.put_back(session).await;
-    Ok(response(answers)
+    Ok(response(responses)
         .with_acquisition_lock_timeout_ms(group.lock_ms())
         .with_throttle_time_ms(throttle::millis(call.charge_fetch(bytes))))
 }
@@ -138,7 +138,8 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
     Acquired::new()
 }
 
-/// Also returns the partitions without records and errors. The rights are checked anew, so a revocation ends a wait's access.
+/// Also returns the partitions without records and errors. The rights are checked anew, so a revocation ends a wait's
+/// access.
 async fn acquire_once(
     call: &KafkaCall,
     session: &mut ShareSession,
@@ -182,8 +183,8 @@ async fn acquire_once(
 
 fn fill(partition: &mut PartitionData, result: Result<Records, ResponseError>) {
     partition.error_code = result.as_ref().map_or_else(|error| error.code(), |_| 0);
-    let Ok(answer) = result else { return };
-    partition.records = Some(match &answer.batches[..] {
+    let Ok(response) = result else { return };
+    partition.records = Some(match &response.batches[..] {
         [batch] => batch.bytes.clone(),
         batches => batches
             .iter()
@@ -192,7 +193,7 @@ fn fill(partition: &mut PartitionData, result: Result<Records, ResponseError>) {
             .concat()
             .into(),
     });
-    for span in answer.spans {
+    for span in response.spans {
         let deliveries = span.deliveries.try_into().unwrap_or(i16::MAX);
         match partition.acquired_records.last_mut() {
             Some(last) if last.last_offset + 1 == span.start && last.delivery_count == deliveries => {
@@ -208,10 +209,10 @@ fn fill(partition: &mut PartitionData, result: Result<Records, ResponseError>) {
     }
 }
 
-fn response(answers: BTreeMap<SharePartition, PartitionData>) -> ShareFetchResponse {
+fn response(responses: BTreeMap<SharePartition, PartitionData>) -> ShareFetchResponse {
     let mut response = ShareFetchResponse::default();
-    for (id, answers) in &answers.into_iter().chunk_by(|((id, _), _)| *id) {
-        let partitions = answers.map(|((_, index), mut partition)| {
+    for (id, responses) in &responses.into_iter().chunk_by(|((id, _), _)| *id) {
+        let partitions = responses.map(|((_, index), mut partition)| {
             let unknown = no_leader(partition.error_code).min(no_leader(partition.acknowledge_error_code));
             partition.current_leader.leader_id = unknown;
             partition.current_leader.leader_epoch = unknown;

@@ -4,7 +4,7 @@ use super::{Problem, WARNING};
 use cluster::routes::{MemberStatus, Operation};
 use std::time::Duration;
 
-/// Maximum number of operations in the answer. One cause can stop the moves of all ranges; those come last.
+/// Maximum number of operations in the response. One cause can stop the moves of all ranges; those come last.
 const MAX_OPERATIONS: usize = 10;
 
 const COPY_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the \

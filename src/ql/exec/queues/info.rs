@@ -11,8 +11,8 @@ use broker::Broker;
 use broker::queues::QueueStatus;
 use cluster::catalog::{Queue, Topic};
 
-/// Most partitions that one answer covers, unless a single queue has more. Further queues are left out, so that no user can
-/// make a topic impossible to show.
+/// Most partitions that one response covers, unless a single queue has more. Further queues are left out, so that no
+/// user can make a topic impossible to show.
 pub(in crate::exec) const MAX_PARTITIONS: usize = 20_000;
 
 /// The queues of a topic, or those of the selection, as far as the caller may know them.

@@ -149,7 +149,7 @@ impl<'r> QueueRead<'r> {
             self.memory.release(batch_bytes.min(reserved) + headroom.spare);
             match failure {
                 Some(_) if !records.is_empty() => return Ok(records),
-                // The messages were given back. The limit on one answer ends the doubling.
+                // The messages were given back. The limit on one response ends the doubling.
                 Some(_) if headroom.is_too_small => reserved *= 2,
                 Some(error) if retry.wait_for_retry(&error).await => {}
                 Some(error) => return Err(error),
@@ -158,7 +158,7 @@ impl<'r> QueueRead<'r> {
         }
     }
 
-    /// The messages that fit into the answer. The others are given back.
+    /// The messages that fit into the response. The others are given back.
     async fn decode(
         &self,
         target: QueuePartition,
@@ -205,7 +205,7 @@ impl<'r> QueueRead<'r> {
         *budget = left;
         *headroom = unused;
         let mut rest = rest?;
-        // A message that fits into no answer uses up its deliveries. Otherwise it would stop the group.
+        // A message that fits into no response uses up its deliveries. Otherwise it would stop the group.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
             first.start += 1;
         }

@@ -228,7 +228,7 @@ async fn responses_are_limited_but_always_make_progress() {
     let store = Store::with_topic().await;
     store.text("ALTER TOPIC plain MAX BYTES 100000000").await;
     // Each message takes 40 % of a response.
-    let third = "x".repeat(ANSWER_BYTES * 2 / 5);
+    let third = "x".repeat(RESPONSE_BYTES * 2 / 5);
     for _ in 0..3 {
         store.text(&format!("CREATE plain = {{ a: '{third}' }}")).await;
     }
@@ -238,9 +238,9 @@ async fn responses_are_limited_but_always_make_progress() {
     let twice = store
         .run("USE NAMESPACE shop DATABASE orders; READ FROM plain LIMIT 2; READ FROM plain;")
         .await;
-    assert_eq!(twice.unwrap_err().kind, ErrorKind::AnswerTooLarge(ANSWER_BYTES));
+    assert_eq!(twice.unwrap_err().kind, ErrorKind::ResponseTooLarge(RESPONSE_BYTES));
     // A Kafka client's batch may hold a single message that is larger than a response.
-    let large = vec![b'x'; ANSWER_BYTES + 1];
+    let large = vec![b'x'; RESPONSE_BYTES + 1];
     let mut builder = BatchBuilder::new();
     builder
         .push(NewRecord {
@@ -257,7 +257,7 @@ async fn responses_are_limited_but_always_make_progress() {
 async fn headers_and_empty_messages_count_towards_the_response_limit() {
     let store = Store::with_topic().await;
     let found = |text: &str| text.lines().count();
-    let third = vec![b'x'; ANSWER_BYTES * 2 / 5];
+    let third = vec![b'x'; RESPONSE_BYTES * 2 / 5];
     let mut builder = BatchBuilder::new();
     for _ in 0..3 {
         builder
@@ -273,11 +273,11 @@ async fn headers_and_empty_messages_count_towards_the_response_limit() {
     assert_eq!(found(&store.text("READ FROM orders PARTITION 0 AFTER 2").await), 1);
     // Small messages take more than their bytes, and so does each of their headers.
     store
-        .produce("orders", 1, values("v", ANSWER_BYTES / 256, Compression::None))
+        .produce("orders", 1, values("v", RESPONSE_BYTES / 256, Compression::None))
         .await;
     let first = found(&store.text("READ FROM orders PARTITION 1 LIMIT 1000").await);
-    assert!((100..ANSWER_BYTES / 256).contains(&first), "{first}");
-    let headers: Vec<(&str, Option<&[u8]>)> = vec![("h", None); ANSWER_BYTES / 256 / 2];
+    assert!((100..RESPONSE_BYTES / 256).contains(&first), "{first}");
+    let headers: Vec<(&str, Option<&[u8]>)> = vec![("h", None); RESPONSE_BYTES / 256 / 2];
     let mut builder = BatchBuilder::new();
     for _ in 0..2 {
         builder

@@ -84,7 +84,8 @@ fn pick<T: Clone>(random: &mut StdRng, among: &[T]) -> T {
     among.choose(random).unwrap().clone()
 }
 
-/// Declares two users with random roles in each team, in a namespace and in the store. Those of the first team come first.
+/// Declares two users with random roles in each team, in a namespace and in the store. Those of the first team come
+/// first.
 async fn define_users(store: &Store, random: &mut StdRng) -> Vec<String> {
     let mut users = Vec::new();
     let wider = ["ON NAMESPACE shop".to_owned(), String::new()];
@@ -199,19 +200,19 @@ fn any_statement(random: &mut StdRng, users: &[String]) -> String {
 
 /// What these users may do, and what the store shows them.
 async fn observe(store: &Store, users: &[String]) -> (Vec<Right>, Vec<String>) {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for user in users {
         let script = format!("INFO FOR USER {user}; INFO FOR TOPICS; INFO FOR GROUPS; INFO FOR QUEUES");
-        answers.push(store.as_user(user, &script).await);
+        responses.push(store.as_user(user, &script).await);
     }
     let rights = all_rights(store)
         .into_iter()
         .filter(|right| users.contains(&right.user));
-    (rights.collect(), answers)
+    (rights.collect(), responses)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_statement_of_one_team_changes_the_answers_of_another() {
+async fn no_statement_of_one_team_changes_the_responses_of_another() {
     for seed in 0..3 {
         let random = &mut StdRng::seed_from_u64(seed);
         let store = Store::with_root().await;

@@ -120,10 +120,10 @@ async fn a_group_that_waits_for_a_missing_topic_is_shown() {
         ..join()
     };
     store.engine.groups.coordinator.join(&address, request).await;
-    let answer = store.text("INFO FOR GROUP 'kafka:early'").await;
+    let response = store.text("INFO FOR GROUP 'kafka:early'").await;
     assert!(
-        answer.contains("id: 'm-1'") && answer.contains("topics: []"),
-        "{answer}"
+        response.contains("id: 'm-1'") && response.contains("topics: []"),
+        "{response}"
     );
 }
 

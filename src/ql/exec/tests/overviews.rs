@@ -6,7 +6,7 @@ use broker::{Position, ReaderChange};
 use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
 
-/// The answer to the last statement.
+/// The response to the last statement.
 fn last(outcomes: Vec<Outcome>) -> String {
     timeless(&outcomes.last().unwrap().to_string())
 }

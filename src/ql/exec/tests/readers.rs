@@ -248,10 +248,10 @@ async fn a_position_beyond_the_end_is_reported_and_reset() {
         .await
         .unwrap();
     let read = "READ FROM plain FOR CONSUMER 'c'";
-    let answer = store.text(read).await;
+    let response = store.text(read).await;
     assert!(
-        answer.contains("c was at position 9 of partition 0, whose last message is 2"),
-        "{answer}"
+        response.contains("c was at position 9 of partition 0, whose last message is 2"),
+        "{response}"
     );
     assert_eq!(store.text(read).await, "");
     store.text("CREATE plain = { n: 3 }").await;

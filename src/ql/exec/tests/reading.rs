@@ -291,7 +291,7 @@ async fn a_reader_misses_nothing_when_its_client_disconnects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_positions_for_the_next_read_count_towards_the_answer() {
+async fn the_positions_for_the_next_read_count_towards_the_response() {
     let store = Store::with_topic().await;
     store.text("DEFINE TOPIC wide PARTITIONS 1000").await;
     let reads = |count| {
@@ -303,7 +303,7 @@ async fn the_positions_for_the_next_read_count_towards_the_answer() {
     // Each read has 8,000 bytes of positions.
     assert_eq!(store.run(&reads(8)).await.unwrap().len(), 9);
     let refused = store.run(&reads(10)).await.unwrap_err();
-    assert_eq!(refused.kind, ErrorKind::AnswerTooLarge(ANSWER_BYTES));
+    assert_eq!(refused.kind, ErrorKind::ResponseTooLarge(RESPONSE_BYTES));
 }
 
 #[tokio::test(flavor = "multi_thread")]

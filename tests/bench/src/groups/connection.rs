@@ -33,11 +33,11 @@ impl Connection {
         let length = frame.len() as u32 - 4;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         self.0.write_all(&frame).await?;
-        let mut answer = vec![0; self.0.read_u32().await? as usize];
-        self.0.read_exact(&mut answer).await?;
-        let mut answer = Bytes::from(answer);
-        ResponseHeader::decode(&mut answer, R::Response::header_version(version))?;
-        R::Response::decode(&mut answer, version)
+        let mut response = vec![0; self.0.read_u32().await? as usize];
+        self.0.read_exact(&mut response).await?;
+        let mut response = Bytes::from(response);
+        ResponseHeader::decode(&mut response, R::Response::header_version(version))?;
+        R::Response::decode(&mut response, version)
     }
 
     /// The address of a group's coordinator, if the broker knows one.

@@ -62,9 +62,9 @@ fn write(s: &mut Session, topic: &Topic, codec: Codec, after: i64, batches: &[&s
     let timed = (after..).step_by(10).zip(batches.iter().copied());
     for (after, records) in timed.chain([(after + 1000, end.as_str())]) {
         let records = batch(s, after, records).codec(codec).encode()?;
-        let answer = s.quiet(9, &produce(topic, 0, records))?;
-        let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
-        ensure!(partitions.all(|partition| partition.error_code == 0), "{answer:?}");
+        let response = s.quiet(9, &produce(topic, 0, records))?;
+        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        ensure!(partitions.all(|partition| partition.error_code == 0), "{response:?}");
     }
     Ok(())
 }
@@ -73,8 +73,8 @@ fn write(s: &mut Session, topic: &Topic, codec: Codec, after: i64, batches: &[&s
 fn until(s: &mut Session, topic: &Topic, offsets: &[i64], done: impl Fn(i64, &Value) -> bool) -> Result<()> {
     offsets.iter().try_for_each(|offset| {
         s.until(&format!("offset {offset} of {:?} is compacted", topic.name), |s| {
-            let answer = s.quiet(12, &fetch(topic, 0, *offset))?;
-            let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+            let response = s.quiet(12, &fetch(topic, 0, *offset))?;
+            let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
             let mut fetched = partitions.filter_map(|partition| partition.records.as_ref());
             Ok(fetched.any(|bytes| done(*offset, &describe_records(bytes)[0])))
         })

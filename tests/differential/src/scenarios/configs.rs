@@ -208,8 +208,8 @@ pub fn wait_for(s: &mut Session, topic: &TopicName, key: &str, value: Option<&st
     let request = DescribeConfigsRequest::default().with_resources(vec![wanted(TOPIC, topic, Some(&[key]))]);
     let (key, value) = (text(key), value.map(text));
     s.until("a config is changed", |s| {
-        let answer = s.quiet(4, &request)?;
-        let mut all = answer.results.iter().flat_map(|result| &result.configs);
+        let response = s.quiet(4, &request)?;
+        let mut all = response.results.iter().flat_map(|result| &result.configs);
         let own = all.find(|config| config.name == key && config.config_source == OF_THE_TOPIC);
         Ok(own.and_then(|config| config.value.clone()) == value)
     })

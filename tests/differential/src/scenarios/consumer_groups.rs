@@ -43,9 +43,9 @@ fn plain(group: &StrBytes, member: &str, epoch: i32) -> Heartbeat {
     request.with_member_id(text(member)).with_member_epoch(epoch)
 }
 
-/// The heartbeat that acknowledges an answer.
-fn acknowledge(group: &StrBytes, answer: &ConsumerGroupHeartbeatResponse) -> Heartbeat {
-    let topics = answer.assignment.iter().flat_map(|all| &all.topic_partitions);
+/// The heartbeat that acknowledges a response.
+fn acknowledge(group: &StrBytes, response: &ConsumerGroupHeartbeatResponse) -> Heartbeat {
+    let topics = response.assignment.iter().flat_map(|all| &all.topic_partitions);
     let owned = topics.map(|t| {
         TopicPartitions::default()
             .with_topic_id(t.topic_id)
@@ -53,8 +53,8 @@ fn acknowledge(group: &StrBytes, answer: &ConsumerGroupHeartbeatResponse) -> Hea
     });
     plain(
         group,
-        answer.member_id.as_deref().unwrap_or_default(),
-        answer.member_epoch,
+        response.member_id.as_deref().unwrap_or_default(),
+        response.member_epoch,
     )
     .with_topic_partitions(Some(owned.collect()))
 }

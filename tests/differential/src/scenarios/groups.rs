@@ -28,15 +28,15 @@ fn enter(
     version: i16,
     request: &JoinGroupRequest,
 ) -> Result<JoinGroupResponse> {
-    let answer = s.call_on(line, format!("{step}: join"), version, request)?;
-    if answer.error_code != 79 {
-        return Ok(answer);
+    let response = s.call_on(line, format!("{step}: join"), version, request)?;
+    if response.error_code != 79 {
+        return Ok(response);
     }
     s.call_on(
         line,
         format!("{step}: join with the id given"),
         version,
-        &request.clone().with_member_id(answer.member_id),
+        &request.clone().with_member_id(response.member_id),
     )
 }
 

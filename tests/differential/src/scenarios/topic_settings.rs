@@ -79,8 +79,8 @@ fn settings(s: &mut Session) -> Result<()> {
     let mut step = 0;
     for (key, values) in VALUES {
         for value in values {
-            let answer = s.call(format!("{key} '{value}'"), 1, &change(&topic, key, SET, value))?;
-            if answer.responses.iter().any(|response| response.error_code != 0) {
+            let altered = s.call(format!("{key} '{value}'"), 1, &change(&topic, key, SET, value))?;
+            if altered.responses.iter().any(|response| response.error_code != 0) {
                 continue;
             }
             // Changes apply in order, so this one shows when the first has taken effect.

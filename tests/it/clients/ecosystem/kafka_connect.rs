@@ -141,8 +141,8 @@ impl ConnectWorker {
     /// Waits until the source's stored offset is behind this many lines.
     fn until_committed(&self, lines: u64) {
         let offsets = || self.request("GET", "/connectors/source/offsets", "");
-        until_ok("the source's offset is stored", offsets, |answer| {
-            answer["offsets"][0]["offset"]["position"] == lines * LINE_BYTES
+        until_ok("the source's offset is stored", offsets, |response| {
+            response["offsets"][0]["offset"]["position"] == lines * LINE_BYTES
         });
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// An idle connection is closed, but not one that waits for an answer.
+/// An idle connection is closed, but not one that waits for a response.
 #[test]
 fn an_idle_connection_is_closed() {
     let node = Process::start(&["--kafka-database", "shop.orders", "--idle-seconds", "1"]);
@@ -32,8 +32,8 @@ fn connections_from_one_address_are_limited() {
     loop {
         let mut again = Wire::connect(node.kafka);
         let correlation = again.send(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default());
-        if let Some(answer) = again.next_frame() {
-            assert_eq!(i32::from_be_bytes(*answer.first_chunk().expect("an id")), correlation);
+        if let Some(response) = again.next_frame() {
+            assert_eq!(i32::from_be_bytes(*response.first_chunk().expect("an id")), correlation);
             break;
         }
         assert!(start.elapsed() < harness::wait::TIMEOUT);
@@ -43,7 +43,7 @@ fn connections_from_one_address_are_limited() {
 
 /// When the node stops, it answers waiting requests first.
 #[test]
-fn a_stop_answers_what_waits() {
+fn a_stop_completes_what_waits() {
     let (mut node, mut wire) = node();
     create(&mut wire, "t", 1, &[]);
     let request = fetch_request(vec![fetch_topic("t", vec![fetch_partition(0, 0, 1000)])]).with_max_wait_ms(600_000);
@@ -84,7 +84,7 @@ fn a_slow_reader_takes_no_memory() {
     assert!(grown < 64 << 10, "{grown} KiB for 40 answers of 3 to 18 MiB");
     for correlation in sent {
         let response: FetchResponse = slow.receive(ApiKey::Fetch, 11, correlation);
-        // An answer ends early at a batch that must be read from the disk.
+        // A response ends early at a batch that must be read from the disk.
         let count = batches(records(&response.responses[0].partitions[0])).len();
         assert!((1..=6).contains(&count), "{count} batches");
     }

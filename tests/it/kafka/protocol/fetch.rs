@@ -25,13 +25,13 @@ fn an_offset_within_a_batch_brings_the_batch() {
 
 /// F50: a response respects the client's size limits.
 #[test]
-fn an_answer_stays_within_its_bounds() {
+fn a_response_stays_within_its_bounds() {
     let (_node, mut wire) = node();
     create(&mut wire, "t", 100, &[("max.message.bytes", "2000000")]);
     let one = large(1 << 20);
     for partition in 0..100 {
-        let answer = &produce(&mut wire, "t", &[(partition, one.clone())])[0];
-        assert_eq!(answer.error_code, 0);
+        let produced = &produce(&mut wire, "t", &[(partition, one.clone())])[0];
+        assert_eq!(produced.error_code, 0);
     }
     let all = |max: i32| (0..100).map(move |p| fetch_partition(p, 0, max)).collect::<Vec<_>>();
     let ask = |wire: &mut Wire, max_bytes: i32, partition_max: i32| -> Vec<usize> {
@@ -139,7 +139,7 @@ fn a_fetch_does_not_wait_when_a_partition_reached_its_limit() {
 }
 
 #[test]
-fn a_fetch_whose_partitions_are_full_is_answered_at_once() {
+fn a_fetch_whose_partitions_are_full_gets_a_response_at_once() {
     let (_node, mut wire) = node();
     create(&mut wire, "t", 2, &[]);
     let one = batch(10);

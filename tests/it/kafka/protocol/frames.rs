@@ -13,22 +13,22 @@ fn api_versions_from_the_future() {
         frame.put_i32(77);
         frame.put_slice(&[0xff; 40]);
         wire.frame(&frame);
-        let answer: ApiVersionsResponse = wire.receive(ApiKey::ApiVersions, 0, 77);
-        assert_eq!(answer.error_code, 35);
-        let only = &answer.api_keys[0];
+        let response: ApiVersionsResponse = wire.receive(ApiKey::ApiVersions, 0, 77);
+        assert_eq!(response.error_code, 35);
+        let only = &response.api_keys[0];
         assert_eq!((only.api_key, only.min_version, only.max_version), (18, 0, 4));
     }
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("wire"))
         .with_client_software_version(text("1.0"));
-    let answer: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 3, &request);
-    let reported: Vec<_> = answer
+    let response: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 3, &request);
+    let reported: Vec<_> = response
         .api_keys
         .iter()
         .map(|k| (k.api_key, k.min_version, k.max_version))
         .collect();
     let table: Vec<_> = TABLE.iter().map(|a| (a.key as i16, a.min, a.max)).collect();
-    assert_eq!((answer.error_code, reported), (0, table));
+    assert_eq!((response.error_code, reported), (0, table));
 }
 
 /// F15: an unsupported key or version closes the connection at once.
@@ -49,7 +49,7 @@ fn unserved_keys_and_versions_close() {
 
 /// F16: every listed key answers a minimal request in every version.
 #[test]
-fn every_key_at_every_version_answers() {
+fn every_key_at_every_version_responds() {
     let (node, mut wire) = node();
     create(&mut wire, "t", 1, &[]);
     for api in TABLE {
@@ -68,16 +68,16 @@ fn every_key_at_every_version_answers() {
             }
             request.encode(&mut frame, version).expect("a request");
             wire.frame(&frame);
-            let mut answer = wire
+            let mut response = wire
                 .next_frame()
                 .unwrap_or_else(|| panic!("{:?} v{version} closed", api.key));
             let header = api.response_header(version);
             let header: ResponseHeader =
-                kafka_protocol::protocol::Decodable::decode(&mut answer, header).expect("a header");
+                kafka_protocol::protocol::Decodable::decode(&mut response, header).expect("a header");
             assert_eq!(header.correlation_id, 5);
-            ResponseKind::decode(api.key, &mut answer, version)
+            ResponseKind::decode(api.key, &mut response, version)
                 .unwrap_or_else(|e| panic!("{:?} v{version}: {e}", api.key));
-            assert!(answer.is_empty(), "{:?} v{version}", api.key);
+            assert!(response.is_empty(), "{:?} v{version}", api.key);
         }
     }
 }
@@ -148,7 +148,7 @@ fn minimal(key: ApiKey, version: i16) -> RequestKind {
 
 /// F18: responses are in the order of the requests, even if the first one takes long.
 #[test]
-fn answers_come_in_request_order() {
+fn responses_come_in_request_order() {
     let (_node, mut wire) = node();
     create(&mut wire, "t", 1, &[]);
     let empty = fetch_request(vec![fetch_topic("t", vec![fetch_partition(0, 0, 1000)])]).with_max_wait_ms(300);
@@ -236,7 +236,7 @@ fn senseless_frames_close() {
 
 /// Extra bytes after a body, a client id that is not UTF-8, and one of length -2 are ignored, as in Kafka.
 #[test]
-fn odd_but_harmless_frames_are_answered() {
+fn odd_but_harmless_frames_get_a_response() {
     let (_node, mut wire) = node();
     let frames: [&[u8]; 3] = [
         &[0, 3, 0, 1, 0, 0, 0, 7, 0xff, 0xff, 0, 0, 0, 0, 9],

@@ -54,8 +54,8 @@ fn invalid_acks_are_refused() {
 fn a_large_batch_is_refused_alone() {
     let (_node, mut wire) = node();
     create(&mut wire, "t", 2, &[("max.message.bytes", "51200")]);
-    let answers = produce(&mut wire, "t", &[(0, large(10 << 20)), (1, batch(1))]);
-    let codes: Vec<_> = answers.iter().map(|a| (a.error_code, a.base_offset)).collect();
+    let responses = produce(&mut wire, "t", &[(0, large(10 << 20)), (1, batch(1))]);
+    let codes: Vec<_> = responses.iter().map(|a| (a.error_code, a.base_offset)).collect();
     assert_eq!(codes, [(10, -1), (0, 0)]);
     assert_eq!(produce_one(&mut wire, "t", batch(1)), (0, 0));
 }

@@ -170,9 +170,9 @@ fn topics_are_made_and_grown() {
         ("no.such.t", 1, 1, 17),
         ("shop.none.t", 1, 1, 17),
     ] {
-        let answer = ask(&mut wire, topic(name, partitions, replicas), false);
-        assert_eq!(answer.error_code, code, "{name} {partitions} {replicas}");
-        assert!(answer.error_message.is_some_and(|m| !m.is_empty()));
+        let created = ask(&mut wire, topic(name, partitions, replicas), false);
+        assert_eq!(created.error_code, code, "{name} {partitions} {replicas}");
+        assert!(created.error_message.is_some_and(|m| !m.is_empty()));
     }
     let config = |name: &str, value: Option<&str>| {
         CreatableTopicConfig::default()
@@ -184,13 +184,13 @@ fn topics_are_made_and_grown() {
         ("retention.ms", Some("-5")),
         ("cleanup.policy", Some("burn")),
     ] {
-        let answer = ask(
+        let created = ask(
             &mut wire,
             topic("t", 1, 1).with_configs(vec![config(name, value)]),
             false,
         );
-        assert_eq!(answer.error_code, 40, "{name}");
-        assert!(answer.error_message.is_some_and(|m| m.contains(name)));
+        assert_eq!(created.error_code, 40, "{name}");
+        assert!(created.error_message.is_some_and(|m| m.contains(name)));
     }
     let assignment = create_topics_request::CreatableReplicaAssignment::default()
         .with_partition_index(0)
@@ -452,18 +452,18 @@ fn topics_report_their_real_replication_factor() {
         assigned("assigned_two", 2),
     ] {
         let name = topic.name.clone();
-        let answer = ask(&mut wire, topic);
+        let created = ask(&mut wire, topic);
         assert_eq!(
-            (answer.error_code, answer.replication_factor),
+            (created.error_code, created.replication_factor),
             (0, 2),
             "{name:?} {:?}",
-            answer.error_message
+            created.error_message
         );
     }
     for topic in [named("three").with_replication_factor(3), assigned("assigned_three", 3)] {
-        let answer = ask(&mut wire, topic);
-        assert_eq!((answer.error_code, answer.replication_factor), (38, -1));
-        let why = answer.error_message.expect("a sentence");
+        let created = ask(&mut wire, topic);
+        assert_eq!((created.error_code, created.replication_factor), (38, -1));
+        let why = created.error_message.expect("a sentence");
         assert!(why.contains("ALTER NAMESPACE shop REPLICATION FACTOR 3"), "{why:?}");
     }
     let four = ask(&mut wire, named("four").with_replication_factor(4));
@@ -473,7 +473,7 @@ fn topics_report_their_real_replication_factor() {
 /// Regression: behind a load balancer, a tool's request for one broker reaches any member, but members knew only
 /// themselves.
 #[test]
-fn members_answer_requests_for_other_brokers() {
+fn members_serve_requests_for_other_brokers() {
     let cluster = Cluster::form(3);
     for node in &cluster.nodes {
         let mut wire = Wire::connect(node.kafka);

@@ -1,13 +1,13 @@
-//! Every declaration and position returns as it was, or the answer says what differs.
+//! Every declaration and position returns as it was, or the response says what differs.
 
 use super::{Folder, assert_says, save, until_says};
 use crate::queues::ports::{Port, TOPIC};
 use harness::process::Process;
 
 #[track_caller]
-fn assert_names(answer: &str, differences: &[&str]) {
+fn assert_names(response: &str, differences: &[&str]) {
     for difference in differences {
-        assert!(answer.contains(difference), "{difference}: {answer}");
+        assert!(response.contains(difference), "{difference}: {response}");
     }
 }
 
@@ -28,8 +28,8 @@ fn a_share_group_returns_with_its_settings_after_the_drop_of_its_database() {
     let other = Process::start(&["--kafka-database", "shop.orders", "--bucket", &bucket.url()]);
     other.script("RESTORE STORE");
     node.script(&format!("DROP TOPIC {TOPIC}; USE NAMESPACE shop; DROP DATABASE orders"));
-    let answer = node.script(&format!("RESTORE TOPIC {TOPIC}"));
-    assert!(!answer.contains("differs"), "{answer}");
+    let response = node.script(&format!("RESTORE TOPIC {TOPIC}"));
+    assert!(!response.contains("differs"), "{response}");
     for node in [&node, &other] {
         until_says(node, "INFO FOR QUEUES", "deliveries: 7");
     }
@@ -50,7 +50,7 @@ fn a_restore_does_not_change_the_settings_of_a_living_group() {
 }
 
 #[test]
-fn the_answer_names_the_groups_and_queues_that_differ() {
+fn the_response_names_the_groups_and_queues_that_differ() {
     let bucket = Folder::new();
     let node = bucket.node();
     node.script("DEFINE NAMESPACE gone; READ FROM paid FOR CONSUMER 'kafka:@gone:g' LIMIT 1; DEFINE TOPIC dead");
@@ -68,7 +68,7 @@ fn the_answer_names_the_groups_and_queues_that_differ() {
 }
 
 #[test]
-fn the_answer_names_the_declarations_that_the_new_store_keeps() {
+fn the_response_names_the_declarations_that_the_new_store_keeps() {
     let declare = |number: u32| {
         format!(
             "DEFINE NAMESPACE shop; ALTER NAMESPACE shop DEFAULT RETAIN {number}d; ALTER STORE DEFAULT RETAIN {number}d; \

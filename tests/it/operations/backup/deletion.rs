@@ -41,8 +41,8 @@ fn each_record_of_a_pipeline_that_purges_is_in_its_input_or_its_output() {
     bucket.set_latency(Duration::ZERO);
     for (number, point) in points.iter().enumerate() {
         let [source, sink] = ["source", "sink"].map(|topic| {
-            let answer = node.script(&format!("RESTORE TOPIC {topic} AT {point} AS {topic}{number}"));
-            assert!(!answer.contains("deleted"), "{answer}");
+            let response = node.script(&format!("RESTORE TOPIC {topic} AT {point} AS {topic}{number}"));
+            assert!(!response.contains("deleted"), "{response}");
             offsets(&node, &format!("{topic}{number}"))
         });
         assert!(

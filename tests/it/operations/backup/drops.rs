@@ -69,8 +69,11 @@ fn a_topic_that_is_dropped_under_its_producers_returns_with_all_acknowledged_rec
         until("the producers run", || end.load(Relaxed) > 10);
         cluster.verdict(1, "DROP TOPIC shop.orders.paid");
     });
-    let (_, answer) = cluster.verdict(2, "RESTORE TOPIC shop.orders.paid");
-    assert!(answer.contains("'done'") && !answer.contains("skipped"), "{answer}");
+    let (_, response) = cluster.verdict(2, "RESTORE TOPIC shop.orders.paid");
+    assert!(
+        response.contains("'done'") && !response.contains("skipped"),
+        "{response}"
+    );
     let [start, restored] = offsets(&cluster.nodes[2], "shop.orders.paid");
     assert!(start == 0 && restored >= end.load(Relaxed), "{restored} of {end:?}");
 }

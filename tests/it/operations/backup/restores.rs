@@ -44,14 +44,17 @@ fn a_copy_gets_no_grants() {
     node.script("DEFINE TOPIC salaries; CREATE salaries = { n: 1 }; DEFINE USER root ROLE owner PASSWORD 'r'");
     let as_root = |script| node.script_as("root", "r", script);
     as_root("DEFINE USER ada ROLE none PASSWORD 'a'; GRANT READ ON paid TO ada; BACKUP STORE");
-    let answer = as_root("RESTORE TOPIC paid AS scratch");
+    let response = as_root("RESTORE TOPIC paid AS scratch");
     as_root("DROP TOPIC scratch; RESTORE TOPIC salaries AS scratch");
     node.script_as("ada", "a", "READ FROM main.main.paid");
     assert_ne!(
         node.try_script_as(Some(("ada", "a")), "READ FROM main.main.scratch").0,
         200
     );
-    assert!(answer.contains("the grants on main.main.paid do not apply"), "{answer}");
+    assert!(
+        response.contains("the grants on main.main.paid do not apply"),
+        "{response}"
+    );
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn six_lost_members_are_restored_on_three_and_on_one() {
     let one = Process::start_by(&launcher, &[]);
     for node in [&three.nodes[1], &one] {
         eventually("the restore begins", || match node.try_script("RESTORE STORE") {
-            (status, answer) if status == 200 || answer.contains("without topics") => Ok(()),
+            (status, response) if status == 200 || response.contains("without topics") => Ok(()),
             other => Err(other),
         });
         until_says(node, "INFO FOR BACKUP", "state: 'done'");

@@ -19,8 +19,8 @@ fn start(arguments: &[&str]) -> (Process, Wire) {
 }
 
 fn described(wire: &mut Wire) -> Vec<AclCreation> {
-    let answer: DescribeAclsResponse = wire.call(ApiKey::DescribeAcls, 3, &describe_acls_request());
-    let all = answer.resources.iter().flat_map(|resource| {
+    let response: DescribeAclsResponse = wire.call(ApiKey::DescribeAcls, 3, &describe_acls_request());
+    let all = response.resources.iter().flat_map(|resource| {
         resource.acls.iter().map(|one| {
             AclCreation::default()
                 .with_principal(one.principal.clone())
@@ -93,12 +93,12 @@ fn what_no_grant_can_express_is_refused_with_a_reason() {
     .into_iter()
     .unzip();
     acls.push(good());
-    let answer: CreateAclsResponse = owner.call(
+    let response: CreateAclsResponse = owner.call(
         ApiKey::CreateAcls,
         3,
         &CreateAclsRequest::default().with_creations(acls),
     );
-    for (result, reason) in answer.results.iter().zip(reasons) {
+    for (result, reason) in response.results.iter().zip(reasons) {
         assert!(
             result.error_code == 42 && result.error_message.as_ref().is_some_and(|why| why.contains(reason)),
             "{result:?}"

@@ -60,13 +60,13 @@ pub fn fetch_request(name: &str, id: Uuid, offset: i64, wait_ms: i32) -> FetchRe
 }
 
 pub fn produce(wire: &mut Wire, name: &str) -> i16 {
-    let answer: Option<ProduceResponse> = wire.ask(ApiKey::Produce, 9, &produce_request(name, Uuid::nil()));
-    answer.map_or(CLOSED, |a| a.responses[0].partition_responses[0].error_code)
+    let response: Option<ProduceResponse> = wire.ask(ApiKey::Produce, 9, &produce_request(name, Uuid::nil()));
+    response.map_or(CLOSED, |a| a.responses[0].partition_responses[0].error_code)
 }
 
 pub fn fetch(wire: &mut Wire, name: &str) -> i16 {
-    let answer: Option<FetchResponse> = wire.ask(ApiKey::Fetch, 12, &fetch_request(name, Uuid::nil(), 0, 0));
-    answer.map_or(CLOSED, |a| a.responses[0].partitions[0].error_code)
+    let response: Option<FetchResponse> = wire.ask(ApiKey::Fetch, 12, &fetch_request(name, Uuid::nil(), 0, 0));
+    response.map_or(CLOSED, |a| a.responses[0].partitions[0].error_code)
 }
 
 pub fn list_offsets(wire: &mut Wire, name: &str) -> i16 {
@@ -76,8 +76,8 @@ pub fn list_offsets(wire: &mut Wire, name: &str) -> i16 {
             .with_name(topic(name))
             .with_partitions(vec![partition]),
     ]);
-    let answer: Option<ListOffsetsResponse> = wire.ask(ApiKey::ListOffsets, 7, &request);
-    answer.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
+    let response: Option<ListOffsetsResponse> = wire.ask(ApiKey::ListOffsets, 7, &request);
+    response.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
 }
 
 pub fn metadata(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
@@ -85,8 +85,8 @@ pub fn metadata(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
         .with_name(name.map(topic))
         .with_topic_id(id);
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
-    let answer: Option<MetadataResponse> = wire.ask(ApiKey::Metadata, 12, &request);
-    answer.map_or(CLOSED, |a| a.topics[0].error_code)
+    let response: Option<MetadataResponse> = wire.ask(ApiKey::Metadata, 12, &request);
+    response.map_or(CLOSED, |a| a.topics[0].error_code)
 }
 
 pub fn offset_commit(wire: &mut Wire, of: &str, name: &str) -> i16 {
@@ -98,8 +98,8 @@ pub fn offset_commit(wire: &mut Wire, of: &str, name: &str) -> i16 {
                 .with_name(topic(name))
                 .with_partitions(vec![partition]),
         ]);
-    let answer: Option<OffsetCommitResponse> = wire.ask(ApiKey::OffsetCommit, 8, &request);
-    answer.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
+    let response: Option<OffsetCommitResponse> = wire.ask(ApiKey::OffsetCommit, 8, &request);
+    response.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
 }
 
 /// The error code of the group or, if there is none, of the partition.
@@ -113,16 +113,16 @@ pub fn offset_fetch(wire: &mut Wire, of: &str, name: &str) -> i16 {
         .with_group_id(group(of))
         .with_topics(Some(topics));
     let request = OffsetFetchRequest::default().with_groups(vec![requested]);
-    let answer: Option<OffsetFetchResponse> = wire.ask(ApiKey::OffsetFetch, 8, &request);
-    answer.map_or(CLOSED, |a| match a.groups[0].error_code {
+    let response: Option<OffsetFetchResponse> = wire.ask(ApiKey::OffsetFetch, 8, &request);
+    response.map_or(CLOSED, |a| match a.groups[0].error_code {
         0 => a.groups[0].topics[0].partitions[0].error_code,
         error => error,
     })
 }
 
 pub fn join(wire: &mut Wire, of: &str, name: &str) -> i16 {
-    let answer: Option<JoinGroupResponse> = wire.ask(ApiKey::JoinGroup, 3, &join_request(of, name, ""));
-    answer.map_or(CLOSED, |a| a.error_code)
+    let response: Option<JoinGroupResponse> = wire.ask(ApiKey::JoinGroup, 3, &join_request(of, name, ""));
+    response.map_or(CLOSED, |a| a.error_code)
 }
 
 pub fn join_request(of: &str, name: &str, member: &str) -> JoinGroupRequest {
@@ -150,8 +150,8 @@ pub fn create_topic(wire: &mut Wire, name: &str) -> i16 {
     let request = CreateTopicsRequest::default()
         .with_topics(vec![requested])
         .with_timeout_ms(30_000);
-    let answer: Option<CreateTopicsResponse> = wire.ask(ApiKey::CreateTopics, 7, &request);
-    answer.map_or(CLOSED, |a| a.topics[0].error_code)
+    let response: Option<CreateTopicsResponse> = wire.ask(ApiKey::CreateTopics, 7, &request);
+    response.map_or(CLOSED, |a| a.topics[0].error_code)
 }
 
 pub fn delete_topic(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
@@ -159,8 +159,8 @@ pub fn delete_topic(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
     let request = DeleteTopicsRequest::default()
         .with_topics(vec![requested])
         .with_timeout_ms(30_000);
-    let answer: Option<DeleteTopicsResponse> = wire.ask(ApiKey::DeleteTopics, 6, &request);
-    answer.map_or(CLOSED, |a| a.responses[0].error_code)
+    let response: Option<DeleteTopicsResponse> = wire.ask(ApiKey::DeleteTopics, 6, &request);
+    response.map_or(CLOSED, |a| a.responses[0].error_code)
 }
 
 pub fn delete_records(wire: &mut Wire, name: &str) -> i16 {
@@ -172,8 +172,8 @@ pub fn delete_records(wire: &mut Wire, name: &str) -> i16 {
                 .with_name(topic(name))
                 .with_partitions(vec![partition]),
         ]);
-    let answer: Option<DeleteRecordsResponse> = wire.ask(ApiKey::DeleteRecords, 2, &request);
-    answer.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
+    let response: Option<DeleteRecordsResponse> = wire.ask(ApiKey::DeleteRecords, 2, &request);
+    response.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
 }
 
 pub fn epoch_end(wire: &mut Wire, name: &str) -> i16 {
@@ -187,8 +187,8 @@ pub fn epoch_end(wire: &mut Wire, name: &str) -> i16 {
                 .with_topic(topic(name))
                 .with_partitions(vec![partition]),
         ]);
-    let answer: Option<OffsetForLeaderEpochResponse> = wire.ask(ApiKey::OffsetForLeaderEpoch, 4, &request);
-    answer.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
+    let response: Option<OffsetForLeaderEpochResponse> = wire.ask(ApiKey::OffsetForLeaderEpoch, 4, &request);
+    response.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
 }
 
 pub const OF_TOPIC: i8 = 2;
@@ -201,8 +201,8 @@ pub fn describe_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
         .with_resource_name(text(name))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let answer: Option<DescribeConfigsResponse> = wire.ask(ApiKey::DescribeConfigs, 4, &request);
-    answer.map_or(CLOSED, |a| a.results[0].error_code)
+    let response: Option<DescribeConfigsResponse> = wire.ask(ApiKey::DescribeConfigs, 4, &request);
+    response.map_or(CLOSED, |a| a.results[0].error_code)
 }
 
 pub fn alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
@@ -214,8 +214,8 @@ pub fn alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
         .with_resource_name(text(name))
         .with_configs(vec![config]);
     let request = AlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer: Option<AlterConfigsResponse> = wire.ask(ApiKey::AlterConfigs, 2, &request);
-    answer.map_or(CLOSED, |a| a.responses[0].error_code)
+    let response: Option<AlterConfigsResponse> = wire.ask(ApiKey::AlterConfigs, 2, &request);
+    response.map_or(CLOSED, |a| a.responses[0].error_code)
 }
 
 pub fn incremental_alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
@@ -227,8 +227,8 @@ pub fn incremental_alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
         .with_resource_name(text(name))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer: Option<IncrementalAlterConfigsResponse> = wire.ask(ApiKey::IncrementalAlterConfigs, 1, &request);
-    answer.map_or(CLOSED, |a| a.responses[0].error_code)
+    let response: Option<IncrementalAlterConfigsResponse> = wire.ask(ApiKey::IncrementalAlterConfigs, 1, &request);
+    response.map_or(CLOSED, |a| a.responses[0].error_code)
 }
 
 pub fn create_partitions(wire: &mut Wire, name: &str) -> i16 {
@@ -240,8 +240,8 @@ pub fn create_partitions(wire: &mut Wire, name: &str) -> i16 {
         .with_topics(vec![requested])
         .with_timeout_ms(30_000)
         .with_validate_only(true);
-    let answer: Option<CreatePartitionsResponse> = wire.ask(ApiKey::CreatePartitions, 3, &request);
-    answer.map_or(CLOSED, |a| a.results[0].error_code)
+    let response: Option<CreatePartitionsResponse> = wire.ask(ApiKey::CreatePartitions, 3, &request);
+    response.map_or(CLOSED, |a| a.results[0].error_code)
 }
 
 pub fn offset_delete(wire: &mut Wire, of: &str, name: &str) -> i16 {
@@ -253,8 +253,8 @@ pub fn offset_delete(wire: &mut Wire, of: &str, name: &str) -> i16 {
                 .with_name(topic(name))
                 .with_partitions(vec![partition]),
         ]);
-    let answer: Option<OffsetDeleteResponse> = wire.ask(ApiKey::OffsetDelete, 0, &request);
-    answer.map_or(CLOSED, |a| match a.error_code {
+    let response: Option<OffsetDeleteResponse> = wire.ask(ApiKey::OffsetDelete, 0, &request);
+    response.map_or(CLOSED, |a| match a.error_code {
         0 => a.topics[0].partitions[0].error_code,
         error => error,
     })
@@ -288,12 +288,12 @@ pub fn acl(user: &str, operation: Operation, kind: ResourceKind, pattern: i8, na
 
 /// The highest error code of all.
 pub fn create_acls(wire: &mut Wire, acls: Vec<AclCreation>) -> i16 {
-    let answer: Option<CreateAclsResponse> = wire.ask(
+    let response: Option<CreateAclsResponse> = wire.ask(
         ApiKey::CreateAcls,
         3,
         &CreateAclsRequest::default().with_creations(acls),
     );
-    answer
+    response
         .and_then(|a| a.results.iter().map(|result| result.error_code).max())
         .unwrap_or(CLOSED)
 }
@@ -308,16 +308,16 @@ pub fn delete_acls(wire: &mut Wire, name: &str) -> i16 {
         .with_host_filter(None)
         .with_operation(1)
         .with_permission_type(1);
-    let answer: Option<DeleteAclsResponse> = wire.ask(
+    let response: Option<DeleteAclsResponse> = wire.ask(
         ApiKey::DeleteAcls,
         3,
         &DeleteAclsRequest::default().with_filters(vec![filter]),
     );
-    answer.map_or(CLOSED, |a| a.filter_results[0].error_code)
+    response.map_or(CLOSED, |a| a.filter_results[0].error_code)
 }
 
 pub fn delete_group(wire: &mut Wire, id: &str) -> i16 {
     let request = DeleteGroupsRequest::default().with_groups_names(vec![group(id)]);
-    let answer: Option<DeleteGroupsResponse> = wire.ask(ApiKey::DeleteGroups, 2, &request);
-    answer.map_or(CLOSED, |a| a.results[0].error_code)
+    let response: Option<DeleteGroupsResponse> = wire.ask(ApiKey::DeleteGroups, 2, &request);
+    response.map_or(CLOSED, |a| a.results[0].error_code)
 }

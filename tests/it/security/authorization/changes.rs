@@ -4,7 +4,7 @@ use super::*;
 
 /// Regression: they were answered despite the lost right.
 #[test]
-fn waiting_joins_and_syncs_are_authorized_again_when_answered() {
+fn waiting_joins_and_syncs_are_authorized_again_before_their_response() {
     let mut node = Node::start();
     let (mut owner, mut reader) = (node.wire(Owner), node.wire(Reader));
     let rights = |node: &Node, how: &str| {
@@ -18,8 +18,8 @@ fn waiting_joins_and_syncs_are_authorized_again_when_answered() {
             .with_group_id(group("parked"))
             .with_member_id(first.member_id.clone())
             .with_generation_id(generation);
-        let answer: HeartbeatResponse = owner.call(ApiKey::Heartbeat, 3, &request);
-        answer.error_code
+        let response: HeartbeatResponse = owner.call(ApiKey::Heartbeat, 3, &request);
+        response.error_code
     };
     let again = join_request("parked", TOPIC, &first.member_id);
 
@@ -128,8 +128,8 @@ fn a_fetch_that_waits_ends_with_the_right_to_it() {
     let waiting = wire.send(ApiKey::Fetch, 12, &fetch_request(TOPIC, Uuid::nil(), 0, 600_000));
     node.own("USE NAMESPACE shop DATABASE orders; REVOKE read ON orders FROM revoked");
     assert_eq!(produce(&mut owner, TOPIC), 0);
-    let answer: FetchResponse = wire.receive(ApiKey::Fetch, 12, waiting);
-    let partition = &answer.responses[0].partitions[0];
+    let response: FetchResponse = wire.receive(ApiKey::Fetch, 12, waiting);
+    let partition = &response.responses[0].partitions[0];
     assert_eq!(partition.error_code, 29);
     assert!(partition.records.as_ref().is_none_or(Bytes::is_empty));
 }

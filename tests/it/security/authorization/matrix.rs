@@ -15,8 +15,8 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = ApiVersionsRequest::default();
-            let answer: Option<ApiVersionsResponse> = wire.ask(ApiKey::ApiVersions, 2, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<ApiVersionsResponse> = wire.ask(ApiKey::ApiVersions, 2, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [0, 0, 0, 0, 0, 0, 0, 0],
     ),
@@ -25,8 +25,8 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
-            let answer: Option<SaslHandshakeResponse> = wire.ask(ApiKey::SaslHandshake, 1, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<SaslHandshakeResponse> = wire.ask(ApiKey::SaslHandshake, 1, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [0, 34, 34, 34, 34, 34, 34, 34],
     ),
@@ -35,8 +35,8 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"\0owner\0x"));
-            let answer: Option<SaslAuthenticateResponse> = wire.ask(ApiKey::SaslAuthenticate, 2, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<SaslAuthenticateResponse> = wire.ask(ApiKey::SaslAuthenticate, 2, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 34, 34, 34, 34, 34, 34, 34],
     ),
@@ -51,8 +51,8 @@ pub(super) const MATRIX: &[Row] = &[
         "by id",
         |wire, id, _| {
             let request = produce_request("", id);
-            let answer: Option<ProduceResponse> = wire.ask(ApiKey::Produce, 13, &request);
-            answer.map_or(CLOSED, |a| a.responses[0].partition_responses[0].error_code)
+            let response: Option<ProduceResponse> = wire.ask(ApiKey::Produce, 13, &request);
+            response.map_or(CLOSED, |a| a.responses[0].partition_responses[0].error_code)
         },
         [X, 29, 0, 0, 29, 29, 0, 29],
     ),
@@ -66,8 +66,8 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::Fetch,
         "by id",
         |wire, id, _| {
-            let answer: Option<FetchResponse> = wire.ask(ApiKey::Fetch, 17, &fetch_request("", id, 0, 0));
-            answer.map_or(CLOSED, |a| a.responses[0].partitions[0].error_code)
+            let response: Option<FetchResponse> = wire.ask(ApiKey::Fetch, 17, &fetch_request("", id, 0, 0));
+            response.map_or(CLOSED, |a| a.responses[0].partitions[0].error_code)
         },
         [X, 0, 0, 0, 29, 0, 29, 29],
     ),
@@ -103,8 +103,8 @@ pub(super) const MATRIX: &[Row] = &[
                 .with_transactional_id(None)
                 .with_producer_id(ProducerId(-1))
                 .with_producer_epoch(-1);
-            let answer: Option<InitProducerIdResponse> = wire.ask(ApiKey::InitProducerId, 4, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<InitProducerIdResponse> = wire.ask(ApiKey::InitProducerId, 4, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 0, 0, 0, 31, 0, 31],
     ),
@@ -113,8 +113,8 @@ pub(super) const MATRIX: &[Row] = &[
         "of a group",
         |wire, _, caller| {
             let request = FindCoordinatorRequest::default().with_key(text(caller));
-            let answer: Option<FindCoordinatorResponse> = wire.ask(ApiKey::FindCoordinator, 3, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<FindCoordinatorResponse> = wire.ask(ApiKey::FindCoordinator, 3, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 0, 0, 0, 0, 0, 30, 0],
     ),
@@ -125,8 +125,8 @@ pub(super) const MATRIX: &[Row] = &[
             let request = FindCoordinatorRequest::default()
                 .with_key(text("transaction"))
                 .with_key_type(1);
-            let answer: Option<FindCoordinatorResponse> = wire.ask(ApiKey::FindCoordinator, 3, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<FindCoordinatorResponse> = wire.ask(ApiKey::FindCoordinator, 3, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 53, 53, 53, 53, 53, 53, 53],
     ),
@@ -143,8 +143,8 @@ pub(super) const MATRIX: &[Row] = &[
             let request = SyncGroupRequest::default()
                 .with_group_id(group(caller))
                 .with_member_id(text("m"));
-            let answer: Option<SyncGroupResponse> = wire.ask(ApiKey::SyncGroup, 3, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<SyncGroupResponse> = wire.ask(ApiKey::SyncGroup, 3, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 25, 25, 25, 25, 25, 30, 25],
     ),
@@ -155,8 +155,8 @@ pub(super) const MATRIX: &[Row] = &[
             let request = HeartbeatRequest::default()
                 .with_group_id(group(caller))
                 .with_member_id(text("m"));
-            let answer: Option<HeartbeatResponse> = wire.ask(ApiKey::Heartbeat, 3, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<HeartbeatResponse> = wire.ask(ApiKey::Heartbeat, 3, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 25, 25, 25, 25, 25, 30, 25],
     ),
@@ -167,8 +167,8 @@ pub(super) const MATRIX: &[Row] = &[
             let request = LeaveGroupRequest::default()
                 .with_group_id(group(caller))
                 .with_member_id(text("m"));
-            let answer: Option<LeaveGroupResponse> = wire.ask(ApiKey::LeaveGroup, 2, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<LeaveGroupResponse> = wire.ask(ApiKey::LeaveGroup, 2, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 25, 25, 25, 25, 25, 30, 25],
     ),
@@ -196,8 +196,8 @@ pub(super) const MATRIX: &[Row] = &[
             let request = OffsetFetchRequest::default()
                 .with_group_id(group(caller))
                 .with_topics(Some(topics));
-            let answer: Option<OffsetFetchResponse> = wire.ask(ApiKey::OffsetFetch, 7, &request);
-            answer.map_or(CLOSED, |a| match a.error_code {
+            let response: Option<OffsetFetchResponse> = wire.ask(ApiKey::OffsetFetch, 7, &request);
+            response.map_or(CLOSED, |a| match a.error_code {
                 0 => a.topics[0].partitions[0].error_code,
                 error => error,
             })
@@ -209,8 +209,8 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, caller| {
             let request = DescribeGroupsRequest::default().with_groups(vec![group(caller)]);
-            let answer: Option<DescribeGroupsResponse> = wire.ask(ApiKey::DescribeGroups, 5, &request);
-            answer.map_or(CLOSED, |a| a.groups[0].error_code)
+            let response: Option<DescribeGroupsResponse> = wire.ask(ApiKey::DescribeGroups, 5, &request);
+            response.map_or(CLOSED, |a| a.groups[0].error_code)
         },
         [X, 0, 0, 0, 0, 0, 30, 0],
     ),
@@ -225,8 +225,9 @@ pub(super) const MATRIX: &[Row] = &[
             let request = AlterShareGroupOffsetsRequest::default()
                 .with_group_id(shared)
                 .with_topics(vec![topic]);
-            let answer: Option<AlterShareGroupOffsetsResponse> = wire.ask(ApiKey::AlterShareGroupOffsets, 0, &request);
-            answer.map_or(CLOSED, |a| {
+            let response: Option<AlterShareGroupOffsetsResponse> =
+                wire.ask(ApiKey::AlterShareGroupOffsets, 0, &request);
+            response.map_or(CLOSED, |a| {
                 a.responses.first().map_or(a.error_code, |t| t.partitions[0].error_code)
             })
         },
@@ -241,8 +242,8 @@ pub(super) const MATRIX: &[Row] = &[
                 .with_group_id(shared)
                 .with_member_id(text("m"))
                 .with_subscribed_topic_names(Some(vec![text(TOPIC).into()]));
-            let answer: Option<ShareGroupHeartbeatResponse> = wire.ask(ApiKey::ShareGroupHeartbeat, 1, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<ShareGroupHeartbeatResponse> = wire.ask(ApiKey::ShareGroupHeartbeat, 1, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 0, 0, 0, 29, 0, 30, 29],
     ),
@@ -252,8 +253,8 @@ pub(super) const MATRIX: &[Row] = &[
         |wire, _, caller| {
             let shared = group(&format!("share {caller}"));
             let request = ShareGroupDescribeRequest::default().with_group_ids(vec![shared]);
-            let answer: Option<ShareGroupDescribeResponse> = wire.ask(ApiKey::ShareGroupDescribe, 1, &request);
-            answer.map_or(CLOSED, |a| a.groups[0].error_code)
+            let response: Option<ShareGroupDescribeResponse> = wire.ask(ApiKey::ShareGroupDescribe, 1, &request);
+            response.map_or(CLOSED, |a| a.groups[0].error_code)
         },
         [X, 0, 0, 0, 69, 0, 30, 69],
     ),
@@ -270,8 +271,8 @@ pub(super) const MATRIX: &[Row] = &[
                 .with_member_id(Some(text("m")))
                 .with_max_records(1)
                 .with_topics(vec![topic]);
-            let answer: Option<ShareFetchResponse> = wire.ask(ApiKey::ShareFetch, 2, &request);
-            answer.map_or(CLOSED, |a| {
+            let response: Option<ShareFetchResponse> = wire.ask(ApiKey::ShareFetch, 2, &request);
+            response.map_or(CLOSED, |a| {
                 a.responses.first().map_or(a.error_code, |t| t.partitions[0].error_code)
             })
         },
@@ -283,8 +284,8 @@ pub(super) const MATRIX: &[Row] = &[
         |wire, _, caller| {
             let shared = group(&format!("share {caller}"));
             let request = ShareAcknowledgeRequest::default().with_group_id(Some(shared));
-            let answer: Option<ShareAcknowledgeResponse> = wire.ask(ApiKey::ShareAcknowledge, 2, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<ShareAcknowledgeResponse> = wire.ask(ApiKey::ShareAcknowledge, 2, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 123, 123, 123, 123, 123, 30, 123],
     ),
@@ -301,9 +302,9 @@ pub(super) const MATRIX: &[Row] = &[
                 .with_group_id(shared)
                 .with_topics(Some(vec![topic]));
             let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![query]);
-            let answer: Option<DescribeShareGroupOffsetsResponse> =
+            let response: Option<DescribeShareGroupOffsetsResponse> =
                 wire.ask(ApiKey::DescribeShareGroupOffsets, 1, &request);
-            answer.map_or(CLOSED, |a| {
+            response.map_or(CLOSED, |a| {
                 a.groups[0]
                     .topics
                     .first()
@@ -318,9 +319,9 @@ pub(super) const MATRIX: &[Row] = &[
         |wire, _, caller| {
             let shared = group(&format!("share {caller}"));
             let request = DeleteShareGroupOffsetsRequest::default().with_group_id(shared);
-            let answer: Option<DeleteShareGroupOffsetsResponse> =
+            let response: Option<DeleteShareGroupOffsetsResponse> =
                 wire.ask(ApiKey::DeleteShareGroupOffsets, 0, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 30, 68, 68, 69, 30, 30, 30],
     ),
@@ -333,8 +334,9 @@ pub(super) const MATRIX: &[Row] = &[
                 .with_rebalance_timeout_ms(60_000)
                 .with_subscribed_topic_names(Some(vec![topic(TOPIC)]))
                 .with_topic_partitions(Some(Vec::new()));
-            let answer: Option<ConsumerGroupHeartbeatResponse> = wire.ask(ApiKey::ConsumerGroupHeartbeat, 0, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<ConsumerGroupHeartbeatResponse> =
+                wire.ask(ApiKey::ConsumerGroupHeartbeat, 0, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 0, 0, 0, 29, 0, 30, 29],
     ),
@@ -344,8 +346,8 @@ pub(super) const MATRIX: &[Row] = &[
         |wire, _, caller| {
             let id = group(&format!("new {caller}"));
             let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id]);
-            let answer: Option<ConsumerGroupDescribeResponse> = wire.ask(ApiKey::ConsumerGroupDescribe, 1, &request);
-            answer.map_or(CLOSED, |a| a.groups[0].error_code)
+            let response: Option<ConsumerGroupDescribeResponse> = wire.ask(ApiKey::ConsumerGroupDescribe, 1, &request);
+            response.map_or(CLOSED, |a| a.groups[0].error_code)
         },
         [X, 0, 0, 0, 69, 0, 30, 69],
     ),
@@ -353,8 +355,8 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::ListGroups,
         "",
         |wire, _, _| {
-            let answer: Option<ListGroupsResponse> = wire.ask(ApiKey::ListGroups, 4, &ListGroupsRequest::default());
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<ListGroupsResponse> = wire.ask(ApiKey::ListGroups, 4, &ListGroupsRequest::default());
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 0, 0, 0, 0, 0, 0, 0],
     ),
@@ -489,8 +491,8 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::DescribeAcls,
         "",
         |wire, _, _| {
-            let answer: Option<DescribeAclsResponse> = wire.ask(ApiKey::DescribeAcls, 3, &describe_acls_request());
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<DescribeAclsResponse> = wire.ask(ApiKey::DescribeAcls, 3, &describe_acls_request());
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
@@ -499,8 +501,8 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = DescribeLogDirsRequest::default().with_topics(None);
-            let answer: Option<DescribeLogDirsResponse> = wire.ask(ApiKey::DescribeLogDirs, 4, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<DescribeLogDirsResponse> = wire.ask(ApiKey::DescribeLogDirs, 4, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
@@ -509,9 +511,9 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-            let answer: Option<ListPartitionReassignmentsResponse> =
+            let response: Option<ListPartitionReassignmentsResponse> =
                 wire.ask(ApiKey::ListPartitionReassignments, 0, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
@@ -519,9 +521,9 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::ElectLeaders,
         "",
         |wire, _, _| {
-            let answer: Option<ElectLeadersResponse> =
+            let response: Option<ElectLeadersResponse> =
                 wire.ask(ApiKey::ElectLeaders, 2, &ElectLeadersRequest::default());
-            answer.map_or(CLOSED, |a| a.error_code)
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
@@ -529,9 +531,9 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::DescribeQuorum,
         "without a topic",
         |wire, _, _| {
-            let answer: Option<DescribeQuorumResponse> =
+            let response: Option<DescribeQuorumResponse> =
                 wire.ask(ApiKey::DescribeQuorum, 2, &DescribeQuorumRequest::default());
-            answer.map_or(CLOSED, |a| a.error_code)
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 31, 42, 31, 31, 31, 31],
     ),
@@ -540,8 +542,8 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = DescribeClientQuotasRequest::default();
-            let answer: Option<DescribeClientQuotasResponse> = wire.ask(ApiKey::DescribeClientQuotas, 1, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<DescribeClientQuotasResponse> = wire.ask(ApiKey::DescribeClientQuotas, 1, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
@@ -556,8 +558,8 @@ pub(super) const MATRIX: &[Row] = &[
                     .with_entity_name(None),
             ]);
             let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-            let answer: Option<AlterClientQuotasResponse> = wire.ask(ApiKey::AlterClientQuotas, 1, &request);
-            answer.map_or(CLOSED, |a| a.entries[0].error_code)
+            let response: Option<AlterClientQuotasResponse> = wire.ask(ApiKey::AlterClientQuotas, 1, &request);
+            response.map_or(CLOSED, |a| a.entries[0].error_code)
         },
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
@@ -566,9 +568,9 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = DescribeUserScramCredentialsRequest::default();
-            let answer: Option<DescribeUserScramCredentialsResponse> =
+            let response: Option<DescribeUserScramCredentialsResponse> =
                 wire.ask(ApiKey::DescribeUserScramCredentials, 0, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
@@ -577,8 +579,8 @@ pub(super) const MATRIX: &[Row] = &[
         "",
         |wire, _, _| {
             let request = DescribeClusterRequest::default().with_endpoint_type(1);
-            let answer: Option<DescribeClusterResponse> = wire.ask(ApiKey::DescribeCluster, 1, &request);
-            answer.map_or(CLOSED, |a| a.error_code)
+            let response: Option<DescribeClusterResponse> = wire.ask(ApiKey::DescribeCluster, 1, &request);
+            response.map_or(CLOSED, |a| a.error_code)
         },
         [X, 0, 0, 0, 0, 0, 0, 0],
     ),

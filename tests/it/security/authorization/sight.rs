@@ -55,13 +55,13 @@ fn lists_contain_only_visible_topics_and_groups() {
     let mut node = Node::start();
     let names = |wire: &mut Wire| -> Vec<String> {
         let request = MetadataRequest::default().with_topics(None);
-        let answer: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
-        let named = answer.topics.iter().filter_map(|t| t.name.as_ref());
+        let response: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
+        let named = response.topics.iter().filter_map(|t| t.name.as_ref());
         named.map(|n| n.to_string()).filter(|n| !n.contains("gone_")).collect()
     };
     let groups = |wire: &mut Wire| -> Vec<String> {
-        let answer: ListGroupsResponse = wire.call(ApiKey::ListGroups, 4, &ListGroupsRequest::default());
-        let mut groups: Vec<String> = answer.groups.iter().map(|g| g.group_id.to_string()).collect();
+        let response: ListGroupsResponse = wire.call(ApiKey::ListGroups, 4, &ListGroupsRequest::default());
+        let mut groups: Vec<String> = response.groups.iter().map(|g| g.group_id.to_string()).collect();
         groups.sort_unstable();
         groups
     };
@@ -70,9 +70,9 @@ fn lists_contain_only_visible_topics_and_groups() {
             .with_group_id(group(of))
             .with_topics(None);
         let request = OffsetFetchRequest::default().with_groups(vec![requested]);
-        let answer: OffsetFetchResponse = wire.call(ApiKey::OffsetFetch, 8, &request);
-        let topics = answer.groups[0].topics.iter().map(|t| t.name.to_string());
-        (answer.groups[0].error_code, topics.collect())
+        let response: OffsetFetchResponse = wire.call(ApiKey::OffsetFetch, 8, &request);
+        let topics = response.groups[0].topics.iter().map(|t| t.name.to_string());
+        (response.groups[0].error_code, topics.collect())
     };
     let mut owner = node.wire(Owner);
     for topic in [TOPIC, "shop.orders.kept"] {
@@ -144,27 +144,27 @@ fn authorized_operations_are_returned_if_requested() {
             .with_topics(Some(vec![requested]))
             .with_include_topic_authorized_operations(true)
             .with_include_cluster_authorized_operations(true);
-        let answer: MetadataResponse = wire.call(ApiKey::Metadata, 10, &request);
-        assert_eq!(answer.topics[0].topic_authorized_operations, of_topic, "{caller:?}");
-        assert_eq!(answer.cluster_authorized_operations, of_cluster, "{caller:?}");
+        let response: MetadataResponse = wire.call(ApiKey::Metadata, 10, &request);
+        assert_eq!(response.topics[0].topic_authorized_operations, of_topic, "{caller:?}");
+        assert_eq!(response.cluster_authorized_operations, of_cluster, "{caller:?}");
         let request = DescribeClusterRequest::default()
             .with_endpoint_type(1)
             .with_include_cluster_authorized_operations(true);
-        let answer: DescribeClusterResponse = wire.call(ApiKey::DescribeCluster, 1, &request);
-        assert_eq!(answer.cluster_authorized_operations, of_cluster, "{caller:?}");
+        let response: DescribeClusterResponse = wire.call(ApiKey::DescribeCluster, 1, &request);
+        assert_eq!(response.cluster_authorized_operations, of_cluster, "{caller:?}");
         if caller == Writer {
             continue;
         }
         let request = DescribeGroupsRequest::default()
             .with_groups(vec![group("g")])
             .with_include_authorized_operations(true);
-        let answer: DescribeGroupsResponse = wire.call(ApiKey::DescribeGroups, 5, &request);
+        let response: DescribeGroupsResponse = wire.call(ApiKey::DescribeGroups, 5, &request);
         let of_group = match caller {
             Viewer => read | describe,
             Reader => read | 1 << 8,
             _ => read | describe | 1 << 6 | 1 << 11,
         };
-        assert_eq!(answer.groups[0].authorized_operations, of_group, "{caller:?}");
+        assert_eq!(response.groups[0].authorized_operations, of_group, "{caller:?}");
     }
 }
 
@@ -192,8 +192,8 @@ fn a_group_belongs_to_the_namespace_of_its_users() {
         .with_group_id(group("early"))
         .with_generation_id(joined.generation_id)
         .with_member_id(joined.member_id);
-    let answer: HeartbeatResponse = owner.call(ApiKey::Heartbeat, 3, &heartbeat);
-    assert!(matches!(answer.error_code, 0 | 27), "{}", answer.error_code);
+    let response: HeartbeatResponse = owner.call(ApiKey::Heartbeat, 3, &heartbeat);
+    assert!(matches!(response.error_code, 0 | 27), "{}", response.error_code);
     // An editor of a database can't delete a group that also reads from another database.
     node.own("USE NAMESPACE shop; DEFINE DATABASE other; USE DATABASE other; DEFINE TOPIC t");
     for name in [TOPIC, "shop.other.t"] {
@@ -201,10 +201,10 @@ fn a_group_belongs_to_the_namespace_of_its_users() {
     }
     let mut editor = node.wire(Editor);
     let request = DeleteGroupsRequest::default().with_groups_names(vec![group("@shop.orders:wide")]);
-    let answer: DeleteGroupsResponse = editor.call(ApiKey::DeleteGroups, 2, &request);
-    assert_eq!(answer.results[0].error_code, 30);
-    let answer: DeleteGroupsResponse = owner.call(ApiKey::DeleteGroups, 2, &request);
-    assert_eq!(answer.results[0].error_code, 0);
+    let response: DeleteGroupsResponse = editor.call(ApiKey::DeleteGroups, 2, &request);
+    assert_eq!(response.results[0].error_code, 30);
+    let response: DeleteGroupsResponse = owner.call(ApiKey::DeleteGroups, 2, &request);
+    assert_eq!(response.results[0].error_code, 0);
 }
 
 #[test]
@@ -215,8 +215,8 @@ fn members_of_other_databases_are_not_described() {
     assert_eq!(join(&mut viewer, "wide", "shop.other.t"), 0);
     let describe = |wire: &mut Wire| {
         let request = DescribeGroupsRequest::default().with_groups(vec![group("wide")]);
-        let answer: DescribeGroupsResponse = wire.call(ApiKey::DescribeGroups, 5, &request);
-        (answer.groups[0].error_code, answer.groups[0].members.len())
+        let response: DescribeGroupsResponse = wire.call(ApiKey::DescribeGroups, 5, &request);
+        (response.groups[0].error_code, response.groups[0].members.len())
     };
     assert_eq!(describe(&mut viewer), (0, 1));
     assert_eq!(describe(&mut editor), (0, 0), "its own database has no such group");

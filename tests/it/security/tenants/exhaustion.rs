@@ -11,8 +11,8 @@ fn a_group_that_is_named_many_times_is_described_once() {
     let mut viewer = store.user("viewer", "ROLE viewer");
     join_with_much_metadata(&mut viewer, "g", "legacy.db.t");
     let request = DescribeGroupsRequest::default().with_groups(vec![group("g"); 2000]);
-    let answer: DescribeGroupsResponse = viewer.call(ApiKey::DescribeGroups, 5, &request);
-    assert_eq!((answer.groups.len(), answer.groups[0].members.len()), (1, 1));
+    let response: DescribeGroupsResponse = viewer.call(ApiKey::DescribeGroups, 5, &request);
+    assert_eq!((response.groups.len(), response.groups[0].members.len()), (1, 1));
     store.assert_peak_below(300, "DescribeGroups");
 }
 
@@ -20,13 +20,13 @@ fn a_group_that_is_named_many_times_is_described_once() {
 fn strings_end_where_those_of_kafka_do() {
     let store = SharedStore::start(&[]);
     let mut viewer = store.user("viewer", "ROLE viewer");
-    for (length, is_answered) in [(32_767, true), (32_768, false)] {
+    for (length, has_response) in [(32_767, true), (32_768, false)] {
         let request = join_request("g", "legacy.db.t", "").with_protocol_type(text(&"x".repeat(length)));
         assert_eq!(
             viewer
                 .ask::<_, JoinGroupResponse>(ApiKey::JoinGroup, 6, &request)
                 .is_some(),
-            is_answered
+            has_response
         );
     }
 }
@@ -61,10 +61,10 @@ fn the_partitions_that_patterns_match_are_charged() {
             .with_subscribed_topic_regex(Some(text(".*")))
             .with_topic_partitions(Some(Vec::new()));
         until_some("the member gets partitions, or is refused", || {
-            let answer: ConsumerGroupHeartbeatResponse = viewer.call(ApiKey::ConsumerGroupHeartbeat, 1, &request);
-            request.member_epoch = answer.member_epoch;
-            let has_partitions = answer.assignment.is_some_and(|all| !all.topic_partitions.is_empty());
-            (has_partitions || answer.error_code == 81).then_some(answer.error_code)
+            let response: ConsumerGroupHeartbeatResponse = viewer.call(ApiKey::ConsumerGroupHeartbeat, 1, &request);
+            request.member_epoch = response.member_epoch;
+            let has_partitions = response.assignment.is_some_and(|all| !all.topic_partitions.is_empty());
+            (has_partitions || response.error_code == 81).then_some(response.error_code)
         })
     });
     assert!(codes.position(|code| code == 81) > Some(5));
@@ -145,9 +145,9 @@ fn a_read_quota_serves_all_partitions_in_turn() {
     node.script("ALTER QUOTA FOR DEFAULT USER READ 100000");
     let partitions = (0..4).map(|index| requests::fetch_partition(index, 0, 1 << 20));
     let request = requests::fetch_request(vec![requests::fetch_topic("t", partitions.collect())]);
-    let answers = std::iter::repeat_with(|| wire.call::<_, FetchResponse>(ApiKey::Fetch, 11, &request));
-    let partitions = answers
-        .flat_map(|answer| answer.responses)
+    let responses = std::iter::repeat_with(|| wire.call::<_, FetchResponse>(ApiKey::Fetch, 11, &request));
+    let partitions = responses
+        .flat_map(|response| response.responses)
         .flat_map(|topic| topic.partitions);
     let served = partitions
         .filter(|one| !requests::records(one).is_empty())

@@ -127,8 +127,8 @@ fn an_operator_reaches_a_teams_group_only_by_its_full_name() {
         assert_eq!(listed_groups(&mut team), ["g"]);
         assert_eq!(listed_groups(&mut root), [FULL]);
         assert_eq!(delete_group(&mut root, "g"), 69);
-        let (status, answer) = store.try_as("root", "RESET GROUP 'g' ON shop.db.t TO LATEST");
-        assert!(status != 200 && answer.contains(FULL), "{answer}");
+        let (status, response) = store.try_as("root", "RESET GROUP 'g' ON shop.db.t TO LATEST");
+        assert!(status != 200 && response.contains(FULL), "{response}");
 
         store.own(&format!("RESET GROUP '{FULL}' ON shop.db.t TO LATEST"));
         assert!(store.try_as("team", "INFO FOR GROUP 'g'").1.contains("position: 100"));

@@ -10,8 +10,8 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 /// The name of the tenant's user, and of its largest topic, group and reader.
 const BIG: &str = "big";
 const PARTITIONS: i32 = 2000;
-/// docs/reference/limits.md: the memory of requests, of answers, and of one more of each. The rest of the node, and the
-/// stored state, must fit into that, too.
+/// docs/reference/limits.md: the memory of requests, of responses, and of one more of each. The rest of the node, and
+/// the stored state, must fit into that, too.
 const MAX_MIB: u64 = 1024;
 
 fn repeats() -> usize {
@@ -51,14 +51,14 @@ impl Tenants {
         let offsets = OffsetCommitRequestTopic::default()
             .with_name(topic(BIG))
             .with_partitions(offsets.collect());
-        let answer: OffsetCommitResponse = wire.call(
+        let response: OffsetCommitResponse = wire.call(
             ApiKey::OffsetCommit,
             8,
             &OffsetCommitRequest::default()
                 .with_group_id(group(BIG))
                 .with_topics(vec![offsets]),
         );
-        assert_eq!(answer.topics[0].partitions[0].error_code, 0);
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
         join_with_much_metadata(&mut wire, BIG, BIG);
         for number in 0..200 {
             assert_eq!(offset_commit(&mut wire, &format!("{number:1000}"), BIG), 0);
@@ -165,7 +165,7 @@ fn no_statement_exhausts_the_node() {
     for statement in shell::statement_forms("").flat_map(statements) {
         let parts = statement.split('\'').enumerate();
         let long: Vec<&str> = parts.map(|(at, part)| if at == 1 { &longest } else { part }).collect();
-        // Only their answers add up. Each of the others takes a sync or a hash.
+        // Only their responses add up. Each of the others takes a sync or a hash.
         let is_query = ["INFO", "READ", "RESET"].iter().any(|verb| statement.starts_with(verb));
         let count = if is_query { repeats().min(5000) / 1000 } else { 2 };
         let rows = statement
@@ -266,7 +266,7 @@ fn no_redis_command_exhausts_the_node() {
 
 #[test]
 #[ignore = "slow"]
-fn large_answers_to_many_connections_stay_within_the_limits() {
+fn large_responses_to_many_connections_stay_within_the_limits() {
     let mut tenants = Tenants::start();
     let request = OffsetFetchRequest::default()
         .with_group_id(group(BIG))

@@ -16,8 +16,11 @@ fn write(wire: &mut Wire, name: &str) -> i32 {
 
 #[track_caller]
 fn assert_refused(store: &SharedStore, user: &str, script: &str, status: u16, why: &str) {
-    let answer = store.try_as(user, script);
-    assert!(answer.0 == status && answer.1.contains(why), "{script}: {answer:?}");
+    let response = store.try_as(user, script);
+    assert!(
+        response.0 == status && response.1.contains(why),
+        "{script}: {response:?}"
+    );
 }
 
 #[test]

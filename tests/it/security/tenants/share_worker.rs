@@ -17,8 +17,8 @@ pub fn configure(wire: &mut Wire, name: &str, (key, value): (&str, &str)) -> Res
         .with_resource_name(text(name))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer: IncrementalAlterConfigsResponse = wire.call(ApiKey::IncrementalAlterConfigs, 1, &request);
-    match &answer.responses[0] {
+    let altered: IncrementalAlterConfigsResponse = wire.call(ApiKey::IncrementalAlterConfigs, 1, &request);
+    match &altered.responses[0] {
         response if response.error_code == 0 => Ok(()),
         response => Err(format!("{:?}", response.error_message)),
     }
@@ -39,11 +39,11 @@ impl ShareWorker {
             .with_member_id(text(&id))
             .with_subscribed_topic_names(Some(topics.iter().copied().map(topic).collect()));
         eventually("the member has its partitions", || {
-            let answer: ShareGroupHeartbeatResponse = wire.call(ApiKey::ShareGroupHeartbeat, 1, &request);
-            request.member_epoch = answer.member_epoch.max(0);
-            match answer.assignment {
+            let response: ShareGroupHeartbeatResponse = wire.call(ApiKey::ShareGroupHeartbeat, 1, &request);
+            request.member_epoch = response.member_epoch.max(0);
+            match response.assignment {
                 Some(assignment) if assignment.topic_partitions.len() == topics.len() => Ok(()),
-                _ => Err(answer.error_code),
+                _ => Err(response.error_code),
             }
         });
         Self {
@@ -55,8 +55,8 @@ impl ShareWorker {
 
     /// Acquires the available records of a topic, and returns their number.
     pub fn take(&mut self, name: &str) -> i64 {
-        let answer = self.fetch(name, Vec::new(), 5_000);
-        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let response = self.fetch(name, Vec::new(), 5_000);
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let runs = partitions.flat_map(|partition| &partition.acquired_records);
         runs.map(|run| run.last_offset - run.first_offset + 1).sum()
     }
@@ -86,8 +86,8 @@ impl ShareWorker {
             .with_batch_size(500)
             .with_topics(vec![topic]);
         self.session_epoch += 1;
-        let answer: ShareFetchResponse = self.wire.call(ApiKey::ShareFetch, 2, &request);
-        assert_eq!(answer.error_code, 0);
-        answer
+        let response: ShareFetchResponse = self.wire.call(ApiKey::ShareFetch, 2, &request);
+        assert_eq!(response.error_code, 0);
+        response
     }
 }

@@ -139,8 +139,8 @@ fn the_queues_of_one_creator_are_charged_to_their_databases() {
     let store = SharedStore::start(&[]);
     store.own("DEFINE TOPIC shop.db.wide PARTITIONS 4000; DEFINE TOPIC shop.other.wide PARTITIONS 4000");
     let define = |topic, number| format!("DEFINE GROUP 'g{number}' ON TOPIC {topic} ACK DEADLINE 1h");
-    let mut answers = (0..100).map(|number| store.try_as("root", &define("shop.db.wide", number)));
-    let (_, why) = answers.find(|(status, _)| *status != 200).expect("a limit");
+    let mut responses = (0..100).map(|number| store.try_as("root", &define("shop.db.wide", number)));
+    let (_, why) = responses.find(|(status, _)| *status != 200).expect("a limit");
     assert!(why.contains("its share"), "{why}");
     store.own(&define("shop.other.wide", 0));
 }

@@ -75,9 +75,9 @@ fn redis_counts_entries_and_not_positions() {
         format!("{}-{position}", next.unwrap().0)
     };
     let mut check = |command: String, expected: Vec<i64>| {
-        let answer = redis.ask(&command.split(' ').collect::<Vec<_>>());
-        assert!(!answer.starts_with('-'), "{command}: {answer}");
-        let found: Vec<i64> = ids(&answer).iter().map(|(_, position)| *position).collect();
+        let response = redis.ask(&command.split(' ').collect::<Vec<_>>());
+        assert!(!response.starts_with('-'), "{command}: {response}");
+        let found: Vec<i64> = ids(&response).iter().map(|(_, position)| *position).collect();
         assert_eq!(found, expected, "{command}");
     };
     for at in probes() {

@@ -73,7 +73,7 @@ fn a_copy_that_starts_before_its_member_gets_no_vote() {
 
 #[test]
 #[ignore = "slow"]
-fn an_old_folder_is_noticed_although_no_member_answers_at_its_start() {
+fn an_old_folder_is_noticed_although_no_member_responds_at_its_start() {
     let mut store = Store::with_records(3).stopped(0);
     let old = store.nodes()[0].copy();
     store.restart(0);

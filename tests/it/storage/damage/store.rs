@@ -114,15 +114,15 @@ impl Store {
                 ..NewRecord::default()
             };
             builder.push(record).expect("a record");
-            let answer = produce(&mut wire, TOPIC, &[(0, builder.build().expect("a batch"))]).remove(0);
-            if answer.error_code == 0 {
+            let response = produce(&mut wire, TOPIC, &[(0, builder.build().expect("a batch"))]).remove(0);
+            if response.error_code == 0 {
                 assert_eq!(
-                    self.acknowledged.insert(answer.base_offset, number),
+                    self.acknowledged.insert(response.base_offset, number),
                     None,
                     "an offset is used twice"
                 );
             } else {
-                assert!(start.elapsed() < TIMEOUT, "{answer:?}");
+                assert!(start.elapsed() < TIMEOUT, "{response:?}");
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
@@ -201,10 +201,10 @@ impl Store {
         node.begin();
     }
 
-    /// Waits until the answer to a script contains a text.
+    /// Waits until the response to a script contains a text.
     pub fn until_says(&self, script: &str, text: &str) {
         self.cluster
-            .wait_for(text, &self.running()[..1], script, |answer| answer.contains(text));
+            .wait_for(text, &self.running()[..1], script, |response| response.contains(text));
     }
 
     /// The first segment file of a member.
@@ -230,7 +230,7 @@ impl Store {
         }
     }
 
-    /// Reads each acknowledged record once. It is the right one, or the answer is KAFKA_STORAGE_ERROR.
+    /// Reads each acknowledged record once. It is the right one, or the response is KAFKA_STORAGE_ERROR.
     pub fn assert_nothing_wrong(&self, member: usize) {
         let mut wire = Wire::connect(self.nodes()[member].kafka);
         let mut unread = self.acknowledged.clone();
@@ -286,7 +286,7 @@ impl Store {
     }
 }
 
-/// Checks the records of an answer, and removes them from `unread`.
+/// Checks the records of a response, and removes them from `unread`.
 fn compare(unread: &mut BTreeMap<i64, usize>, fetched: PartitionData) {
     let batches = RecordBatchDecoder::decode_all(&mut fetched.records.unwrap_or_default());
     for record in batches

@@ -12,8 +12,8 @@ pub struct FetchSession {
     epoch: i32,
     /// The fetch offsets that the member knows, by partition.
     offsets: BTreeMap<i32, i64>,
-    /// The last answers, without records. They hold for as long as responses omit their partitions.
-    answers: BTreeMap<i32, PartitionData>,
+    /// The last responses, without records. They hold for as long as responses omit their partitions.
+    responses: BTreeMap<i32, PartitionData>,
 }
 
 impl FetchSession {
@@ -30,7 +30,7 @@ impl FetchSession {
             .partitions
             .retain(|p| known.remove(&p.partition) != Some(p.fetch_offset));
         if !known.is_empty() {
-            self.answers.retain(|partition, _| !known.contains_key(partition));
+            self.responses.retain(|partition, _| !known.contains_key(partition));
             let forgotten = ForgottenTopic::default()
                 .with_topic(topic.topic.clone())
                 .with_partitions(known.into_keys().collect());
@@ -40,13 +40,13 @@ impl FetchSession {
         request.with_session_id(self.id).with_session_epoch(self.epoch)
     }
 
-    /// The answers for all partitions, with those that the response omits.
+    /// The responses for all partitions, with those that the response omits.
     pub fn complete(&mut self, response: FetchResponse) -> BTreeMap<i32, PartitionData> {
-        let mut all = self.answers.clone();
-        for answer in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-            self.answers
-                .insert(answer.partition_index, answer.clone().with_records(None));
-            all.insert(answer.partition_index, answer);
+        let mut all = self.responses.clone();
+        for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+            self.responses
+                .insert(partition.partition_index, partition.clone().with_records(None));
+            all.insert(partition.partition_index, partition);
         }
         self.id = response.session_id;
         self.epoch += 1;

@@ -32,7 +32,7 @@ impl http_body::Body for Arriving {
     }
 }
 
-/// The caller waits for the answer of a call until this is dropped.
+/// The caller waits for the response of a call until this is dropped.
 pub struct Waiting {
     pub net: Net,
     pub call: u64,

@@ -2,7 +2,7 @@
 
 use super::body::{Arriving, Piece};
 use super::ways::SILENCE;
-use super::{Inner, Net, answer, broken};
+use super::{Inner, Net, broken, respond};
 use bytes::Bytes;
 use cluster::peer::Class;
 use http_body::Frame;
@@ -28,7 +28,7 @@ pub struct Call {
     head: Option<oneshot::Sender<Result<Head, Status>>>,
     ask: Option<mpsc::UnboundedSender<Piece>>,
     requested: Option<mpsc::UnboundedReceiver<Piece>>,
-    answer: Option<mpsc::UnboundedSender<Piece>>,
+    response: Option<mpsc::UnboundedSender<Piece>>,
     task: Option<AbortHandle>,
     pump: Option<AbortHandle>,
     /// When the last piece of each direction comes.
@@ -41,7 +41,7 @@ pub struct Call {
 
 impl Call {
     pub fn is_cancelled(&self) -> bool {
-        self.answer.is_none()
+        self.response.is_none()
     }
 }
 
@@ -74,7 +74,7 @@ impl Request {
     }
 }
 
-/// The head of an answer.
+/// The head of a response.
 pub struct Head {
     pub status: http::StatusCode,
     pub headers: http::HeaderMap,
@@ -84,7 +84,7 @@ pub struct Head {
 pub struct Begun {
     pub call: u64,
     pub head: oneshot::Receiver<Result<Head, Status>>,
-    pub answer: mpsc::UnboundedReceiver<Piece>,
+    pub response: mpsc::UnboundedReceiver<Piece>,
 }
 
 /// What comes to one end of a call.
@@ -100,7 +100,7 @@ pub enum Event {
         call: u64,
         head: Head,
     },
-    Answer {
+    ResponsePiece {
         call: u64,
         piece: Option<Frame<Bytes>>,
     },
@@ -129,7 +129,7 @@ impl Event {
             Self::Open { call }
             | Self::Ask { call, .. }
             | Self::Head { call, .. }
-            | Self::Answer { call, .. }
+            | Self::ResponsePiece { call, .. }
             | Self::Cancel { call }
             | Self::Resume { call }
             | Self::Break { call } => Some(*call),
@@ -139,7 +139,7 @@ impl Event {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Ask { piece: Some(piece), .. } | Self::Answer { piece: Some(piece), .. } => {
+            Self::Ask { piece: Some(piece), .. } | Self::ResponsePiece { piece: Some(piece), .. } => {
                 piece.data_ref().map_or(0, Bytes::len)
             }
             _ => 0,
@@ -150,7 +150,7 @@ impl Event {
     fn direction(&self) -> usize {
         match self {
             Self::Open { .. } | Self::Ask { .. } | Self::Cancel { .. } | Self::Resume { .. } | Self::Twice { .. } => 0,
-            Self::Head { .. } | Self::Answer { .. } | Self::Break { .. } => 1,
+            Self::Head { .. } | Self::ResponsePiece { .. } | Self::Break { .. } => 1,
         }
     }
 }
@@ -177,7 +177,7 @@ impl Inner {
         }
         let (head, head_comes) = oneshot::channel();
         let (ask, requested) = mpsc::unbounded_channel();
-        let (answer, answer_comes) = mpsc::unbounded_channel();
+        let (response, response_arrives) = mpsc::unbounded_channel();
         let call = self.next;
         self.next += 1;
         let path = parts.uri.path().to_owned();
@@ -202,7 +202,7 @@ impl Inner {
             head: Some(head),
             ask: Some(ask),
             requested: Some(requested),
-            answer: Some(answer),
+            response: Some(response),
             task: None,
             pump: None,
             last: [0; 2],
@@ -220,7 +220,7 @@ impl Inner {
         Ok(Begun {
             call,
             head: head_comes,
-            answer: answer_comes,
+            response: response_arrives,
         })
     }
 
@@ -287,7 +287,7 @@ impl Inner {
                 self.trace
                     .note(self.now, format_args!("twice {} {}", to.0, request.uri().path()));
                 if let Some(port) = self.ports.get(&to) {
-                    port.runtime.spawn(port.answers.clone().answer(request));
+                    port.runtime.spawn(port.responses.clone().respond(request));
                 }
                 return;
             }
@@ -311,7 +311,7 @@ impl Inner {
             return;
         }
         match event {
-            Event::Open { .. } => self.answered_at(id, net),
+            Event::Open { .. } => self.responded_at(id, net),
             Event::Ask { piece, .. } => {
                 let len = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
                 self.trace.note(self.now, format_args!("ask {id} {len}"));
@@ -326,11 +326,11 @@ impl Inner {
                     let _ = waits.send(Ok(head));
                 }
             }
-            Event::Answer { piece, .. } => {
+            Event::ResponsePiece { piece, .. } => {
                 let len = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
                 self.trace.note(self.now, format_args!("answer {id} {len}"));
                 match piece {
-                    Some(piece) => drop(call.answer.as_ref().map(|answer| answer.send(Ok(piece)))),
+                    Some(piece) => drop(call.response.as_ref().map(|response| response.send(Ok(piece)))),
                     None => self.over(id),
                 }
             }
@@ -355,7 +355,7 @@ impl Inner {
         }
     }
 
-    fn answered_at(&mut self, id: u64, net: &Net) {
+    fn responded_at(&mut self, id: u64, net: &Net) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let (Some(request), Some(requested)) = (call.request.take(), call.requested.take()) else {
             return;
@@ -363,8 +363,8 @@ impl Inner {
         match self.ports.get(&call.to) {
             Some(port) => {
                 let request = request.with(Body::new(Arriving::new(requested, None)));
-                let answer = answer(net.clone(), id, port.answers.clone(), request);
-                call.task = Some(port.runtime.spawn(answer).abort_handle());
+                let response = respond(net.clone(), id, port.responses.clone(), request);
+                call.task = Some(port.runtime.spawn(response).abort_handle());
             }
             // No node listens there.
             None => self.send(Event::Break { call: id }),
@@ -375,7 +375,7 @@ impl Inner {
     pub fn cancel(&mut self, id: u64) {
         if let Some(call) = self.calls.get_mut(&id) {
             call.head = None;
-            call.answer = None;
+            call.response = None;
             if let Some(pump) = call.pump.take() {
                 pump.abort();
             }
@@ -400,8 +400,8 @@ impl Inner {
         if let Some(head) = call.head.take() {
             let _ = head.send(Err(broken()));
         }
-        if let Some(answer) = call.answer.take() {
-            let _ = answer.send(Err(broken()));
+        if let Some(response) = call.response.take() {
+            let _ = response.send(Err(broken()));
         }
     }
 

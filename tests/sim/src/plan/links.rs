@@ -66,7 +66,7 @@ impl LinkPattern {
     }
 
     fn can_call(&self, from: usize, to: usize) -> bool {
-        let loses_answers = self.loss != Loss::Connections && self.broken.contains(&(to, from));
-        !self.broken.contains(&(from, to)) && !loses_answers
+        let loses_responses = self.loss != Loss::Connections && self.broken.contains(&(to, from));
+        !self.broken.contains(&(from, to)) && !loses_responses
     }
 }

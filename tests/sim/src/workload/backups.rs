@@ -85,7 +85,7 @@ impl Operator {
         .await;
     }
 
-    /// Asks one node after another, until the answer is final.
+    /// Asks one node after another, until the response is final.
     async fn ask<T: Send + 'static>(
         &self,
         request: impl FnOnce(Life) -> BoxFuture<'static, backup::Result<T>> + Clone + Send + 'static,

@@ -1,6 +1,6 @@
 //! Consumers of all partitions that change between members, as they do behind a balancer.
 
-use super::fetches::{check_answer, expected, fetch_request};
+use super::fetches::{check_response, expected, fetch_request};
 use super::{Clients, producer};
 use crate::client::{Client, FetchSession, Reaction, Route};
 use crate::invariants::fetches::{self, Expected};
@@ -135,20 +135,20 @@ impl Consumer {
         let Ok(response) = self.client.send(&Route::Any, &request, &[FetchSessionIdNotFound]).await else {
             return false;
         };
-        let answers = session.complete(response);
+        let responses = session.complete(response);
         self.sessions.insert(node, session);
-        if !answers
+        if !responses
             .keys()
             .copied()
             .eq(wanted.iter().map(|wanted| wanted.partition as i32))
         {
             self.client
-                .wrong(format!("{wanted:?} gets answers for {:?}", answers.keys()));
+                .wrong(format!("{wanted:?} gets answers for {:?}", responses.keys()));
             return false;
         }
-        let is_empty = answers.values().all(has_nothing);
-        for (expected, answer) in wanted.into_iter().zip(answers.values()) {
-            self.take(expected, answer);
+        let is_empty = responses.values().all(has_nothing);
+        for (expected, data) in wanted.into_iter().zip(responses.values()) {
+            self.take(expected, data);
             if is_empty {
                 let from = self.positions[expected.partition as usize];
                 clients.endpoints.history.report(|_| expected.empty(from));
@@ -164,11 +164,11 @@ impl Consumer {
             .with_rack_id(self.rack.clone().into())
     }
 
-    fn take(&mut self, expected: Expected, answer: &PartitionData) {
+    fn take(&mut self, expected: Expected, response: &PartitionData) {
         let (history, partition) = (&self.client.clients.endpoints.history, expected.partition);
         let position = &mut self.positions[partition as usize];
-        match ResponseError::try_from_code(answer.error_code) {
-            None => *position = check_answer(&self.client, expected, *position, answer),
+        match ResponseError::try_from_code(response.error_code) {
+            None => *position = check_response(&self.client, expected, *position, response),
             Some(OffsetOutOfRange) => {
                 history.report(|i| i.watermarks.out_of_range(partition, *position));
                 history.record(|i| *position = i.watermarks.starts(partition)[1]);
@@ -183,8 +183,8 @@ impl Consumer {
     }
 }
 
-/// Whether an answer has no records, no error and no redirect.
-fn has_nothing(answer: &PartitionData) -> bool {
-    let has_records = answer.records.as_ref().is_some_and(|records| !records.is_empty());
-    !has_records && answer.error_code == 0 && answer.preferred_read_replica.0 < 0
+/// Whether a response has no records, no error and no redirect.
+fn has_nothing(response: &PartitionData) -> bool {
+    let has_records = response.records.as_ref().is_some_and(|records| !records.is_empty());
+    !has_records && response.error_code == 0 && response.preferred_read_replica.0 < 0
 }

@@ -1,4 +1,4 @@
-//! What all consumers share: their requests, and the checks of an answer.
+//! What all consumers share: their requests, and the checks of a response.
 
 use super::Clients;
 use crate::client::{Client, topic_name};
@@ -72,11 +72,11 @@ fn has_deposed_leader(clients: &Clients, partition: u32) -> bool {
     })
 }
 
-/// Checks an answer without an error, for a partition of the plain topic. Returns the next offset to fetch.
-pub fn check_answer(client: &Client, expected: Expected, from: i64, answer: &PartitionData) -> i64 {
+/// Checks a response without an error, for a partition of the plain topic. Returns the next offset to fetch.
+pub fn check_response(client: &Client, expected: Expected, from: i64, response: &PartitionData) -> i64 {
     let (history, partition) = (&client.clients.endpoints.history, expected.partition);
     let mut next = from;
-    for batch in split_batches(answer.records.clone().unwrap_or_default()) {
+    for batch in split_batches(response.records.clone().unwrap_or_default()) {
         let (header, batch) = batch.expect("whole batches");
         let offsets = header.base_offset.0..header.base_offset.0 + header.offset_count();
         if !offsets.contains(&next) {
@@ -92,8 +92,8 @@ pub fn check_answer(client: &Client, expected: Expected, from: i64, answer: &Par
     }
     history.report(|i| {
         i.watermarks
-            .show(partition, answer.high_watermark, answer.log_start_offset)
+            .show(partition, response.high_watermark, response.log_start_offset)
     });
-    history.report(|_| expected.served(from..next, answer.high_watermark));
+    history.report(|_| expected.served(from..next, response.high_watermark));
     next
 }

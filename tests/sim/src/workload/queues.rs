@@ -1,5 +1,5 @@
-//! Workers on two queues: with sessions and dead letters on the plain topic, and without on the compacted one. They accept,
-//! release, reject, renew and abandon records, each through any node.
+//! Workers on two queues: with sessions and dead letters on the plain topic, and without on the compacted one. They
+//! accept, release, reject, renew and abandon records, each through any node.
 
 use super::declare::propose;
 use super::{Clients, Stage, share_member};
@@ -86,7 +86,7 @@ pub async fn check_restored(clients: &Clients, copy: TopicId) {
     }
 }
 
-/// Asks one node after another, until one has an answer.
+/// Asks one node after another, until one has a response.
 async fn ask<T, F>(clients: &Clients, request: impl FnOnce(Arc<Broker>) -> F + Clone + Send + 'static) -> T
 where
     T: Send + 'static,
@@ -95,11 +95,11 @@ where
     let endpoints = &clients.endpoints;
     loop {
         let request = request.clone();
-        if let Ok(Some(answer)) = endpoints
+        if let Ok(Some(response)) = endpoints
             .ask(endpoints.some(), |life| request(life.node().broker.clone()))
             .await
         {
-            return answer;
+            return response;
         }
         endpoints.pause(300).await;
     }
@@ -201,23 +201,23 @@ impl<'c> SimulatedQueue<'c> {
                 .await;
             let is_produced = *self.clients.stage.borrow() == Stage::Produced;
             let targets = self.targets.clone();
-            let answers = ask(self.clients, |broker| async move {
+            let responses = ask(self.clients, |broker| async move {
                 Some(broker.queues.inspect(&targets, Inspection::default()).await)
             })
             .await;
-            for (target, answer) in self.targets.iter().zip(&answers) {
+            for (target, response) in self.targets.iter().zip(&responses) {
                 self.clients.endpoints.history.note(format_args!(
                     "{target:?}: {:?}",
-                    answer.as_ref().map(|answer| answer.summary)
+                    response.as_ref().map(|response| response.summary)
                 ));
-                if let Ok(answer) = answer {
-                    pass(self.clients, target.partition(), answer.summary.start);
+                if let Ok(response) = response {
+                    pass(self.clients, target.partition(), response.summary.start);
                 }
             }
             if is_produced
-                && answers
+                && responses
                     .iter()
-                    .all(|answer| answer.as_ref().is_ok_and(|answer| answer.summary.lag() == 0))
+                    .all(|response| response.as_ref().is_ok_and(|response| response.summary.lag() == 0))
             {
                 return;
             }
@@ -249,33 +249,33 @@ impl<'c> SimulatedQueue<'c> {
             targets.rotate_left(endpoints.any(self.targets.len() as u64) as usize);
             let requested = endpoints.history.now();
             let acquiring = worker.clone();
-            let answers = endpoints.ask(endpoints.some(), move |life| async move {
+            let responses = endpoints.ask(endpoints.some(), move |life| async move {
                 let queues = &life.node().broker.queues;
                 let _turn = queues
                     .wait(&acquiring, &targets, limits.records as usize, Duration::from_secs(2))
                     .await;
-                let answers = queues.acquire(&acquiring, &targets, limits).await;
-                targets.into_iter().zip(answers)
+                let responses = queues.acquire(&acquiring, &targets, limits).await;
+                targets.into_iter().zip(responses)
             });
-            for (target, answer) in answers.await.into_iter().flatten() {
-                if let Some(answer) = answer.ok().filter(|answer| !answer.records.is_empty()) {
-                    self.acknowledge(&worker, target, self.receive(target, &answer.records, requested))
+            for (target, response) in responses.await.into_iter().flatten() {
+                if let Some(response) = response.ok().filter(|response| !response.records.is_empty()) {
+                    self.acknowledge(&worker, target, self.receive(target, &response.records, requested))
                         .await;
                 }
             }
         }
     }
 
-    /// The records of an answer, which must have all that it has acquired.
-    fn receive(&self, target: QueuePartition, answer: &Records, requested: u64) -> Vec<RecordId> {
+    /// The records of a response, which must have all that it has acquired.
+    fn receive(&self, target: QueuePartition, response: &Records, requested: u64) -> Vec<RecordId> {
         let mut records = Vec::new();
-        let visited = answer.visit(|found| {
+        let visited = response.visit(|found| {
             records.push((target.partition(), found.record.offset.0));
             ControlFlow::Continue(())
         });
-        if visited.is_err() || records.len() as i64 != answer.count() {
+        if visited.is_err() || records.len() as i64 != response.count() {
             self.clients
-                .wrong("worker", format!("{records:?} for {:?}", answer.spans));
+                .wrong("worker", format!("{records:?} for {:?}", response.spans));
         }
         self.clients.endpoints.history.report(|i| {
             records
@@ -309,7 +309,7 @@ impl<'c> SimulatedQueue<'c> {
         }
         history.record(|i| i.queues.try_accept(&accepted, 1));
         let worker = worker.clone();
-        let answer = endpoints.ask(endpoints.some(), move |life| async move {
+        let response = endpoints.ask(endpoints.some(), move |life| async move {
             life.node()
                 .broker
                 .queues
@@ -317,7 +317,7 @@ impl<'c> SimulatedQueue<'c> {
                 .await
                 .remove(0)
         });
-        match answer.await {
+        match response.await {
             Ok(Ok(changed)) if changed == count => {
                 history.report(|i| {
                     accepted

@@ -1,6 +1,6 @@
 //! The reader of a partition. It reads all of it, and now and then asks for its start and its end.
 
-use super::fetches::{check_answer, expected, fetch_request};
+use super::fetches::{check_response, expected, fetch_request};
 use super::{Clients, Stage};
 use crate::client::{Client, Failure, Route, topic_name};
 use crate::invariants::watermarks::Bound;
@@ -54,8 +54,8 @@ pub async fn run(clients: Clients, partition: u32) {
     }
 }
 
-/// Asks a node for the end of a partition. After `idle` milliseconds, it asks again on the same connection, or fetches from
-/// the end that other clients know by then.
+/// Asks a node for the end of a partition. After `idle` milliseconds, it asks again on the same connection, or fetches
+/// from the end that other clients know by then.
 pub async fn ask_twice(clients: Clients, node: usize, partition: u32, idle: u64) {
     let mut client = Client::new(&clients, format!("idler{partition}"));
     client.pinned = Some(node);
@@ -166,7 +166,7 @@ impl Reader {
         match outcome {
             Ok(response) => {
                 let found = &response.responses[0].partitions[0];
-                if check_answer(&self.client, expected, from, found) == from {
+                if check_response(&self.client, expected, from, found) == from {
                     history.report(|_| expected.empty(from));
                 }
                 if let Err(error) = self.take(found.records.clone().unwrap_or_default()) {

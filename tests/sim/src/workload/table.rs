@@ -60,9 +60,9 @@ pub async fn read(clients: Clients) {
         let request = fetch_request(&clients.table, -1, max_bytes, [(0, position)]);
         let sent = endpoints.history.now();
         if let Ok(response) = client.send(&Route::Any, &request, &[]).await {
-            let answer = &response.responses[0].partitions[0];
-            match check_records(&clients, position, answer.records.clone().unwrap_or_default(), sent) {
-                Ok(next) if next < answer.high_watermark => position = next,
+            let data = &response.responses[0].partitions[0];
+            match check_records(&clients, position, data.records.clone().unwrap_or_default(), sent) {
+                Ok(next) if next < data.high_watermark => position = next,
                 Ok(_) => position = 0,
                 Err(error) => return client.wrong(format!("from {position}: {error:#}")),
             }

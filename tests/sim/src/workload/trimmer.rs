@@ -1,6 +1,6 @@
 //! Clients that delete records.
 
-use super::fetches::{check_answer, expected, fetch_request};
+use super::fetches::{check_response, expected, fetch_request};
 use super::reader::list_offset;
 use super::{Clients, producer};
 use crate::client::{Client, Route, topic_name};
@@ -43,14 +43,14 @@ pub async fn run(clients: Clients) {
     }
 }
 
-/// Fetches one batch, and checks the answer. Returns whether there is one without an error.
+/// Fetches one batch, and checks the response. Returns whether there is one without an error.
 async fn read_batch(client: &mut Client, partition: u32, from: i64) -> bool {
     let expected = expected(&client.clients, partition);
     let request = fetch_request(&client.clients.topic, -1, 1, [(partition, from)]);
     let Ok(response) = client.send(&Route::Any, &request, &[OffsetOutOfRange]).await else {
         return false;
     };
-    check_answer(client, expected, from, &response.responses[0].partitions[0]);
+    check_response(client, expected, from, &response.responses[0].partitions[0]);
     true
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_for_unknown_groups_are_answered_as_by_kafka() {
+async fn requests_for_unknown_groups_get_kafkas_responses() {
     let node = Node::start(None).await;
     let mut client = node.client().await;
     for (group, code) in [("nothing", 25), ("", 24)] {
@@ -14,11 +14,11 @@ async fn requests_for_unknown_groups_are_answered_as_by_kafka() {
             assert_eq!(client.call(version, &heartbeat(group, "m", 1)).await.error_code, code);
         }
         for version in 0..=5 {
-            let answer = client.call(version, &sync(version, group, "m", 1)).await;
-            assert_eq!(answer.error_code, code);
-            let answer = client.call(version, &leave(version, group, "m")).await;
+            let response = client.call(version, &sync(version, group, "m", 1)).await;
+            assert_eq!(response.error_code, code);
+            let response = client.call(version, &leave(version, group, "m")).await;
             let top = if code == 25 && version >= 3 { 0 } else { code };
-            assert_eq!((answer.error_code, left(answer)), (top, code));
+            assert_eq!((response.error_code, left(response)), (top, code));
         }
     }
     let without = sync(4, "nothing", "m", 1);
@@ -31,12 +31,12 @@ async fn requests_for_unknown_groups_are_answered_as_by_kafka() {
         assert_eq!(described.error_message.is_some(), version == 6);
     }
     for version in 2..=9 {
-        let answer = client.call(version, &commit("nothing", "m", 1, &[(TOPIC, 0, 5)])).await;
-        assert_eq!(committed(&answer), [if version >= 9 { 69 } else { 22 }]);
-        let answer = client
+        let response = client.call(version, &commit("nothing", "m", 1, &[(TOPIC, 0, 5)])).await;
+        assert_eq!(committed(&response), [if version >= 9 { 69 } else { 22 }]);
+        let response = client
             .call(version, &commit("nothing", "m", 1, &[("shop.orders.none", 0, 5)]))
             .await;
-        assert_eq!(committed(&answer), [3]);
+        assert_eq!(committed(&response), [3]);
     }
     for version in 0..=2 {
         let delete = DeleteGroupsRequest::default().with_groups_names(vec![group_id("nothing"), group_id("nothing")]);
@@ -56,8 +56,8 @@ async fn long_group_ids_are_refused() {
     for (length, code) in [(1024, 0), (1025, 24), (32_000, 24)] {
         let group = &"g".repeat(length);
         for version in 2..=9 {
-            let answer = client.call(version, &commit(group, "", -1, &[(TOPIC, 0, 1)])).await;
-            assert_eq!(committed(&answer), [code], "{length} v{version}");
+            let response = client.call(version, &commit(group, "", -1, &[(TOPIC, 0, 1)])).await;
+            assert_eq!(committed(&response), [code], "{length} v{version}");
         }
         let joined = client.call(3, &join(group, "")).await;
         assert_eq!(joined.error_code, code, "{length}");
@@ -72,8 +72,9 @@ async fn lists_are_filtered() {
     let joined = client.enter(3, "stable").await;
     client.call(3, &sync(3, "stable", &joined.member_id, 1)).await;
     client.call(3, &commit("stored", "", -1, &[(TOPIC, 0, 6)])).await;
-    let names =
-        |answer: ListGroupsResponse| -> Vec<String> { answer.groups.iter().map(|g| g.group_id.to_string()).collect() };
+    let names = |response: ListGroupsResponse| -> Vec<String> {
+        response.groups.iter().map(|g| g.group_id.to_string()).collect()
+    };
     let by = |states: &[&str], types: &[&str]| {
         ListGroupsRequest::default()
             .with_states_filter(states.iter().map(|s| text(s)).collect())

@@ -129,12 +129,12 @@ async fn a_member_lives_at_any_node_in_every_version() {
                 22
             );
         }
-        let answer = at[1].call(commits, &commit(group, &id, 1, &[(TOPIC, 1, 7)])).await;
-        assert_eq!(committed(&answer), [0], "v{version}");
+        let response = at[1].call(commits, &commit(group, &id, 1, &[(TOPIC, 1, 7)])).await;
+        assert_eq!(committed(&response), [0], "v{version}");
         for client in &mut at {
             let requested = fetch(fetches, group, Some(&[(TOPIC, 1)]));
-            let answer = client.call(fetches, &requested).await;
-            assert_eq!(fetched(fetches, &answer)[0].2, 7, "v{version}");
+            let response = client.call(fetches, &requested).await;
+            assert_eq!(fetched(fetches, &response)[0].2, 7, "v{version}");
         }
         let described = DescribeGroupsRequest::default().with_groups(vec![group_id(group)]);
         let described = &at[1].call(6, &described).await.groups[0];
@@ -151,11 +151,11 @@ async fn offsets_of_the_group_without_a_name_are_taken_at_any_node() {
     let cluster = KafkaCluster::new().await;
     for (at, offset) in [(1, 5), (2, 6), (3, 7)] {
         let mut client = cluster.client(at).await;
-        let answer = client.call(8, &commit("", "", -1, &[(TOPIC, 0, offset)])).await;
-        assert_eq!(committed(&answer), [0], "node {at}");
+        let response = client.call(8, &commit("", "", -1, &[(TOPIC, 0, offset)])).await;
+        assert_eq!(committed(&response), [0], "node {at}");
         for version in [7, 8] {
-            let answer = client.call(version, &fetch(version, "", Some(&[(TOPIC, 0)]))).await;
-            assert_eq!(fetched(version, &answer)[0].2, offset, "node {at}");
+            let response = client.call(version, &fetch(version, "", Some(&[(TOPIC, 0)]))).await;
+            assert_eq!(fetched(version, &response)[0].2, offset, "node {at}");
         }
         assert_eq!(client.call(9, &join("", "")).await.error_code, 24, "node {at}");
         assert_eq!(client.call(4, &heartbeat("", "m", 1)).await.error_code, 24, "node {at}");
@@ -251,23 +251,23 @@ async fn a_new_coordinator_keeps_offsets_and_members() {
     let mut client = cluster.client(1).await;
     let id = client.enter(9, "g").await.member_id.to_string();
     client.call(5, &sync(5, "g", &id, 1)).await;
-    let answer = client.call(9, &commit("g", &id, 1, &[(TOPIC, 0, 100)])).await;
-    assert_eq!(committed(&answer), [0]);
+    let response = client.call(9, &commit("g", &id, 1, &[(TOPIC, 0, 100)])).await;
+    assert_eq!(committed(&response), [0]);
     // A member that waits at the old coordinator gets NOT_COORDINATOR.
     let mut waiting = cluster.client(3).await;
     let second = waiting.call(9, &join("g", "")).await.member_id.to_string();
     waiting.send(9, &join("g", &second)).await;
     until_rebalance(&mut client, &id).await;
     cluster.many.give(cluster.coordinator_range, 3).await;
-    let answer = waiting.receive::<JoinGroupRequest>(9).await;
-    assert!([14, 15, 16].contains(&answer.error_code), "{}", answer.error_code);
+    let response = waiting.receive::<JoinGroupRequest>(9).await;
+    assert!([14, 15, 16].contains(&response.error_code), "{}", response.error_code);
     // The response has either the offset or a retriable error.
     let requested = fetch(9, "g", Some(&[(TOPIC, 0)]));
     let reported = tokio::time::timeout(Duration::from_secs(60), async {
         loop {
-            let answer = client.call(9, &requested).await;
-            match answer.groups[0].error_code {
-                0 => break fetched(9, &answer)[0].2,
+            let response = client.call(9, &requested).await;
+            match response.groups[0].error_code {
+                0 => break fetched(9, &response)[0].2,
                 14..=16 => tokio::time::sleep(Duration::from_millis(20)).await,
                 other => panic!("{other}"),
             }
@@ -289,8 +289,8 @@ async fn offsets_are_asked_for_at_the_same_member_until_there_is_a_coordinator()
     let mut client = cluster.client(1).await;
     client.call(9, &commit("g", "", -1, &[(TOPIC, 0, 100)])).await;
     cluster.many.stop(2).await;
-    let answer = client.call(9, &fetch(9, "g", Some(&[(TOPIC, 0)]))).await;
-    assert_eq!(answer.groups[0].error_code, 14);
+    let response = client.call(9, &fetch(9, "g", Some(&[(TOPIC, 0)]))).await;
+    assert_eq!(response.groups[0].error_code, 14);
     cluster.stop().await;
 }
 
@@ -300,8 +300,8 @@ async fn the_epoch_of_a_committed_offset_is_the_same_at_every_coordinator() {
     let cluster = KafkaCluster::new().await;
     let mut request = commit("g", "", -1, &[(TOPIC, 0, 100), (TOPIC, 1, 7)]);
     request.topics[0].partitions[0].committed_leader_epoch = 4;
-    let answer = cluster.client(1).await.call(9, &request).await;
-    assert_eq!(committed(&answer), [0, 0]);
+    let response = cluster.client(1).await.call(9, &request).await;
+    assert_eq!(committed(&response), [0, 0]);
     for coordinator in [3, 1, 2] {
         cluster.coordinate(coordinator).await;
         for at in 1..=3 {

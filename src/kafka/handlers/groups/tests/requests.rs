@@ -71,8 +71,8 @@ pub(super) fn leave(version: i16, group: &str, member: &str) -> LeaveGroupReques
 }
 
 /// The error code of a LeaveGroup response.
-pub(super) fn left(answer: LeaveGroupResponse) -> i16 {
-    answer.members.first().map_or(answer.error_code, |m| m.error_code)
+pub(super) fn left(response: LeaveGroupResponse) -> i16 {
+    response.members.first().map_or(response.error_code, |m| m.error_code)
 }
 
 pub(super) fn commit(group: &str, member: &str, generation: i32, parts: &[(&str, i32, i64)]) -> OffsetCommitRequest {
@@ -93,8 +93,8 @@ pub(super) fn commit(group: &str, member: &str, generation: i32, parts: &[(&str,
 }
 
 /// The error code of each partition.
-pub(super) fn committed(answer: &OffsetCommitResponse) -> Vec<i16> {
-    let partitions = answer.topics.iter().flat_map(|t| &t.partitions);
+pub(super) fn committed(response: &OffsetCommitResponse) -> Vec<i16> {
+    let partitions = response.topics.iter().flat_map(|t| &t.partitions);
     partitions.map(|p| p.error_code).collect()
 }
 
@@ -129,11 +129,11 @@ pub(super) fn fetch(version: i16, group: &str, topics: Option<&[(&str, i32)]>) -
 }
 
 /// Topic, partition, offset, epoch, metadata and error code of each partition.
-pub(super) fn fetched(version: i16, answer: &OffsetFetchResponse) -> Vec<(String, i32, i64, i32, String, i16)> {
+pub(super) fn fetched(version: i16, response: &OffsetFetchResponse) -> Vec<(String, i32, i64, i32, String, i16)> {
     let string = |s: &Option<StrBytes>| s.as_ref().map(|s| s.to_string()).unwrap_or_default();
     if version >= 8 {
-        assert_eq!(answer.groups[0].error_code, 0);
-        let topics = answer.groups.iter().flat_map(|g| &g.topics);
+        assert_eq!(response.groups[0].error_code, 0);
+        let topics = response.groups.iter().flat_map(|g| &g.topics);
         return topics
             .flat_map(|t| t.partitions.iter().map(move |p| (t, p)))
             .map(|(t, p)| {
@@ -150,8 +150,8 @@ pub(super) fn fetched(version: i16, answer: &OffsetFetchResponse) -> Vec<(String
             })
             .collect();
     }
-    assert_eq!(answer.error_code, 0);
-    answer
+    assert_eq!(response.error_code, 0);
+    response
         .topics
         .iter()
         .flat_map(|t| t.partitions.iter().map(move |p| (t, p)))

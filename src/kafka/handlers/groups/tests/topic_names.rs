@@ -7,8 +7,8 @@ async fn bare_names_and_full_names_are_one_position() {
     let node = Node::start(Some(("shop", "orders"))).await;
     let mut client = node.client().await;
     client.call(8, &commit("g", "", -1, &[("orders", 0, 6)])).await;
-    let answer = client.call(7, &fetch(7, "g", Some(&[(TOPIC, 0)]))).await;
-    assert_eq!(fetched(7, &answer)[0].2, 6);
+    let response = client.call(7, &fetch(7, "g", Some(&[(TOPIC, 0)]))).await;
+    assert_eq!(fetched(7, &response)[0].2, 6);
     node.stop().await;
 }
 

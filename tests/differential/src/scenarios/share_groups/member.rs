@@ -70,9 +70,9 @@ impl Member {
     pub fn join(&mut self, s: &mut Session) -> Result<()> {
         self.epoch = 0;
         s.until("the member has its partition", |s| {
-            let answer = s.quiet(1, &self.heartbeat(self.epoch))?;
-            self.epoch = answer.member_epoch;
-            Ok(answer
+            let response = s.quiet(1, &self.heartbeat(self.epoch))?;
+            self.epoch = response.member_epoch;
+            Ok(response
                 .assignment
                 .is_some_and(|assignment| !assignment.topic_partitions.is_empty()))
         })
@@ -183,8 +183,8 @@ pub fn describe_setting(group: &GroupId, name: &str) -> DescribeConfigsRequest {
 pub fn set(s: &mut Session, group: &GroupId, name: &str, value: &str) -> Result<()> {
     s.quiet(1, &alter_setting(group, name, value))?;
     s.until("the value is known", |s| {
-        let answer = s.quiet(4, &describe_setting(group, name))?;
-        Ok(answer.results[0]
+        let response = s.quiet(4, &describe_setting(group, name))?;
+        Ok(response.results[0]
             .configs
             .iter()
             .any(|config| config.value.as_deref() == Some(value)))

@@ -15,21 +15,21 @@ pub(super) type Reply = oneshot::Sender<Result<Verdict, Interrupted>>;
 
 /// Unanswered events. Pure: times are given to it.
 #[derive(Default)]
-pub(super) struct Unanswered {
+pub(super) struct PendingEvents {
     /// Oldest first.
     events: VecDeque<Sent>,
     received: u64,
-    last_answer: Option<Instant>,
+    last_response: Option<Instant>,
 }
 
 struct Sent {
     id: String,
     reply: Reply,
-    /// When its timeout began. An answer to an earlier event restarts it, since a command may read one line at a time.
+    /// When its timeout began. A response to an earlier event restarts it, since a command may read one line at a time.
     since: Instant,
 }
 
-impl Unanswered {
+impl PendingEvents {
     pub fn push(&mut self, id: String, reply: Reply, now: Instant) {
         self.received += 1;
         self.events.push_back(Sent { id, reply, since: now });
@@ -41,13 +41,13 @@ impl Unanswered {
     }
 
     /// Passes a verdict on. An unknown `id` is ignored.
-    pub fn answer(&mut self, id: &str, verdict: Verdict, now: Instant) {
+    pub fn respond(&mut self, id: &str, verdict: Verdict, now: Instant) {
         if let Some(at) = self.events.iter().position(|event| event.id == id)
             && let Some(event) = self.events.remove(at)
         {
             let _ = event.reply.send(Ok(verdict));
             self.events.range_mut(at..).for_each(|later| later.since = now);
-            self.last_answer = Some(now);
+            self.last_response = Some(now);
         }
     }
 
@@ -57,19 +57,19 @@ impl Unanswered {
         if self.since().is_none_or(|since| now < since + timeout) {
             return false;
         }
-        let hangs = self.last_answer <= self.since();
+        let hangs = self.last_response <= self.since();
         if (!hangs || self.events.len() == 1)
             && let Some(oldest) = self.events.pop_front()
         {
             tracing::warn!("the command did not respond to {} within {timeout:?}", oldest.id);
             let _ = oldest
                 .reply
-                .send(Ok(Verdict::no_answer(format!("no response within {timeout:?}"))));
+                .send(Ok(Verdict::no_response(format!("no response within {timeout:?}"))));
         }
         hangs
     }
 
-    /// The events for a log line, such as ` with payments-0-7 and 3 more unanswered`. Empty if there are none.
+    /// The events for a log line, such as ` with payments-0-7 and 3 more in_flight`. Empty if there are none.
     pub fn names(&self) -> String {
         match (self.events.front(), self.events.len()) {
             (None, _) => String::new(),
@@ -92,7 +92,7 @@ impl Unanswered {
     /// The process has ended. An event is blamed only if the process had received no other.
     pub fn end(self, reason: &str) {
         for event in self.events {
-            let blamed = (self.received == 1).then(|| Verdict::no_answer(reason));
+            let blamed = (self.received == 1).then(|| Verdict::no_response(reason));
             let _ = event.reply.send(blamed.ok_or(Interrupted));
         }
     }

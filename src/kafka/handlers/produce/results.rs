@@ -14,7 +14,7 @@ use kafka_protocol::messages::{BrokerId, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use record::RecordBatchError;
 
-/// About the most invalid records that an answer names. Each batch gets an equal part, and at least one.
+/// About the most invalid records that a response names. Each batch gets an equal part, and at least one.
 const MAX_RECORD_ERRORS: usize = 1000;
 
 /// Why a batch is refused.
@@ -73,14 +73,14 @@ impl From<RecordBatchError> for BatchError {
 
 pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &Target, error: BatchError) {
     let batches = response.responses.len() * response.responses[target.entry.0].partition_responses.len();
-    let answer = target.answer(response);
-    answer.error_code = error.code.code();
+    let partition = target.partition_response(response);
+    partition.error_code = error.code.code();
     if error.is_of_partition()
         && let Ok(offsets) = call.broker().local.offsets(&target.topic, target.partition.index)
     {
-        answer.log_start_offset = offsets.log_start.0;
+        partition.log_start_offset = offsets.log_start.0;
     }
-    answer.error_message = error.message.map(StrBytes::from_string);
+    partition.error_message = error.message.map(StrBytes::from_string);
     let indexes = match error.invalid {
         Some(RecordBatchError::Record { index, .. }) => vec![index],
         Some(RecordBatchError::NoKey(indexes)) => indexes,
@@ -92,9 +92,9 @@ pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &
         .map(|index| {
             BatchIndexAndErrorMessage::default()
                 .with_batch_index(index)
-                .with_batch_index_error_message(answer.error_message.clone())
+                .with_batch_index_error_message(partition.error_message.clone())
         });
-    answer.record_errors = named.collect();
+    partition.record_errors = named.collect();
 }
 
 /// Writes the results into the response; `None`: they were not ready in time.
@@ -102,19 +102,19 @@ pub(super) fn fill(
     call: &KafkaCall,
     response: &mut ProduceResponse,
     submitted: Vec<SubmittedBatch>,
-    answers: Option<Vec<Result<Appended, AppendError>>>,
+    results: Option<Vec<Result<Appended, AppendError>>>,
 ) {
-    let mut answers = answers.into_iter().flatten();
+    let mut results = results.into_iter().flatten();
     let mut moved = Vec::new();
     let known = &call.peer.refused_batches;
     for batch in submitted {
         let (target, sequenced) = (&batch.target, batch.sequenced);
-        match answers.next() {
+        match results.next() {
             Some(Ok(appended)) => {
-                let answer = target.answer(response);
-                answer.base_offset = appended.base_offset.0;
-                answer.log_append_time_ms = appended.log_append_time;
-                answer.log_start_offset = appended.log_start.0;
+                let partition = target.partition_response(response);
+                partition.base_offset = appended.base_offset.0;
+                partition.log_append_time_ms = appended.log_append_time;
+                partition.log_start_offset = appended.log_start.0;
                 sequenced.into_iter().for_each(|batch| known.stored(batch));
                 if sequenced.is_none() && has_moved(call, target) {
                     moved.push(batch.target);
@@ -178,7 +178,7 @@ pub(super) fn name_leaders(call: &KafkaCall, response: &mut ProduceResponse, mov
     let mut leaders = LeaderLookup::new(call, &state);
     for target in moved {
         if let Some((broker, epoch)) = leaders.of(target.range()) {
-            target.answer(response).current_leader = LeaderIdAndEpoch::default()
+            target.partition_response(response).current_leader = LeaderIdAndEpoch::default()
                 .with_leader_id(BrokerId(broker))
                 .with_leader_epoch(epoch);
             if response.node_endpoints.is_empty() {

@@ -1,10 +1,10 @@
-//! The parts of an answer. Nodes and local stores answer in TessariQL, one part a line.
+//! The parts of a response. Nodes and local stores answer in TessariQL, one part a line.
 
 use ql::json::Document;
 use ql::{Object, Value, parse_literal};
 use serde_json::Value as Json;
 
-/// A line of an answer.
+/// A line of a response.
 #[derive(Debug, PartialEq)]
 pub(super) enum Part<'a> {
     /// A message: `0:120: { .. }`.
@@ -17,8 +17,8 @@ pub(super) enum Part<'a> {
     Other(&'a str),
 }
 
-pub(super) fn parts(answer: &str) -> impl Iterator<Item = Part<'_>> {
-    answer.lines().map(part)
+pub(super) fn parts(response: &str) -> impl Iterator<Item = Part<'_>> {
+    response.lines().map(part)
 }
 
 fn part(line: &str) -> Part<'_> {
@@ -35,29 +35,29 @@ fn part(line: &str) -> Part<'_> {
     parse_literal(line).map_or(Part::Other(line), Part::Value)
 }
 
-/// The values of an answer.
-pub(super) fn values(answer: &str) -> impl Iterator<Item = Value> {
-    parts(answer).filter_map(|part| match part {
+/// The values of a response.
+pub(super) fn values(response: &str) -> impl Iterator<Item = Value> {
+    parts(response).filter_map(|part| match part {
         Part::Value(value) => Some(value),
         _ => None,
     })
 }
 
-/// An answer that was sent as JSON.
+/// A response that was sent as JSON.
 #[derive(Debug, PartialEq)]
-pub(super) struct ReadAnswer {
+pub(super) struct JsonResponse {
     /// In TessariQL. Messages that TessariQL wrote have strings in place of the types that JSON lacks.
     pub(super) text: String,
     /// Where the next read continues, as `AFTER` takes it.
     pub(super) next: Option<String>,
 }
 
-impl ReadAnswer {
-    /// `None` if this is no answer to a script.
-    pub(super) fn from_json(answer: &str) -> Option<Self> {
-        let answer = json_tree::parse(answer).ok()?;
+impl JsonResponse {
+    /// `None` if this is no response to a script.
+    pub(super) fn from_json(response: &str) -> Option<Self> {
+        let response = json_tree::parse(response).ok()?;
         let (mut text, mut next) = (String::new(), None);
-        for result in answer.get("results")?.as_array()? {
+        for result in response.get("results")?.as_array()? {
             if let Some(value) = result.get("value") {
                 text += &format!("{}\n", typed(value, &Json::Null)?);
             }
@@ -104,10 +104,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_of_an_answer_is_understood() {
+    fn each_line_of_a_response_is_understood() {
         let message = Object::from([("position".to_owned(), Value::Int(5))]);
-        let answer = "0:5: { position: 5 }\n5: { position: 5 }\n-- next: [5, 0]\n[1]\n17\n5: later\n";
-        let found: Vec<_> = parts(answer).collect();
+        let response = "0:5: { position: 5 }\n5: { position: 5 }\n-- next: [5, 0]\n[1]\n17\n5: later\n";
+        let found: Vec<_> = parts(response).collect();
         assert_eq!(
             found,
             [
@@ -119,12 +119,12 @@ mod tests {
                 Part::Other("5: later"),
             ]
         );
-        assert_eq!(values(answer).next(), Some(Value::Array(vec![Value::Int(1)])));
+        assert_eq!(values(response).next(), Some(Value::Array(vec![Value::Int(1)])));
     }
 
     #[test]
     fn json_gives_the_same_text_and_the_next_positions() {
-        let answer = r#"{"results": [
+        let response = r#"{"results": [
             {"kind": "done"},
             {"kind": "value", "value": {"a": [1, null]}},
             {"kind": "records", "next": [5, 0], "notes": [
@@ -140,8 +140,8 @@ mod tests {
             key: 0x632d3137, timestamp: NULL, value: NULL } }\n\
             6: { value: { key: '00' } }\n\
             -- lapsed: 3\n";
-        let found = ReadAnswer::from_json(answer).unwrap();
+        let found = JsonResponse::from_json(response).unwrap();
         assert_eq!((found.text.as_str(), found.next.as_deref()), (text, Some("[5,0]")));
-        assert_eq!(ReadAnswer::from_json("[]"), None);
+        assert_eq!(JsonResponse::from_json("[]"), None);
     }
 }

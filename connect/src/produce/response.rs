@@ -84,10 +84,10 @@ impl PublishError {
     }
 }
 
-/// The answer to one record, as JSON.
+/// The response to one record, as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub enum Answer {
+pub enum PublishResponse {
     /// The record is stored on all in-sync replicas.
     Stored {
         /// Its topic.
@@ -109,8 +109,8 @@ pub enum Answer {
     },
 }
 
-impl Answer {
-    /// The answer to a record for `topic`. `line` is its line in a stream.
+impl PublishResponse {
+    /// The response to a record for `topic`. `line` is its line in a stream.
     pub fn new(topic: &str, line: Option<u64>, outcome: Result<Stored, PublishError>) -> Self {
         match outcome {
             Ok(stored) => Self::Stored {
@@ -134,7 +134,7 @@ impl Answer {
         }
     }
 
-    /// The answer as a line of NDJSON.
+    /// The response as a line of NDJSON.
     pub fn line(&self) -> String {
         // Numbers and strings always have a JSON form.
         let mut line = serde_json::to_string(self).unwrap_or_default();

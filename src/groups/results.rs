@@ -127,7 +127,7 @@ pub struct JoinedMember {
 
 /// The JoinGroup response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct JoinAnswer {
+pub struct JoinResult {
     /// The error, if any.
     pub error: Option<GroupError>,
     /// The new generation; -1 on an error.
@@ -146,7 +146,7 @@ pub struct JoinAnswer {
     pub skip_assignment: bool,
 }
 
-impl JoinAnswer {
+impl JoinResult {
     /// An error response to `member_id`.
     pub fn refused(error: GroupError, member_id: Arc<str>) -> Self {
         Self {
@@ -160,7 +160,7 @@ impl JoinAnswer {
 
 /// The SyncGroup response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SyncAnswer {
+pub struct SyncResult {
     /// The error, if any.
     pub error: Option<GroupError>,
     /// The group's protocol type.
@@ -171,7 +171,7 @@ pub struct SyncAnswer {
     pub assignment: Bytes,
 }
 
-impl SyncAnswer {
+impl SyncResult {
     /// An error response.
     pub fn refused(error: GroupError) -> Self {
         Self {
@@ -181,13 +181,13 @@ impl SyncAnswer {
     }
 }
 
-/// The answer to a waiting request.
+/// The response to a waiting request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEffect {
     /// Answer a JoinGroup request.
-    Joined(Ticket, JoinAnswer),
+    Joined(Ticket, JoinResult),
     /// Answer a SyncGroup request.
-    Synced(Ticket, SyncAnswer),
+    Synced(Ticket, SyncResult),
 }
 
 /// The protocol of a group.

@@ -190,16 +190,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_nested_answer_reads_back_with_every_field() {
+    fn a_nested_response_reads_back_with_every_field() {
         let bytes: Vec<u8> = (0..=255).collect();
-        let answer = FetchResponse::default().with_responses(vec![
+        let response = FetchResponse::default().with_responses(vec![
             FetchableTopicResponse::default()
                 .with_topic(TopicName(StrBytes::from_static_str("a\"b\\é\u{7}\n")))
                 .with_partitions(vec![
                     PartitionData::default().with_records(Some(Bytes::from(bytes.clone()))),
                 ]),
         ]);
-        let tree = tree(&answer).unwrap();
+        let tree = tree(&response).unwrap();
         let topic = &tree["responses"][0];
         assert_eq!(topic["topic"], json!("a\"b\\é\u{7}\n"));
         assert_eq!(topic["topic_id"], json!("00000000-0000-0000-0000-000000000000"));
