@@ -27,8 +27,8 @@ pub enum Bug {
     UnconfirmedCatalog,
     /// A member acknowledges a topic's new settings without a write, if its own catalog has them.
     ComparesLocally,
-    /// A checkpoint omits the readers' positions.
-    UnsavedPositions,
+    /// A checkpoint omits the readers' committed offsets.
+    UnsavedOffsets,
     /// A node's catalog skips some commands.
     SkippedDeclaration,
     /// A member that becomes leader after another one never becomes ready to answer.
@@ -76,7 +76,7 @@ pub enum Bug {
     /// The backup leader confirms a manifest without checking that its predecessor is still in the bucket.
     SkipsFence,
     /// A round of the backup reads the positions after the records.
-    ReadsPositionsLast,
+    ReadsOffsetsLast,
     /// A round of the backup reads the starts of the logs after their ends.
     ReadsStartsLast,
     /// A dropped topic is deleted before the backup has saved it.
@@ -84,7 +84,7 @@ pub enum Bug {
     /// An upload that can't be finished loses its runs, and leaves its objects in the bucket.
     DiscardsProgress,
     /// A partial round saves no positions.
-    PartialSavesNoPositions,
+    PartialSavesNoOffsets,
     /// No point expires while the rounds are partial.
     PartialNeverExpires,
     /// A manifest that is lost or damaged is not read from its mirror.
@@ -92,7 +92,7 @@ pub enum Bug {
     /// A restored topic does not adopt the objects that it was restored from.
     SkipsAdoption,
     /// A move from Kafka serves its topics without storing the positions of their groups.
-    MovesNoPositions,
+    MovesNoOffsets,
     /// A queue takes a record whose lock has expired for finished.
     SkipsExpired,
     /// The child of a split begins without the progress of its queues.

@@ -1,7 +1,7 @@
 //! Saves dropped topics up to their last records.
 //!
-//! The catalog keeps such a topic. A round closes it in its ranges, and then uploads it like any other. Once a confirmed
-//! point has all of it, the backup leader releases it, and its logs are deleted.
+//! The catalog keeps such a topic. A round closes it in its ranges, and then uploads it like any other. Once a
+//! confirmed point has all of it, the backup leader releases it, and its logs are deleted.
 
 mod closed;
 mod lookup;
@@ -12,7 +12,7 @@ use crate::peers::SILENCE_TIMEOUT;
 use crate::point::Point;
 use crate::proto::{
     CloseRequest, CloseResponse, ClosedTopic, Manifest, ObjectId, PartitionAddress, QueueStart, SavedReader,
-    TopicPositions, Uploaded,
+    TopicCommittedOffsets, Uploaded,
 };
 use crate::{Backup, cleanup, declarations};
 use bytes::Bytes;
@@ -29,11 +29,12 @@ pub(crate) struct Drops {
     kept: Vec<Arc<KeptTopic>>,
     /// The ranges in which they are closed.
     closed: BTreeSet<RangeId>,
-    positions: BTreeMap<u64, TopicPositions>,
+    committed_offsets: BTreeMap<u64, TopicCommittedOffsets>,
 }
 
 impl Drops {
-    /// Closes the kept topics, except in the ranges that have `failed` in this round. Call it before their ends are read.
+    /// Closes the kept topics, except in the ranges that have `failed` in this round. Call it before their ends are
+    /// read.
     pub async fn close(backup: &Backup, catalog: &CatalogState, failed: &BTreeSet<RangeId>) -> Self {
         let mut drops = Self {
             kept: catalog.kept_topics().cloned().collect(),
@@ -58,9 +59,9 @@ impl Drops {
         for (range, response) in join_all(calls).await.into_iter().flatten() {
             drops.closed.insert(range);
             for (topic, found) in response.topics {
-                let positions = drops.positions.entry(topic).or_default();
-                positions.readers.extend(found.readers);
-                positions.queue_starts.extend(found.queue_starts);
+                let committed_offsets = drops.committed_offsets.entry(topic).or_default();
+                committed_offsets.readers.extend(found.readers);
+                committed_offsets.queue_starts.extend(found.queue_starts);
             }
         }
         drops
@@ -81,7 +82,8 @@ impl Drops {
         let mut next_ms = BTreeMap::new();
         for kept in &self.kept {
             let topic = &kept.topic;
-            let TopicPositions { readers, queue_starts } = self.positions.remove(&topic.id.0).unwrap_or_default();
+            let TopicCommittedOffsets { readers, queue_starts } =
+                self.committed_offsets.remove(&topic.id.0).unwrap_or_default();
             if let Some(saved) = point.closed_topic(topic) {
                 if self.is_closed(kept) && (saved.readers != readers || saved.queue_starts != queue_starts) {
                     changes.closed.push(ClosedTopic {
@@ -191,14 +193,14 @@ impl Backup {
         let lead = self.confirm_lead(RangeId(request.range)).await?;
         within(SILENCE_TIMEOUT, "a range", lead.close_topics(&topics)).await?;
         let found = lead
-            .final_positions(&topics)
+            .final_offsets(&topics)
             .ok_or_else(|| BackupError::unavailable("a dropped topic was deleted"))?;
         let mut response = CloseResponse::default();
         for (database, name, reader) in found.readers {
-            for topic in BTreeSet::from_iter(reader.positions.keys().map(|id| id.topic)) {
+            for topic in BTreeSet::from_iter(reader.committed_offsets.keys().map(|id| id.topic)) {
                 let row = reader.only_in(&[topic].into()).unwrap_or_default().encode().into();
-                let positions = response.topics.entry(topic.0).or_default();
-                positions.readers.push(SavedReader {
+                let committed_offsets = response.topics.entry(topic.0).or_default();
+                committed_offsets.readers.push(SavedReader {
                     database: database.0,
                     name: name.clone(),
                     row,
@@ -206,8 +208,8 @@ impl Backup {
             }
         }
         for (target, offset) in found.queue_starts {
-            let positions = response.topics.entry(target.topic).or_default();
-            positions.queue_starts.push(QueueStart { target, offset });
+            let committed_offsets = response.topics.entry(target.topic).or_default();
+            committed_offsets.queue_starts.push(QueueStart { target, offset });
         }
         Ok(response)
     }

@@ -117,15 +117,18 @@ impl Point {
         lacks
     }
 
-    /// Whether the point has no position in a topic, while a home that could not be read may have some.
-    pub fn may_lack_all_positions(&self, topic: TopicId) -> bool {
+    /// Whether the point has no committed offset in a topic, while a home that could not be read may have some.
+    pub fn may_lack_all_offsets(&self, topic: TopicId) -> bool {
         let ids = || PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
-        let mut positions = self.readers.values().flat_map(|reader| reader.positions.range(ids()));
-        !self.lags.homes.is_empty() && positions.next().is_none()
+        let mut committed_offsets = self
+            .readers
+            .values()
+            .flat_map(|reader| reader.committed_offsets.range(ids()));
+        !self.lags.homes.is_empty() && committed_offsets.next().is_none()
     }
 
-    /// Whether positions in a topic may be missing, or older than the point.
-    pub fn has_old_positions(&self, topic: &Topic) -> bool {
+    /// Whether committed offsets in a topic may be missing, or older than the point.
+    pub fn has_old_offsets(&self, topic: &Topic) -> bool {
         let own_homes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::storage_id);
         let mut unread = self
             .readers
@@ -133,7 +136,7 @@ impl Point {
             .filter(|((home, _), _)| self.lags.homes.contains(&home.0));
         self.lags.since_ms(topic.namespace.0).is_some()
             || own_homes.iter().any(|home| self.lags.homes.contains(&home.0))
-            || unread.any(|(_, reader)| reader.positions.keys().any(|id| id.topic == topic.id))
-            || self.may_lack_all_positions(topic.id)
+            || unread.any(|(_, reader)| reader.committed_offsets.keys().any(|id| id.topic == topic.id))
+            || self.may_lack_all_offsets(topic.id)
     }
 }

@@ -160,8 +160,8 @@ impl Backup {
             .changed_readers(query.since, query.token);
         let readers = changed.readers.into_iter().map(|(database, name, mut reader)| {
             // Idle consumers commit the same offsets again and again, which must not cause a manifest.
-            for position in reader.positions.values_mut() {
-                position.commit_ms = 0;
+            for committed in reader.committed_offsets.values_mut() {
+                committed.commit_ms = 0;
             }
             SavedReader {
                 database: database.0,

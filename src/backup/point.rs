@@ -9,7 +9,7 @@ use crate::manifest::{
 use crate::proto::{Adoption, ClosedTopic, Lags, PartitionAddress, UploadTask};
 use crate::status::Contents;
 use broker::AppendClockRow;
-use broker::StoredReader;
+use broker::ConsumerOffsets;
 use broker::queues::QueuePartition;
 use cluster::catalog::{Queue, SavedCatalog, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub(crate) struct Point {
     /// Those that have stored a record.
     pub partitions: BTreeMap<PartitionId, SavedPartition>,
     /// They may have positions in topics that the point lacks.
-    pub readers: BTreeMap<(DatabaseId, String), StoredReader>,
+    pub readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
     /// Queues that are not listed still have the starts of their declarations.
     pub queue_starts: BTreeMap<QueuePartition, i64>,
     /// The oldest first.
@@ -97,7 +97,8 @@ impl SavedPartition {
         }
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
-        // A run begins with a batch. If all replaced offsets are deleted, they end at the start, which may be within one.
+        // A run begins with a batch. If all replaced offsets are deleted, they end at the start, which may be within
+        // one.
         if update.replaces_to > update.start
             && let Some(overlapped) = self.runs.get_mut(kept)
         {
@@ -122,7 +123,7 @@ impl Point {
         let readers: std::result::Result<Vec<_>, _> = manifest
             .readers
             .iter()
-            .map(|saved| StoredReader::decode(&saved.row))
+            .map(|saved| ConsumerOffsets::decode(&saved.row))
             .collect();
         let readers = readers.map_err(|error| unreadable(error.to_string()))?;
 
@@ -174,7 +175,7 @@ impl Point {
             self.closed.contains_key(&topic) || (queue.is_some() && queue == before.queue(topic, target.queue()))
         });
         self.readers.retain(|(database, _), reader| {
-            reader.positions.retain(|id, _| !ids.contains(&id.topic));
+            reader.committed_offsets.retain(|id, _| !ids.contains(&id.topic));
             !reader.is_empty() && self.declarations.has_scope(Scope::of_storage_id(*database))
         });
         self.dropped.extend(gone.iter().map(|topic| DroppedTopic {

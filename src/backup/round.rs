@@ -1,14 +1,14 @@
-//! Collects the changes for one manifest: the starts, the positions, the declarations, and then the records.
+//! Collects the changes for one manifest: the starts, the committed offsets, the declarations, and then the records.
 //!
-//! A pipeline writes its output, commits, and deletes its input. A round reads in the opposite order, so a point has the
-//! output for each commit and deletion in it. A restored pipeline may repeat work, but skips none.
+//! A pipeline writes its output, commits, and deletes its input. A round reads in the opposite order, so a point has
+//! the output for each commit and deletion in it. A restored pipeline may repeat work, but skips none.
 //!
-//! Any partition that lags may be such an output. So the starts and positions of its namespace wait for it, at most for
-//! `KEEP`. Other namespaces go on.
+//! Any partition that lags may be such an output. So the starts and committed offsets of its namespace wait for it, at
+//! most for `KEEP`. Other namespaces go on.
 
 mod adoption;
+mod committed_offsets;
 mod leaders;
-mod positions;
 
 pub(crate) use leaders::upload_on_leaders;
 
@@ -24,9 +24,9 @@ use crate::proto::{
 use crate::{Backup, blocking, declarations};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
+use committed_offsets::RoundOffsets;
 use futures::FutureExt;
 use leaders::Starts;
-use positions::Positions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
@@ -69,8 +69,8 @@ impl Round {
             since: baseline.readers_token,
             token: rand::random(),
         };
-        let (mut positions, catalog) =
-            Positions::read_with_catalog(backup, catalog, point, query, &starts.failed_ranges)
+        let (mut committed_offsets, catalog) =
+            RoundOffsets::read_with_catalog(backup, catalog, point, query, &starts.failed_ranges)
                 .boxed()
                 .await?;
 
@@ -93,7 +93,9 @@ impl Round {
 
         let mut drops = Drops::close(backup, &catalog, &starts.failed_ranges).boxed().await;
         drops.add_to(&mut changes, point, &catalog);
-        let adopted = adoption::find(chain, &catalog, &topics, &mut positions).boxed().await?;
+        let adopted = adoption::find(chain, &catalog, &topics, &mut committed_offsets)
+            .boxed()
+            .await?;
         adoption::add_to(&mut changes, &adopted);
         let tasks = plan_uploads(chain, &topics, &adopted);
         let mode = if overwrites {
@@ -110,8 +112,8 @@ impl Round {
                 "the backup has records that {partition} has lost"
             )));
         }
-        if planted::has(Bug::ReadsPositionsLast) {
-            positions = Positions::read(backup, &catalog, point, query, &starts.failed_ranges)
+        if planted::has(Bug::ReadsOffsetsLast) {
+            committed_offsets = RoundOffsets::read(backup, &catalog, point, query, &starts.failed_ranges)
                 .boxed()
                 .await;
         }
@@ -120,8 +122,8 @@ impl Round {
         let store_version = backup.broker.catalog().view().store_version();
         changes.header.store_version = store_version.max(point.header.store_version);
         changes.header.term = changes.header.term.max(uploaded.term);
-        uploaded.lags.extend(positions.failed_queues());
-        drops.note_lags(&mut uploaded, &mut positions.failed_homes);
+        uploaded.lags.extend(committed_offsets.failed_queues());
+        drops.note_lags(&mut uploaded, &mut committed_offsets.failed_homes);
         let elapsed_ms = changes.header.elapsed_ms;
         changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags.clone(), elapsed_ms);
         let waiting = waiting_topics(&changes, &catalog);
@@ -129,10 +131,13 @@ impl Round {
             .lags
             .extend(add_updates(&mut changes, uploaded.updates, &tasks, &waiting));
         changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags, elapsed_ms);
-        changes.lags.homes = std::mem::take(&mut positions.failed_homes);
-        let why = starts.problem.or(uploaded.problem).or_else(|| positions.problem.take());
-        if changes.lags.is_empty() || !planted::has(Bug::PartialSavesNoPositions) {
-            positions.add_to(&mut changes, point, &catalog, &waiting);
+        changes.lags.homes = std::mem::take(&mut committed_offsets.failed_homes);
+        let why = starts
+            .problem
+            .or(uploaded.problem)
+            .or_else(|| committed_offsets.problem.take());
+        if changes.lags.is_empty() || !planted::has(Bug::PartialSavesNoOffsets) {
+            committed_offsets.add_to(&mut changes, point, &catalog, &waiting);
         }
 
         baseline.catalog_version = Some(catalog.version());
@@ -156,8 +161,8 @@ impl Round {
     pub fn adds_to(&self, point: &Point) -> bool {
         let changes = &self.changes;
         let completes = self.problem.is_none() && point.header.complete_ms != Some(point.header.time_ms);
-        let has_positions = !changes.readers.is_empty() || !changes.queue_starts.is_empty();
-        let has_content = changes.declarations.is_some() || !changes.partitions.is_empty() || has_positions;
+        let has_committed_offsets = !changes.readers.is_empty() || !changes.queue_starts.is_empty();
+        let has_content = changes.declarations.is_some() || !changes.partitions.is_empty() || has_committed_offsets;
         let has_drops = !changes.closed.is_empty() || !changes.released.is_empty();
         completes || has_content || has_drops || changes.lags != point.lags || changes.header.keep != point.header.keep
     }
@@ -247,7 +252,7 @@ async fn upload(
     uploaded
 }
 
-/// The topics whose starts and positions must not advance.
+/// The topics whose starts and committed offsets must not advance.
 fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicId> {
     let horizon_ms = changes.header.keep.horizon_ms(changes.header.elapsed_ms);
     let waits = |topic: &&Arc<Topic>| changes.lags.since_ms(topic.namespace.0) > Some(horizon_ms);

@@ -1,9 +1,9 @@
 //! What the backup needs of the broker: logs and readers as their leader has them, and a way to put them back.
 
 use super::command::{RangeCommand, RangeResponse, RestoreBatches};
-use super::positions::store::changed;
+use super::committed_offsets::store::changed;
 use super::ranges::{LocalRange, Ranges, not_leader};
-use super::{Position, PositionError, ReaderChange, StoredReader, encode_clock};
+use super::{CommittedOffset, ConsumerOffsets, OffsetStoreError, ReaderChange, encode_clock};
 use cluster::catalog::{Account, Cleanup, Topic};
 use cluster::raft::ProposeError;
 use partition_log::{AppendClock, Offset, PartitionLog, StampedBatch};
@@ -42,8 +42,8 @@ impl ReaderJournal {
 pub struct ChangedReaders {
     /// Whether these are all readers of the range.
     pub is_all: bool,
-    /// Without members. A deleted reader has no positions. The drop of a topic does not count as a change.
-    pub readers: Vec<(DatabaseId, String, StoredReader)>,
+    /// Without members. A deleted reader has no committed offsets. The drop of a topic does not count as a change.
+    pub readers: Vec<(DatabaseId, String, ConsumerOffsets)>,
 }
 
 /// A range that this node leads. It has all that was acknowledged before [`BackupAccess::lead`] was called.
@@ -70,7 +70,7 @@ impl LedRange {
 
     /// The readers that have changed since the last call, if its `token` was `since`. Otherwise all readers.
     pub fn changed_readers(&self, since: u64, token: u64) -> ChangedReaders {
-        let positions = self.held.view.positions.lock();
+        let committed_offsets = self.held.view.committed_offsets.lock();
         let next = ReaderJournal {
             token: Some(token),
             ..ReaderJournal::default()
@@ -78,15 +78,15 @@ impl LedRange {
         let journal = std::mem::replace(&mut *self.held.view.journal.lock(), next);
         let is_all = journal.token != Some(since);
         let names = if is_all {
-            positions.all()
+            committed_offsets.all()
         } else {
             Vec::from_iter(journal.changed)
         };
         let readers = names.into_iter().map(|(database, name)| {
-            let reader = positions.reader(database, &name).map(|reader| StoredReader {
-                positions: reader.positions.clone(),
+            let reader = committed_offsets.reader(database, &name).map(|reader| ConsumerOffsets {
+                committed_offsets: reader.committed_offsets.clone(),
                 account: reader.account,
-                ..StoredReader::default()
+                ..ConsumerOffsets::default()
             });
             (database, name, reader.unwrap_or_default())
         });
@@ -186,22 +186,22 @@ impl BackupAccess {
         })
     }
 
-    /// Gives a reader its first positions in restored partitions, even if its account has no room. Does nothing if it
-    /// has one of them, so a late repeat can't undo a commit.
+    /// Gives a reader its first committed offsets in restored partitions, even if its account has no room. Does nothing
+    /// if it has one of them, so a late repeat can't undo a commit.
     ///
     /// # Errors
     /// As for any command, or the database was dropped.
-    pub async fn restore_positions(
+    pub async fn restore_offsets(
         &self,
         database: DatabaseId,
         reader: String,
         account: Account,
-        positions: Vec<(PartitionId, Position)>,
-    ) -> Result<(), PositionError> {
-        let set = |(id, position)| ReaderChange::SetIf(id, None, position);
-        let changes = positions.into_iter().map(set).collect();
-        match self.change_positions(database, reader, account, changes).await {
-            Err(PositionError::Moved) => Ok(()),
+        committed_offsets: Vec<(PartitionId, CommittedOffset)>,
+    ) -> Result<(), OffsetStoreError> {
+        let set = |(id, committed)| ReaderChange::SetIf(id, None, committed);
+        let changes = committed_offsets.into_iter().map(set).collect();
+        match self.change_offsets(database, reader, account, changes).await {
+            Err(OffsetStoreError::Moved) => Ok(()),
             result => result,
         }
     }
@@ -210,21 +210,21 @@ impl BackupAccess {
     ///
     /// # Errors
     /// As for any command, a condition does not hold, or the database was dropped.
-    pub async fn change_positions(
+    pub async fn change_offsets(
         &self,
         database: DatabaseId,
         reader: String,
         account: Account,
         mut changes: Vec<ReaderChange>,
-    ) -> Result<(), PositionError> {
+    ) -> Result<(), OffsetStoreError> {
         let range = self
             .ranges
             .catalog
             .view()
             .coordinator_range(database)
-            .ok_or(PositionError::NoDatabase)?;
+            .ok_or(OffsetStoreError::NoDatabase)?;
         changes.push(ReaderChange::ChargeTo(account));
-        let command = RangeCommand::ChangePositions {
+        let command = RangeCommand::ChangeOffsets {
             database,
             reader,
             changes,

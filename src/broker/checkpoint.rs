@@ -5,7 +5,7 @@
 //!   range_markers    range u32                                the range's marker
 //!   partition_logs   range u32 | topic u64 | index u32        LogRow
 //!   producers        range u32 | topic u64 | index u32        ProducerRow
-//!   positions        range u32 | database u32 | reader       ReaderRow
+//!   committed offsets        range u32 | database u32 | reader       ReaderRow
 //!   windows          range u32 | topic u64 | index u32 | queue u64   WindowRow of queues/window.rs
 //!   dropped_topics   range u32 | topic u64                    nothing; u8 1 while the topic is only closed
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
@@ -17,7 +17,7 @@
 //! has not changed since the write before. Keys are big-endian, and the values are messages of `ranges.proto`.
 
 use super::command::RangeCommand;
-use super::positions::{Positions, StoredReader};
+use super::committed_offsets::{ConsumerOffsets, OffsetTable};
 use super::producers::ProducerTable;
 use crate::queues::{QueuePartition, Window, WindowTable};
 use bytes::{Buf, Bytes};
@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 const MARKERS: &str = "range_markers";
 const LOGS: &str = "partition_logs";
 const PRODUCERS: &str = "producers";
-const POSITIONS: &str = "positions";
+const COMMITTED_OFFSETS: &str = "positions";
 const WINDOWS: &str = "windows";
 const DROPPED: &str = "dropped_topics";
 const APPLIED_ENDS: &str = "applied_ends";
@@ -45,14 +45,22 @@ const GIVEN_UP: &str = "given_up";
 const CLOSED: [u8; 1] = [1];
 
 /// The tables with a range's state, without its marker.
-const STATE: [&str; 7] = [LOGS, PRODUCERS, POSITIONS, WINDOWS, DROPPED, APPLIED_ENDS, SPLITS];
+const STATE: [&str; 7] = [
+    LOGS,
+    PRODUCERS,
+    COMMITTED_OFFSETS,
+    WINDOWS,
+    DROPPED,
+    APPLIED_ENDS,
+    SPLITS,
+];
 
 /// A range's state, from the rows of a checkpoint.
 #[derive(Default)]
 pub(super) struct RangeState {
     /// Partitions that ever stored a record.
     pub(super) partitions: BTreeMap<PartitionId, (LogCheckpoint, ProducerTable)>,
-    pub(super) positions: Positions,
+    pub(super) committed_offsets: OffsetTable,
     pub(super) windows: WindowTable,
     pub(super) dropped: BTreeSet<TopicId>,
     pub(super) closed: BTreeSet<TopicId>,
@@ -82,10 +90,11 @@ impl RangeState {
                 self.applied_ends
                     .insert(partition_of(key)?, Offset(i64::decode(value)?)),
             ),
-            POSITIONS => {
+            COMMITTED_OFFSETS => {
                 let database = DatabaseId(row.try_get_u32()?);
                 let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
-                self.positions.restore(database, name, StoredReader::decode(value)?);
+                self.committed_offsets
+                    .restore(database, name, ConsumerOffsets::decode(value)?);
             }
             WINDOWS => {
                 let target = QueuePartition {
@@ -158,8 +167,8 @@ pub fn forget_range(meta: &MetaStore, range: RangeId) -> Result<Vec<PartitionId>
     Ok(partitions)
 }
 
-/// The checkpoints of all partition logs of the node, for [`Logs::open`](partition_log::Logs::open). Read them before any
-/// machine is created.
+/// The checkpoints of all partition logs of the node, for [`Logs::open`](partition_log::Logs::open). Read them before
+/// any machine is created.
 pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoint)>, MetaError> {
     let decode = |(key, value): (Vec<u8>, Vec<u8>)| Ok((partition_of(&key)?, decode_log(&value)?));
     let rows: io::Result<_> = meta.scan(LOGS, &[])?.into_iter().map(decode).collect();
@@ -181,8 +190,8 @@ pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::
     Ok(())
 }
 
-/// Adds logs that were fetched ahead of the range's last checkpoint to it. They must be durable. Waits while the disk is
-/// full, until `stop`.
+/// Adds logs that were fetched ahead of the range's last checkpoint to it. They must be durable. Waits while the disk
+/// is full, until `stop`.
 pub(super) fn save_fetched_logs(
     meta: &MetaStore,
     range: RangeId,
@@ -234,7 +243,7 @@ impl CheckpointRows {
     pub(super) fn replace_all(&mut self, meta: &MetaStore, stop: &CancellationToken) -> io::Result<Vec<PartitionId>> {
         let mut partitions = Vec::new();
         let mut deletes = Vec::new();
-        for table in [LOGS, PRODUCERS, POSITIONS, WINDOWS, APPLIED_ENDS] {
+        for table in [LOGS, PRODUCERS, COMMITTED_OFFSETS, WINDOWS, APPLIED_ENDS] {
             let what = format_args!("range {}", self.range);
             for (key, _) in meta.scan_when_space(table, &self.range.0.to_be_bytes(), stop, &what)? {
                 if table == LOGS {
@@ -296,11 +305,11 @@ impl CheckpointRows {
     }
 
     /// `reader`: `None` to delete it.
-    pub(super) fn reader(&mut self, database: DatabaseId, name: &str, reader: Option<&StoredReader>) {
+    pub(super) fn reader(&mut self, database: DatabaseId, name: &str, reader: Option<&ConsumerOffsets>) {
         let key = self.key(&[&database.0.to_be_bytes(), name.as_bytes()]);
         self.changes.push(match reader {
-            Some(reader) => Change::put(POSITIONS, key, reader.encode()),
-            None => Change::delete(POSITIONS, key),
+            Some(reader) => Change::put(COMMITTED_OFFSETS, key, reader.encode()),
+            None => Change::delete(COMMITTED_OFFSETS, key),
         });
     }
 

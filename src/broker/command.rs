@@ -15,7 +15,7 @@ use storage::ids::{DatabaseId, NodeId, PartitionId, RangeId, TopicId};
 use storage::ids::{NamespaceId, UserId};
 use storage::version::{FIRST_STORE_VERSION, SUPPORTED_STORE_VERSION};
 
-pub(super) use proto::{Append, AppendItem, PositionVerdict, RestoreBatches};
+pub(super) use proto::{Append, AppendItem, OffsetChangeResult, RestoreBatches};
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,19 +23,19 @@ pub(super) enum RangeCommand {
     Append(Append),
     /// Raises log starts.
     TrimLogStart(Vec<(PartitionId, Offset)>),
-    /// Changes one reader's positions, all or none.
-    ChangePositions {
+    /// Changes one reader's committed offsets, all or none.
+    ChangeOffsets {
         database: DatabaseId,
         reader: String,
         changes: Vec<ReaderChange>,
-        /// The limit on the memory of the range's positions. Part of the command so that all replicas agree.
+        /// The limit on the memory of the range's committed offsets. Part of the command so that all replicas agree.
         max_bytes: u64,
         /// The only term in which the command applies.
         term: Option<u64>,
     },
-    /// Removes the topic's partitions and positions from the range, for good.
+    /// Removes the topic's partitions and committed offsets from the range, for good.
     DropTopic(TopicId),
-    /// Refuses all further changes of a dropped topic, and keeps its partitions and positions for the backup.
+    /// Refuses all further changes of a dropped topic, and keeps its partitions and committed offsets for the backup.
     CloseTopic(TopicId),
     /// Gives partitions to a new range with these voters.
     SplitOff {
@@ -70,7 +70,7 @@ impl RangeCommand {
         match self {
             Self::Append(_)
             | Self::TrimLogStart(_)
-            | Self::ChangePositions { .. }
+            | Self::ChangeOffsets { .. }
             | Self::DropTopic(_)
             | Self::CloseTopic(_)
             | Self::SplitOff { .. }
@@ -92,13 +92,13 @@ impl RangeCommand {
             Self::TrimLogStart(trims) => Kind::Trims(Trims {
                 trims: trims.into_iter().map(trim).collect(),
             }),
-            Self::ChangePositions {
+            Self::ChangeOffsets {
                 database,
                 reader,
                 changes,
                 max_bytes,
                 term,
-            } => Kind::ChangePositions(ReaderChanges {
+            } => Kind::ChangeOffsets(ReaderChanges {
                 database: database.0,
                 reader,
                 changes: changes.into_iter().map(encode_change).collect(),
@@ -139,7 +139,7 @@ impl RangeCommand {
             {
                 Kind::Append(append) => Self::Append(append),
                 Kind::Trims(Trims { trims }) => Self::TrimLogStart(trims.into_iter().map(trim).collect()),
-                Kind::ChangePositions(change) => Self::ChangePositions {
+                Kind::ChangeOffsets(change) => Self::ChangeOffsets {
                     database: DatabaseId(change.database),
                     reader: change.reader,
                     changes: change.changes.into_iter().map(decode_change).collect::<Option<_>>()?,
@@ -177,8 +177,8 @@ impl RangeCommand {
 
 fn encode_change(change: ReaderChange) -> proto::ReaderChange {
     let (id, seen, kind) = match change {
-        ReaderChange::Set(id, position) => (Some(id), None, ChangeKind::Set(position)),
-        ReaderChange::SetIf(id, seen, position) => (Some(id), Some(or_absent(seen)), ChangeKind::Set(position)),
+        ReaderChange::Set(id, committed) => (Some(id), None, ChangeKind::Set(committed)),
+        ReaderChange::SetIf(id, seen, committed) => (Some(id), Some(or_absent(seen)), ChangeKind::Set(committed)),
         ReaderChange::Delete(id) => (Some(id), None, ChangeKind::Delete(true)),
         ReaderChange::SetGroup(group) => (None, None, ChangeKind::SetGroup(group)),
         ReaderChange::SetGroupIf(seen, group) => (None, Some(seen.into()), ChangeKind::SetGroup(group)),
@@ -200,8 +200,8 @@ fn encode_change(change: ReaderChange) -> proto::ReaderChange {
 fn decode_change(change: proto::ReaderChange) -> Option<ReaderChange> {
     let id = PartitionId::new(change.topic, change.index);
     Some(match (change.kind?, change.seen) {
-        (ChangeKind::Set(position), None) => ReaderChange::Set(id, position),
-        (ChangeKind::Set(position), Some(seen)) => ReaderChange::SetIf(id, present(seen), position),
+        (ChangeKind::Set(committed), None) => ReaderChange::Set(id, committed),
+        (ChangeKind::Set(committed), Some(seen)) => ReaderChange::SetIf(id, present(seen), committed),
         (ChangeKind::Delete(_), _) => ReaderChange::Delete(id),
         (ChangeKind::SetGroup(group), None) => ReaderChange::SetGroup(group),
         (ChangeKind::SetGroup(group), Some(seen)) => ReaderChange::SetGroupIf(seen.try_into().ok()?, group),
@@ -330,7 +330,7 @@ pub(super) struct RangeResponse {
     pub verdicts: Vec<BatchVerdict>,
     /// The log start of each trimmed partition, `None` for one that was dropped or has moved.
     pub log_starts: Vec<Option<Offset>>,
-    pub positions: Option<PositionVerdict>,
+    pub committed_offsets: Option<OffsetChangeResult>,
     /// The end of the partition, unless a restore was refused.
     pub restored_end: Option<Offset>,
 }
@@ -340,7 +340,7 @@ impl RangeResponse {
         let message = proto::RangeResponse {
             verdicts: self.verdicts.into_iter().map(Into::into).collect(),
             log_starts: self.log_starts.into_iter().map(or_absent).collect(),
-            positions: self.positions.map(Into::into),
+            committed_offsets: self.committed_offsets.map(Into::into),
             restored_end: self.restored_end.map(|end| end.0),
         };
         message.encode_to_vec().into()
@@ -350,7 +350,7 @@ impl RangeResponse {
     pub(super) fn decode(response: &[u8]) -> Self {
         let message = proto::RangeResponse::decode(response).unwrap_or_default();
         Self {
-            positions: message.positions.and_then(|verdict| verdict.try_into().ok()),
+            committed_offsets: message.committed_offsets.and_then(|verdict| verdict.try_into().ok()),
             verdicts: message.verdicts.into_iter().map(Into::into).collect(),
             log_starts: message.log_starts.into_iter().map(present).collect(),
             restored_end: message.restored_end.map(Offset),

@@ -9,7 +9,7 @@
 
 use crate::command::RangeCommand;
 use crate::queues::QueuePartition;
-use crate::{BackupAccess, LedRange, StoredReader};
+use crate::{BackupAccess, ConsumerOffsets, LedRange};
 use cluster::catalog::{BackupCommand, CatalogFailure};
 use cluster::raft::ProposeError;
 use futures::future::{join_all, try_join_all};
@@ -17,11 +17,11 @@ use std::collections::BTreeSet;
 use storage::ids::{DatabaseId, TopicId};
 use storage::machine::Payload;
 
-/// The positions that a range has in closed topics.
+/// The committed offsets that a range has in closed topics.
 #[derive(Default)]
-pub struct FinalPositions {
-    /// Each has only its positions in these topics.
-    pub readers: Vec<(DatabaseId, String, StoredReader)>,
+pub struct FinalOffsets {
+    /// Each has only its committed offsets in these topics.
+    pub readers: Vec<(DatabaseId, String, ConsumerOffsets)>,
     /// The first unfinished offset of each window.
     pub queue_starts: Vec<(QueuePartition, i64)>,
 }
@@ -42,19 +42,19 @@ impl LedRange {
         try_join_all(submitted).await.map(drop)
     }
 
-    /// The positions in kept topics. `None` if one of the topics was deleted meanwhile.
-    pub fn final_positions(&self, topics: &BTreeSet<TopicId>) -> Option<FinalPositions> {
+    /// The committed offsets in kept topics. `None` if one of the topics was deleted meanwhile.
+    pub fn final_offsets(&self, topics: &BTreeSet<TopicId>) -> Option<FinalOffsets> {
         let view = &self.held.view;
-        let mut found = FinalPositions::default();
-        let positions = view.positions.lock();
-        for database in positions.databases() {
-            for (name, reader) in positions.readers(database) {
+        let mut found = FinalOffsets::default();
+        let committed_offsets = view.committed_offsets.lock();
+        for database in committed_offsets.databases() {
+            for (name, reader) in committed_offsets.readers(database) {
                 if let Some(reader) = reader.only_in(topics) {
                     found.readers.push((database, name.clone(), reader));
                 }
             }
         }
-        drop(positions);
+        drop(committed_offsets);
         let logs = view.logs.lock().clone();
         for (target, window) in view.windows.lock().iter() {
             if topics.contains(&target.partition().topic) {
@@ -66,12 +66,18 @@ impl LedRange {
     }
 }
 
-impl StoredReader {
-    /// The reader with only its account and its positions in these topics. `None` if it has no such position.
+impl ConsumerOffsets {
+    /// The reader with only its account and its committed offsets in these topics. `None` if it has no such committed
+    /// offset.
     pub fn only_in(&self, topics: &BTreeSet<TopicId>) -> Option<Self> {
-        let positions = self.positions.iter().filter(|(id, _)| topics.contains(&id.topic));
+        let committed_offsets = self
+            .committed_offsets
+            .iter()
+            .filter(|(id, _)| topics.contains(&id.topic));
         let reader = Self {
-            positions: positions.map(|(id, position)| (*id, position.clone())).collect(),
+            committed_offsets: committed_offsets
+                .map(|(id, committed)| (*id, committed.clone()))
+                .collect(),
             account: self.account,
             ..Self::default()
         };

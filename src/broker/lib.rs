@@ -1,4 +1,4 @@
-//! Kafka semantics over ranges: append, read, list offsets, reader positions, retention.
+//! Kafka semantics over ranges: append, read, list offsets, reader committed offsets, retention.
 //!
 //! The single entry point for protocol servers and group coordinators. It knows offsets and partitions, but no wire
 //! formats.
@@ -15,8 +15,8 @@
 //! 1. open the metadata store; pass its [`log_checkpoints`] to [`Logs::open`](partition_log::Logs::open);
 //! 2. start the system range, and with it the catalog;
 //! 3. [`Broker::start`];
-//! 4. for each range of the catalog that this node holds, now and later: start the range with [`Hosting::machine`], then
-//!    call [`Hosting::add_range`].
+//! 4. for each range of the catalog that this node holds, now and later: start the range with [`Hosting::machine`],
+//!    then call [`Hosting::add_range`].
 //!
 //! Stop order: protocol servers, [`Broker::stop`], ranges, logs.
 
@@ -24,6 +24,7 @@ mod append;
 mod backup_access;
 mod checkpoint;
 mod command;
+mod committed_offsets;
 mod copies;
 mod declare;
 mod deleter;
@@ -31,7 +32,6 @@ pub mod entry_ids;
 mod hosting;
 mod kept;
 mod machine;
-mod positions;
 mod producer_ids;
 mod producers;
 pub mod queues;
@@ -79,16 +79,16 @@ use upkeep::storage_quotas::StorageMeter;
 pub use append::{AppendTotals, Appender};
 pub use backup_access::{BackupAccess, ChangedReaders, LedRange};
 pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_checkpoints, range_marker, replay_trims};
-pub use cluster::peer::proto::{AppendClockRow, GroupMetadata, Position, StoredBatch};
+pub use cluster::peer::proto::{AppendClockRow, CommittedOffset, GroupMetadata, StoredBatch};
+pub use committed_offsets::store::OffsetStore;
+pub use committed_offsets::{ConsumerOffsets, MemberRows, StoredOffset};
 pub use copies::{Copies, CopyWatch};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
 pub use deleter::Deleter;
 pub use hosting::Hosting;
-pub use kept::FinalPositions;
+pub use kept::FinalOffsets;
 pub use machine::PartitionMachine;
 pub use partition_log::{DiskAccess, ReadLimit};
-pub use positions::store::PositionStore;
-pub use positions::{MemberRows, StoredPosition, StoredReader};
 pub use producer_ids::ProducerIds;
 pub use ranges::{LeaderLocation, Ranges, command_check};
 pub use reads::batch_run::{BatchQuery, BatchRun};
@@ -177,12 +177,12 @@ pub enum AppendError {
 /// A change of what is stored about a reader, applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReaderChange {
-    /// Sets a position.
-    Set(PartitionId, Position),
-    /// Sets a position if its offset is still the given one (`None`: there was no position). Otherwise the whole change
-    /// is refused.
-    SetIf(PartitionId, Option<Offset>, Position),
-    /// Deletes one partition's position.
+    /// Sets a committed offset.
+    Set(PartitionId, CommittedOffset),
+    /// Sets a committed offset if its offset is still the given one (`None`: there was no committed offset). Otherwise
+    /// the whole change is refused.
+    SetIf(PartitionId, Option<Offset>, CommittedOffset),
+    /// Deletes one partition's committed offset.
     Delete(PartitionId),
     /// Sets the metadata of the reader's group.
     SetGroup(GroupMetadata),
@@ -196,20 +196,20 @@ pub enum ReaderChange {
     DeleteGroup,
     /// Deletes everything that is stored about the reader. If its group has members, the whole change is refused.
     DeleteAll,
-    /// Charges the reader's memory to an account from now on, if the reader has no positions or if they grow.
+    /// Charges the reader's memory to an account from now on, if the reader has no committed offsets or if they grow.
     ChargeTo(Account),
 }
 
-/// Why positions could not be changed or read.
+/// Why committed offsets could not be changed or read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PositionError {
+pub enum OffsetStoreError {
     /// See the class of the inner error.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// Invalid: the reader's position was changed concurrently.
+    /// Invalid: the reader's committed offset was changed concurrently.
     #[error("the reader's position was changed by another client")]
     Moved,
-    /// Invalid: the positions would take more memory than their account may have.
+    /// Invalid: the committed offsets would take more memory than their account may have.
     #[error("too many committed offsets are stored for this user; delete unused readers or groups")]
     NoRoom,
     /// Invalid: there is no such database.
@@ -247,9 +247,9 @@ pub struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
-    /// Number of messages that a reader at `position` has yet to read; `None`: a reader without a position.
-    pub fn unread(&self, position: Option<Offset>) -> i64 {
-        let next = position.unwrap_or(Offset(0)).max(self.log_start);
+    /// Number of messages that a reader at `committed` has yet to read; `None`: a reader without a committed offset.
+    pub fn unread(&self, committed: Option<Offset>) -> i64 {
+        let next = committed.unwrap_or(Offset(0)).max(self.log_start);
         (self.high_watermark - next).max(0)
     }
 
@@ -290,9 +290,9 @@ pub struct BrokerConfig {
     pub range_wait: Duration,
     /// Interval between retention runs. Default 30 s.
     pub retention_interval: Duration,
-    /// Approximate limit on the memory of all positions in one coordinator range, in bytes. One account gets half of what
-    /// the others leave. Default 256 MiB.
-    pub max_position_bytes: u64,
+    /// Approximate limit on the memory of all committed offsets in one coordinator range, in bytes. One account gets
+    /// half of what the others leave. Default 256 MiB.
+    pub max_offset_bytes: u64,
     /// A member that catches up makes its progress durable after fetching this many bytes. Default 256 MiB.
     pub transfer_step_bytes: usize,
     /// The pace of the scrubber.
@@ -304,7 +304,7 @@ impl Default for BrokerConfig {
         Self {
             range_wait: Duration::from_secs(3),
             retention_interval: Duration::from_secs(30),
-            max_position_bytes: 256 << 20,
+            max_offset_bytes: 256 << 20,
             transfer_step_bytes: 256 << 20,
             scrub: ScrubConfig::default(),
         }
@@ -342,7 +342,7 @@ pub struct Broker {
     pub remote: RemoteReader,
     pub copies: Arc<Copies>,
     pub queries: Queries,
-    pub positions: Arc<PositionStore>,
+    pub committed_offsets: Arc<OffsetStore>,
     pub queues: Arc<Queues>,
     pub declarations: Arc<Declarations>,
     pub deleter: Deleter,
@@ -387,14 +387,14 @@ impl Broker {
             local: local.clone(),
             remote: remote.clone(),
         };
-        let positions = Arc::new(PositionStore::new(&parts, ranges.clone(), remote.clone()));
+        let committed_offsets = Arc::new(OffsetStore::new(&parts, ranges.clone(), remote.clone()));
         let declarations = Arc::new(Declarations::new(&parts));
         let server = MemberServer {
             sessions: remote::LeaderSessions::default(),
             catalog: catalog.clone(),
             local: local.clone(),
             copies: copies.clone(),
-            positions: positions.clone(),
+            committed_offsets: committed_offsets.clone(),
             declarations: declarations.clone(),
             stop: stop.clone(),
         };
@@ -416,7 +416,7 @@ impl Broker {
             remote,
             copies,
             queries,
-            positions,
+            committed_offsets,
             declarations,
             ranges,
             parts,

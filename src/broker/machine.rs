@@ -1,5 +1,5 @@
 //! The state machine of a data range. It applies committed commands to partition logs, producer tables, reader
-//! positions and the windows of queues.
+//! committed offsets and the windows of queues.
 //!
 //! ```text
 //!   apply(Append) --> check the producer --> stamp base offset and leader epoch --> PartitionLog::append
@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The state depends on the commands alone. Replaying an entry after a restart gives the same result, because the logs
-//! are truncated to the applied index at which producer tables, positions and tombstones were saved. Only a log that
-//! was fetched from another member may be ahead of that index. Appends that it has already are not repeated.
+//! are truncated to the applied index at which producer tables, committed offsets and tombstones were saved. Only a log
+//! that was fetched from another member may be ahead of that index. Appends that it has already are not repeated.
 
 mod append;
 mod install;
@@ -21,8 +21,8 @@ mod windows;
 
 use super::backup_access::ReaderJournal;
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
-use super::command::{PositionVerdict, RangeCommand, RangeResponse};
-use super::positions::Positions;
+use super::command::{OffsetChangeResult, RangeCommand, RangeResponse};
+use super::committed_offsets::OffsetTable;
 use super::producers::ProducerTable;
 use super::snapshot::{BatchSource, CHUNK_BYTES};
 use super::stored_ranges::StoredRanges;
@@ -53,8 +53,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct RangeView {
     /// This node, and the range's leadership. Set when the range is served.
     pub(super) leadership: OnceLock<(NodeId, watch::Receiver<Leadership>)>,
-    pub(super) positions: Mutex<Positions>,
-    /// Which of them the backup must read again. Lock it after `positions`.
+    pub(super) committed_offsets: Mutex<OffsetTable>,
+    /// Which of them the backup must read again. Lock it after `committed_offsets`.
     pub(super) journal: Mutex<ReaderJournal>,
     pub(super) windows: Mutex<WindowTable>,
     /// The logs of the partitions that have stored a record.
@@ -222,7 +222,7 @@ impl PartitionMachine {
         let moved = self.view.moved.load();
         *self.view.topics.lock() = self.partitions.keys().chain(moved.iter()).map(|id| id.topic).collect();
         *self.view.logs.lock() = logs.iter().map(|(id, log, _)| (*id, log.clone())).collect();
-        *self.view.positions.lock() = state.positions;
+        *self.view.committed_offsets.lock() = state.committed_offsets;
         *self.view.windows.lock() = state.windows;
         *self.view.journal.lock() = ReaderJournal::default();
         *self.view.dropped.lock() = state.dropped;
@@ -275,7 +275,7 @@ impl PartitionMachine {
         self.view.topics.lock().remove(&topic);
         self.view.logs.lock().retain(|id, _| id.topic != topic);
         self.forget_moved(topic);
-        self.view.positions.lock().drop_topic(topic);
+        self.view.committed_offsets.lock().drop_topic(topic);
         self.view.windows.lock().extract(|id| id.topic == topic);
     }
 }
@@ -290,19 +290,20 @@ impl Machine for PartitionMachine {
         match decoded {
             Some(RangeCommand::Append(append)) => response.verdicts = self.append(at, &append, &command),
             Some(RangeCommand::TrimLogStart(trims)) => response.log_starts = self.trim(&trims),
-            Some(RangeCommand::ChangePositions { term: Some(term), .. }) if term != at.term => {
-                response.positions = Some(PositionVerdict::Moved);
+            Some(RangeCommand::ChangeOffsets { term: Some(term), .. }) if term != at.term => {
+                response.committed_offsets = Some(OffsetChangeResult::Moved);
             }
-            Some(RangeCommand::ChangePositions {
+            Some(RangeCommand::ChangeOffsets {
                 database,
                 reader,
                 changes,
                 max_bytes,
                 ..
             }) => {
-                let (dropped, mut positions) = (self.view.dropped.lock(), self.view.positions.lock());
+                let (dropped, mut committed_offsets) = (self.view.dropped.lock(), self.view.committed_offsets.lock());
                 let is_dropped = |topic| dropped.contains(&topic) || self.view.is_closed(topic);
-                response.positions = Some(positions.change(database, &reader, changes, max_bytes, is_dropped));
+                response.committed_offsets =
+                    Some(committed_offsets.change(database, &reader, changes, max_bytes, is_dropped));
                 self.view.journal.lock().note(database, reader);
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
@@ -376,7 +377,7 @@ impl Machine for PartitionMachine {
             .map(|topic| hash([topic.0, 1, 0, 0]))
             .sum();
         let windows = self.view.windows.lock().digest();
-        Some(partitions.sum::<u64>() + dropped + closed + windows + self.view.positions.lock().digest())
+        Some(partitions.sum::<u64>() + dropped + closed + windows + self.view.committed_offsets.lock().digest())
     }
 
     fn recovered(&self) -> Option<Vec<u8>> {
@@ -400,9 +401,9 @@ impl Machine for PartitionMachine {
         for (target, window) in self.view.windows.lock().iter() {
             rows.window(target, Some(window));
         }
-        let positions = self.view.positions.lock();
-        for (database, reader) in positions.all() {
-            rows.reader(database, &reader, positions.reader(database, &reader));
+        let committed_offsets = self.view.committed_offsets.lock();
+        for (database, reader) in committed_offsets.all() {
+            rows.reader(database, &reader, committed_offsets.reader(database, &reader));
         }
         Ok(rows.into_snapshot(self.parts.meta.version()))
     }
@@ -442,9 +443,9 @@ impl Machine for PartitionMachine {
         taken.closed_topics.iter().for_each(|topic| rows.close_topic(*topic));
         taken.dropped_topics.iter().for_each(|topic| rows.drop_topic(*topic));
         {
-            let mut positions = self.view.positions.lock();
-            for (database, reader) in positions.take_changed() {
-                rows.reader(database, &reader, positions.reader(database, &reader));
+            let mut committed_offsets = self.view.committed_offsets.lock();
+            for (database, reader) in committed_offsets.take_changed() {
+                rows.reader(database, &reader, committed_offsets.reader(database, &reader));
             }
         }
         self.save_windows(&mut rows);

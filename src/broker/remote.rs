@@ -20,7 +20,7 @@ pub use sessions::RemoteSession;
 
 use super::command::to_columns;
 use super::ranges::Ranges;
-use super::{AccessError, PositionError};
+use super::{AccessError, OffsetStoreError};
 use crate::reads::batch_run::{BatchQuery, BatchRun};
 use crate::reads::fetch::{FetchFrom, Fetched};
 use crate::reads::offset_query::{OffsetQueryResult, PartitionQuery};
@@ -29,8 +29,8 @@ use cluster::forward::{Forward, ForwardError, ResponseStream};
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::peer_response::Part;
 use cluster::peer::proto::{
-    BatchRead, BatchReads, CompactionQuery, FetchedRecords, OffsetQueries, OffsetQuery, PositionQuery, PositionRow,
-    RecordFetch,
+    BatchRead, BatchReads, CommittedOffsetQuery, CommittedOffsetRow, CompactionQuery, FetchedRecords, OffsetQueries,
+    OffsetQuery, RecordFetch,
 };
 use cluster::raft::ProposeError;
 use futures::future::join_all;
@@ -276,18 +276,18 @@ impl RemoteReader {
         }
     }
 
-    pub(super) async fn list_positions(
+    pub(super) async fn list_committed(
         &self,
         node: NodeId,
-        query: PositionQuery,
-    ) -> Result<Vec<PositionRow>, PositionError> {
+        query: CommittedOffsetQuery,
+    ) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
         let range = RangeId(query.range);
         match self
             .forward
-            .request(node, Request::Positions(query), RESPONSE_TIMEOUT)
+            .request(node, Request::CommittedOffsets(query), RESPONSE_TIMEOUT)
             .await
         {
-            Ok(Part::Positions(list)) => return Ok(list.rows),
+            Ok(Part::CommittedOffsets(list)) => return Ok(list.rows),
             Ok(_) => tracing::warn!(%node, "another member's response can't be read"),
             Err(error) => tracing::debug!(%node, %error, "remote request for positions failed"),
         }

@@ -2,11 +2,11 @@
 
 mod broker;
 mod commands;
+mod committed_offsets;
 mod copies;
 mod machine;
 mod members;
 mod pace;
-mod positions;
 mod producer_bound;
 mod producers;
 mod released_rows;

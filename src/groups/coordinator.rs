@@ -276,7 +276,7 @@ impl Coordinator {
         let Some(database) = self.placement.storage(home) else {
             return self.placement.term(home).map(|_| GroupLookup::Stored(None));
         };
-        self.broker.positions.read_barrier(database).await?;
+        self.broker.committed_offsets.read_barrier(database).await?;
         let metadata = self.stored_metadata(home, &address.group);
         // A node that has given up its copy meanwhile finds nothing.
         self.placement.term(home)?;

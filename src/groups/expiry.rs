@@ -10,7 +10,7 @@
 
 use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
-use broker::{PositionError, ReaderChange, StoredReader};
+use broker::{ConsumerOffsets, OffsetStoreError, ReaderChange};
 use cluster::catalog::Scope;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -37,7 +37,7 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         let changed =
             catalog.wait_for(|now| (!now.has_topics_of(&checked) || !now.has_databases_of(&checked)).then_some(()));
         let has_changed = tokio::time::timeout(interval, changed).await.is_ok();
-        // A drop can take long to reach the positions, so further checks follow.
+        // A drop can take long to reach the committed offsets, so further checks follow.
         interval = if has_changed {
             CHANGE_PAUSE
         } else {
@@ -79,9 +79,9 @@ impl Coordinator {
         term: u64,
         now_ms: i64,
         retention: Option<Duration>,
-    ) -> Result<(), PositionError> {
-        let is_old = |stored: &StoredReader| {
-            let kept = if stored.positions.is_empty() {
+    ) -> Result<(), OffsetStoreError> {
+        let is_old = |stored: &ConsumerOffsets| {
+            let kept = if stored.committed_offsets.is_empty() {
                 Some(self.config.forget_empty)
             } else {
                 retention
@@ -96,11 +96,11 @@ impl Coordinator {
             {
                 tracing::info!(%group, "a group without members has expired");
             }
-            Ok::<_, PositionError>(())
+            Ok::<_, OffsetStoreError>(())
         };
         for batch in self
             .broker
-            .positions
+            .committed_offsets
             .local_readers(home.storage_id(), is_old)
             .chunks(BATCH_GROUPS)
         {
@@ -119,7 +119,7 @@ impl Coordinator {
         };
         let (home, group) = (*home, group.clone());
         tasks::spawn("group-deletion", async move {
-            let has_no_offsets = |stored: &StoredReader| stored.positions.is_empty();
+            let has_no_offsets = |stored: &ConsumerOffsets| stored.committed_offsets.is_empty();
             if let Err(error) = me.delete_stored(&group, home, term, has_no_offsets).await {
                 tracing::info!(%group, %error, "can't delete the state of an empty group");
             }
@@ -133,16 +133,16 @@ impl Coordinator {
         group: &Arc<str>,
         home: Scope,
         term: u64,
-        may: impl Fn(&StoredReader) -> bool,
-    ) -> Result<bool, PositionError> {
+        may: impl Fn(&ConsumerOffsets) -> bool,
+    ) -> Result<bool, OffsetStoreError> {
         let name = reader_name(group);
-        let stored = self.broker.positions.reader(home.storage_id(), &name).await?;
+        let stored = self.broker.committed_offsets.reader(home.storage_id(), &name).await?;
         if !may(&stored) {
             return Ok(false);
         }
-        let mut changes = Vec::with_capacity(2 * stored.positions.len() + 2);
-        for (id, position) in stored.positions {
-            changes.push(ReaderChange::SetIf(id, Some(Offset(position.offset)), position));
+        let mut changes = Vec::with_capacity(2 * stored.committed_offsets.len() + 2);
+        for (id, committed) in stored.committed_offsets {
+            changes.push(ReaderChange::SetIf(id, Some(Offset(committed.offset)), committed));
             changes.push(ReaderChange::Delete(id));
         }
         if let Some(metadata) = stored.group {
@@ -151,11 +151,11 @@ impl Coordinator {
         }
         match self
             .broker
-            .positions
+            .committed_offsets
             .change_in(term, home.storage_id(), &name, changes)
             .await
         {
-            Err(PositionError::Moved) => return Ok(false),
+            Err(OffsetStoreError::Moved) => return Ok(false),
             changed => changed?,
         }
 

@@ -3,7 +3,7 @@
 use super::coordinator::Coordinator;
 use super::placement::{group_of_reader, reader_name};
 use super::results::{GroupError, GroupState, GroupType};
-use broker::StoredReader;
+use broker::ConsumerOffsets;
 use cluster::catalog::Scope;
 use itertools::Itertools;
 use std::collections::BTreeMap;
@@ -64,10 +64,10 @@ impl Coordinator {
     async fn list_home(&self, home: Scope, from: &str, most: usize) -> Result<Vec<ListedGroup>, GroupError> {
         self.placement.term(home)?;
         self.coordinated_now(home).await?;
-        let select = |reader: &StoredReader| (reader.group.clone().unwrap_or_default(), !reader.members.is_empty());
+        let select = |reader: &ConsumerOffsets| (reader.group.clone().unwrap_or_default(), !reader.members.is_empty());
         let stored = self
             .broker
-            .positions
+            .committed_offsets
             .local_page(home.storage_id(), &reader_name(from), most, select);
         let mut rows = BTreeMap::new();
         for (reader, (metadata, has_members)) in stored {

@@ -1,6 +1,7 @@
 //! Committed offsets, and administrative requests for groups.
 //!
-//! A group's offsets are the positions of the reader `kafka:<group>`. TessariQL reads and changes the same positions.
+//! A group's offsets are the committed offsets of the reader `kafka:<group>`. TessariQL reads and changes the same
+//! committed offsets.
 
 use super::consumer::ConsumerDescription;
 use super::consumer_protocol;
@@ -9,8 +10,8 @@ use super::group::GroupSnapshot;
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, reader_name};
 use super::results::{GroupDescription, GroupError, GroupState, GroupType};
-use broker::StoredReader;
-use broker::{MemberRows, Position, ReaderChange};
+use broker::ConsumerOffsets;
+use broker::{CommittedOffset, MemberRows, ReaderChange};
 use cluster::lease::Origin;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use storage::ids::PartitionId;
 pub struct PartitionCommit {
     /// The partition.
     pub partition: PartitionId,
-    /// The next offset to read; negative to delete the position.
+    /// The next offset to read; negative to delete the committed offset.
     pub offset: Offset,
     /// The leader epoch of the last record read; -1 if unknown.
     pub leader_epoch: i32,
@@ -55,7 +56,7 @@ impl Coordinator {
             Offset(..0) => ReaderChange::Delete(c.partition),
             offset => ReaderChange::Set(
                 c.partition,
-                Position {
+                CommittedOffset {
                     offset: offset.0,
                     leader_epoch: c.leader_epoch,
                     metadata: c.metadata,
@@ -72,7 +73,10 @@ impl Coordinator {
         // Run the change in its own task: it must finish, and stay pending until then, even if the client disconnects.
         let broker = self.broker.clone();
         let work = tokio::spawn(Origin::current().scope(async move {
-            let changed = broker.positions.change_in(term, database, &reader, changes).await;
+            let changed = broker
+                .committed_offsets
+                .change_in(term, database, &reader, changes)
+                .await;
             drop(begun);
             changed
         }));
@@ -101,30 +105,30 @@ impl Coordinator {
 
     /// The group's committed offsets, including all commits accepted before. Empty for an unknown group. If they can't
     /// be read, this is an error, never an empty result.
-    pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, Position>, GroupError> {
+    pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, CommittedOffset>, GroupError> {
         let Some(database) = self.placement.storage(address.home) else {
             return Ok(BTreeMap::new());
         };
         self.commits.settled(database, &address.group).await;
         let reader = reader_name(&address.group);
-        let positions = self.broker.positions.of_reader(database, &reader).await?;
-        Ok(positions.into_iter().collect())
+        let committed_offsets = self.broker.committed_offsets.of_reader(database, &reader).await?;
+        Ok(committed_offsets.into_iter().collect())
     }
 
     /// What `select` takes from this node's copy of the group's stored state.
-    fn local<T>(&self, address: &GroupAddress, select: impl FnOnce(&StoredReader) -> T) -> Option<T> {
+    fn local<T>(&self, address: &GroupAddress, select: impl FnOnce(&ConsumerOffsets) -> T) -> Option<T> {
         let database = address.home.storage_id();
         self.broker
-            .positions
+            .committed_offsets
             .local_reader(database, &reader_name(&address.group), select)
     }
 
     /// Whether a commit without a member looks like a reset: the group has had members, or an offset moves back.
     pub fn is_reset(&self, address: &GroupAddress, commits: &[PartitionCommit]) -> bool {
-        let is_reset = |stored: &StoredReader| {
+        let is_reset = |stored: &ConsumerOffsets| {
             let moves_back = |commit: &PartitionCommit| {
                 stored
-                    .positions
+                    .committed_offsets
                     .get(&commit.partition)
                     .is_some_and(|before| commit.offset.0 < before.offset)
             };
@@ -135,7 +139,7 @@ impl Coordinator {
 
     /// About how many bytes [`Self::offsets`] returns.
     pub fn offsets_bytes(&self, address: &GroupAddress) -> usize {
-        self.local(address, StoredReader::position_bytes).unwrap_or(0)
+        self.local(address, ConsumerOffsets::offset_bytes).unwrap_or(0)
     }
 
     /// About how many bytes a description of the group has.
@@ -189,7 +193,10 @@ impl Coordinator {
         if let Some(database) = self.placement.storage(home) {
             self.drop_queues(home, &address.group, |_| true).await?;
             let (name, changes) = (reader_name(&address.group), vec![ReaderChange::DeleteAll]);
-            self.broker.positions.change_in(term, database, &name, changes).await?;
+            self.broker
+                .committed_offsets
+                .change_in(term, database, &name, changes)
+                .await?;
         }
         Ok(())
     }
@@ -210,7 +217,7 @@ impl Coordinator {
         let database = address.home.storage_id();
         let term = self.coordinated(address.home).await?;
         let changes = partitions.into_iter().map(ReaderChange::Delete).collect();
-        let (positions, reader) = (&self.broker.positions, reader_name(&address.group));
-        Ok(positions.change_in(term, database, &reader, changes).await?)
+        let (committed_offsets, reader) = (&self.broker.committed_offsets, reader_name(&address.group));
+        Ok(committed_offsets.change_in(term, database, &reader, changes).await?)
     }
 }

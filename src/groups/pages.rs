@@ -1,4 +1,4 @@
-//! Lists the groups of all coordinators, with their topics and positions. Page by page, as there can be many.
+//! Lists the groups of all coordinators, with their topics and committed offsets. Page by page, as there can be many.
 //!
 //! ```text
 //!   GroupPages::next --this node--> page
@@ -12,16 +12,16 @@ use super::placement::reader_name;
 use super::remote::RESPONSE_TIMEOUT;
 use super::remote::{decode_scope, encode_scope};
 use super::results::GroupError;
-use broker::Position;
-use broker::StoredReader;
+use broker::CommittedOffset;
+use broker::ConsumerOffsets;
 use cluster::catalog::Scope;
 pub use cluster::peer::proto::GroupSummary;
 use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_request::Request, peer_response::Part};
 use std::collections::VecDeque;
 use storage::ids::{NodeId, PartitionId};
 
-/// A page ends with the group that brings it to this many positions and topics. They take about a MiB.
-const PAGE_POSITIONS: usize = 50_000;
+/// A page ends with the group that brings it to this many committed offsets and topics. They take about a MiB.
+const PAGE_OFFSETS: usize = 50_000;
 
 /// The database, the namespace or the store that a group belongs to.
 pub fn home_of(group: &GroupSummary) -> Scope {
@@ -99,11 +99,11 @@ impl Coordinator {
             .await?;
         let (mut groups, mut entries) = (Vec::new(), 0);
         for row in &listed {
-            if entries >= PAGE_POSITIONS {
+            if entries >= PAGE_OFFSETS {
                 break;
             }
             let summary = self.summary(row);
-            entries += summary.positions.len() + summary.topics.len();
+            entries += summary.committed_offsets.len() + summary.topics.len();
             groups.push(summary);
         }
         let more = groups.len() < listed.len() || listed.len() >= PAGE_GROUPS;
@@ -111,17 +111,17 @@ impl Coordinator {
     }
 
     fn summary(&self, row: &ListedGroup) -> GroupSummary {
-        let select = |reader: &StoredReader| {
+        let select = |reader: &ConsumerOffsets| {
             reader
-                .positions
+                .committed_offsets
                 .iter()
-                .map(|(id, position)| commit(*id, position))
+                .map(|(id, committed)| commit(*id, committed))
                 .collect()
         };
-        let stored = self
-            .broker
-            .positions
-            .local_reader(row.home.storage_id(), &reader_name(&row.group), select);
+        let stored =
+            self.broker
+                .committed_offsets
+                .local_reader(row.home.storage_id(), &reader_name(&row.group), select);
         let commits: Vec<Commit> = stored.unwrap_or_default();
 
         let snapshot = {
@@ -151,30 +151,30 @@ impl Coordinator {
             group_type: row.group_type.name().to_owned(),
             topics: topics.into_iter().collect(),
             is_connector: commits.iter().any(|commit| commit.is_of_connector),
-            positions: commits.into_iter().map(|commit| commit.position).collect(),
+            committed_offsets: commits.into_iter().map(|commit| commit.committed).collect(),
         }
     }
 }
 
 /// What a summary needs of a committed offset.
 struct Commit {
-    position: PartitionOffset,
+    committed: PartitionOffset,
     is_of_connector: bool,
 }
 
 /// A connector's metadata is `t2:` with its progress, if it has any, then `@` and 16 hexadecimal digits. Unlike its
 /// members, that outlives the connector.
-fn commit(partition: PartitionId, position: &Position) -> Commit {
-    let is_of_connector = position.metadata.rsplit_once('@').is_some_and(|(progress, tag)| {
+fn commit(partition: PartitionId, committed: &CommittedOffset) -> Commit {
+    let is_of_connector = committed.metadata.rsplit_once('@').is_some_and(|(progress, tag)| {
         (progress.is_empty() || progress.starts_with("t2:")) && tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok()
     });
-    let position = PartitionOffset {
+    let committed = PartitionOffset {
         topic: partition.topic.0,
         index: partition.index,
-        offset: position.offset,
+        offset: committed.offset,
     };
     Commit {
-        position,
+        committed,
         is_of_connector,
     }
 }

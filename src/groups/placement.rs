@@ -14,7 +14,7 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 /// Prefix of the reader names that stand for groups.
 const GROUP_PREFIX: &str = "kafka:";
-/// Maximal length of a reader's name in bytes. It is stored with the positions, and any group's name fits.
+/// Maximal length of a reader's name in bytes. It is stored with the committed offsets, and any group's name fits.
 pub const MAX_READER_NAME: usize = GROUP_PREFIX.len() + MAX_GROUP_ID;
 
 /// A coordinator range, and a term in which this node leads it.

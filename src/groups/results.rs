@@ -1,7 +1,7 @@
 //! Responses and errors of a consumer group.
 
 use super::member::Ticket;
-use broker::{GroupMetadata, PositionError};
+use broker::{GroupMetadata, OffsetStoreError};
 use bytes::Bytes;
 pub use cluster::peer::proto::GroupMember as DescribedMember;
 use cluster::raft::ProposeError;
@@ -103,13 +103,13 @@ impl From<ProposeError> for GroupError {
     }
 }
 
-impl From<PositionError> for GroupError {
-    fn from(error: PositionError) -> Self {
+impl From<OffsetStoreError> for GroupError {
+    fn from(error: OffsetStoreError) -> Self {
         match error {
-            PositionError::Propose(error) => error.into(),
-            PositionError::Moved => Self::CoordinatorNotAvailable,
-            PositionError::NoRoom => Self::NoRoomForOffsets,
-            PositionError::NoDatabase => Self::NotCoordinator,
+            OffsetStoreError::Propose(error) => error.into(),
+            OffsetStoreError::Moved => Self::CoordinatorNotAvailable,
+            OffsetStoreError::NoRoom => Self::NoRoomForOffsets,
+            OffsetStoreError::NoDatabase => Self::NotCoordinator,
         }
     }
 }

@@ -60,7 +60,7 @@ impl Coordinator {
         self.coordinated(home).await?;
         for reader in self
             .broker
-            .positions
+            .committed_offsets
             .local_readers(home.storage_id(), |reader| !reader.members.is_empty())
         {
             if let Some(group) = group_of_reader(&reader) {
@@ -99,7 +99,7 @@ impl Coordinator {
             .coordinator_range(home)
             .ok_or(GroupError::NotCoordinator)?;
         // Boxed, because it is rare, and every request would have its size.
-        if let Err(error) = Box::pin(self.broker.positions.read_barrier(home.storage_id())).await {
+        if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(home.storage_id())).await {
             let last = self.confirmation(&self.groups.lock(), home);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
                 self.groups.lock().confirmed.remove(&range);

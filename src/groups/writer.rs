@@ -195,8 +195,8 @@ async fn run(target: Arc<WriteTarget>, queue: Weak<Mutex<WriteQueue>>) {
     let begin = || queue.upgrade().and_then(|queue| queue.lock().begin());
     let mut next = begin();
     while let Some(write) = next {
-        let positions = &broker.positions;
-        let written = positions.change_in(target.term, target.database, reader, write.changes(broker));
+        let committed_offsets = &broker.committed_offsets;
+        let written = committed_offsets.change_in(target.term, target.database, reader, write.changes(broker));
         next = match (written.await, queue.upgrade()) {
             (_, None) => None,
             (Ok(()), Some(queue)) => queue.lock().succeed(),

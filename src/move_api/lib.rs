@@ -75,7 +75,7 @@ pub struct Source {
     /// The topics that move.
     pub topics: Vec<SourceTopic>,
     /// The positions in these topics, by the id of their group.
-    pub groups: BTreeMap<String, Vec<SourcePosition>>,
+    pub groups: BTreeMap<String, Vec<SourceOffset>>,
     /// The ACLs that move.
     pub acls: Vec<SourceAcl>,
 }
@@ -110,7 +110,7 @@ pub struct Bounds {
 /// A committed offset in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
-pub struct SourcePosition {
+pub struct SourceOffset {
     pub topic: String,
     pub partition: u32,
     pub offset: i64,

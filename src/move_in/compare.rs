@@ -1,4 +1,4 @@
-//! Compares the positions, settings and grants of finished topics with Kafka's. The mover compares the records.
+//! Compares the committed offsets, settings and grants of finished topics with Kafka's. The mover compares the records.
 
 use crate::review::{Destination, group_home, is_from};
 use crate::{MoveService, Result, acls, blocking};
@@ -20,7 +20,7 @@ impl MoveService {
                 topics.insert(found.name.clone(), topic.clone());
             }
         }
-        let blocks = self.lagging_positions(&state, &source, &topics).await?;
+        let blocks = self.lagging_offsets(&state, &source, &topics).await?;
         let config = self.kafka.clone();
         // Operators may change these after the cut-over, so they only differ.
         blocking(move || {
@@ -41,8 +41,8 @@ impl MoveService {
         .await
     }
 
-    /// Consumers go on in the store, so a position there may be ahead of Kafka's. Lists the groups that lag.
-    async fn lagging_positions(
+    /// Consumers go on in the store, so a committed offset there may be ahead of Kafka's. Lists the groups that lag.
+    async fn lagging_offsets(
         &self,
         state: &CatalogState,
         source: &Source,
@@ -53,10 +53,10 @@ impl MoveService {
             return Ok(Vec::new());
         };
         let home = group_home(state, &self.kafka.names, first.database);
-        let present = self.present_positions(home.storage_id(), &rows).await?;
+        let present = self.present_offsets(home.storage_id(), &rows).await?;
         let mut lines = Vec::new();
-        for (group, positions) in &source.groups {
-            for found in positions {
+        for (group, committed_offsets) in &source.groups {
+            for found in committed_offsets {
                 let Some(topic) = topics.get(&found.topic) else {
                     continue;
                 };

@@ -85,8 +85,8 @@ impl MoveService {
         review.hidden_topics(&state)?;
         let topics = self.declare_topics(caller, &review).await?;
         self.check_complete(&review, &topics).await?;
-        if !planted::has(Bug::MovesNoPositions) {
-            self.store_positions(&review, &topics).boxed().await?;
+        if !planted::has(Bug::MovesNoOffsets) {
+            self.store_offsets(&review, &topics).boxed().await?;
         }
 
         // A late request of another mover may have brought older settings back.

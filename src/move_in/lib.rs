@@ -4,15 +4,15 @@
 //!   Plan      review                                   changes nothing
 //!   Declare   review --> catalog --> starts            hidden topics, with the offsets of this round
 //!   Write     validate --> ranges                      up to those offsets
-//!   Finish    review --> positions --> catalog         grants and topics appear at once
+//!   Finish    review --> committed offsets --> catalog         grants and topics appear at once
 //! ```
 //!
 //! No member keeps state between two requests.
 
 mod acls;
+mod committed_offsets;
 mod compare;
 mod declare;
-mod positions;
 mod read;
 mod review;
 mod write;
@@ -42,7 +42,7 @@ type Result<T> = std::result::Result<T, MoveError>;
 /// Serves the requests of movers. Cheap to clone.
 #[derive(Clone)]
 pub struct MoveService {
-    /// Stores records and positions.
+    /// Stores records and committed offsets.
     pub broker: Arc<Broker>,
     /// Knows whether records fit. It needs no bucket.
     pub backup: Arc<Backup>,

@@ -1,11 +1,11 @@
-//! The cluster's groups, with their members and positions.
+//! The cluster's groups, with their members and committed offsets.
 
 use super::request::{AdminRequest, check_code, check_option, list};
 use super::{Callbacks, ClusterInspector, QUERY_TIMEOUT};
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use crate::librdkafka::{Owned, nullable_slice, text};
-use move_api::SourcePosition;
+use move_api::SourceOffset;
 use rdkafka::bindings::rd_kafka_admin_op_t::*;
 use rdkafka::bindings::rd_kafka_consumer_group_state_t::RD_KAFKA_CONSUMER_GROUP_STATE_STABLE as STABLE;
 use rdkafka::bindings::rd_kafka_resp_err_t::*;
@@ -32,8 +32,9 @@ pub(crate) struct KafkaGroup {
     pub assigned: BTreeSet<String>,
     pub is_rebalancing: bool,
     /// Sorted by topic and partition.
-    pub positions: Vec<SourcePosition>,
-    /// The topics in which an open transaction changes a position. `positions` lacks such a position.
+    pub committed_offsets: Vec<SourceOffset>,
+    /// The topics in which an open transaction changes a committed offset. `committed_offsets` lacks such a committed
+    /// offset.
     pub unstable: BTreeSet<String>,
 }
 
@@ -72,7 +73,7 @@ impl ClusterInspector {
     }
 }
 
-/// Reads the members and positions of groups. It remembers their coordinators, so replace it after an error.
+/// Reads the members and committed offsets of groups. It remembers their coordinators, so replace it after an error.
 pub(crate) struct GroupInspector(Arc<BaseConsumer<Callbacks>>);
 
 impl ConsumerContext for Callbacks {}
@@ -88,7 +89,8 @@ impl GroupInspector {
         Ok(Self(kafka.share(consumer, |consumer| consumer.client().native_ptr())))
     }
 
-    /// Fills in listed groups. Members are read first, so the positions include the last commit of one that has left.
+    /// Fills in listed groups. Members are read first, so the committed offsets include the last commit of one that has
+    /// left.
     pub fn describe(&self, groups: &mut [KafkaGroup]) -> Result<(), EngineError> {
         for chunk in groups.chunks_mut(GROUPS_AT_ONCE) {
             let consumers = chunk.iter_mut().filter(|group| group.other_protocol.is_none());
@@ -98,9 +100,9 @@ impl GroupInspector {
             for (request, group) in requests {
                 group.read_members(request)?;
             }
-            let requests: Vec<_> = chunk.iter().map(|group| self.request_positions(&group.id)).collect();
+            let requests: Vec<_> = chunk.iter().map(|group| self.request_offsets(&group.id)).collect();
             for (request, group) in requests.into_iter().zip(chunk) {
-                group.read_positions(request)?;
+                group.read_offsets(request)?;
             }
         }
         Ok(())
@@ -115,7 +117,7 @@ impl GroupInspector {
         })
     }
 
-    fn request_positions(&self, group: &str) -> AdminRequest<'_> {
+    fn request_offsets(&self, group: &str) -> AdminRequest<'_> {
         let id = CString::new(group).unwrap_or_default();
         let kind = RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPOFFSETS;
         // SAFETY: the request copies the query. A query without partitions requests all.
@@ -131,7 +133,7 @@ impl GroupInspector {
 impl KafkaGroup {
     /// The topics that the group reads or has read, with repeats.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
-        let committed = self.positions.iter().map(|position| &position.topic);
+        let committed = self.committed_offsets.iter().map(|offset| &offset.topic);
         committed
             .chain(&self.assigned)
             .chain(&self.unstable)
@@ -176,7 +178,7 @@ impl KafkaGroup {
         Ok(())
     }
 
-    fn read_positions(&mut self, request: AdminRequest<'_>) -> Result<(), EngineError> {
+    fn read_offsets(&mut self, request: AdminRequest<'_>) -> Result<(), EngineError> {
         let event = request.event()?;
         // SAFETY: as for members.
         unsafe {
@@ -190,7 +192,7 @@ impl KafkaGroup {
                         self.unstable.insert(text(entry.topic));
                     } else if self.is_found(entry.err)? && entry.offset >= 0 {
                         let metadata = nullable_slice(entry.metadata.cast::<u8>(), entry.metadata_size);
-                        self.positions.push(SourcePosition {
+                        self.committed_offsets.push(SourceOffset {
                             topic: text(entry.topic),
                             partition: entry.partition.cast_unsigned(),
                             offset: entry.offset,
@@ -200,7 +202,7 @@ impl KafkaGroup {
                 }
             }
         }
-        self.positions
+        self.committed_offsets
             .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         Ok(())
     }

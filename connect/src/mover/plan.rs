@@ -25,11 +25,11 @@ impl Mover {
             }
             let groups = self.kafka.groups()?;
             let source = self.whole_source(&survey, &groups)?;
-            for (id, positions) in &source.groups {
-                let topics = listed(positions.iter().map(|position| &position.topic));
-                let positions = counted(positions.len(), "position");
+            for (id, committed_offsets) in &source.groups {
+                let topics = listed(committed_offsets.iter().map(|committed| &committed.topic));
+                let committed_offsets = counted(committed_offsets.len(), "position");
                 self.report
-                    .line("moves", format!("group {id}: {positions} in {topics}"));
+                    .line("moves", format!("group {id}: {committed_offsets} in {topics}"));
             }
             if !source.acls.is_empty() {
                 let users = listed(source.acls.iter().map(|acl| &acl.principal));

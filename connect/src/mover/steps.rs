@@ -5,11 +5,11 @@ use super::round::Renewals;
 use super::survey::{Survey, SurveyedTopic};
 use super::{Mover, StepError, repeat};
 use crate::inspector::KafkaGroup;
-use move_api::{MoveRequest, Source, SourcePosition};
+use move_api::{MoveRequest, Source, SourceOffset};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long ends and positions must stand still before the cut-over.
+/// How long ends and committed offsets must stand still before the cut-over.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 /// How long the last request of `finish` is repeated.
 const CUT_OVER_TIME: Duration = Duration::from_secs(25);
@@ -120,7 +120,7 @@ impl Mover {
             }
         }
         let source = self.whole_source(&survey, &groups)?;
-        let before = positions(&survey, first_groups);
+        let before = committed_offsets(&survey, first_groups);
         for id in source.groups.keys().chain(before.keys()) {
             if before.get(id) != source.groups.get(id) {
                 self.report.blocks(format!(
@@ -178,7 +178,7 @@ impl Mover {
     /// The surveyed topics with their groups and ACLs.
     pub(super) fn whole_source(&self, survey: &Survey, groups: &[KafkaGroup]) -> Result<Source, StepError> {
         let mut source = self.source(survey);
-        source.groups = positions(survey, groups);
+        source.groups = committed_offsets(survey, groups);
         source.acls = self.acls(survey, &source)?;
         Ok(source)
     }
@@ -201,16 +201,16 @@ impl Mover {
     }
 }
 
-/// The positions in the pending topics, by group.
-fn positions(survey: &Survey, groups: &[KafkaGroup]) -> BTreeMap<String, Vec<SourcePosition>> {
-    let mut found: BTreeMap<String, Vec<SourcePosition>> = BTreeMap::new();
+/// The committed offsets in the pending topics, by group.
+fn committed_offsets(survey: &Survey, groups: &[KafkaGroup]) -> BTreeMap<String, Vec<SourceOffset>> {
+    let mut found: BTreeMap<String, Vec<SourceOffset>> = BTreeMap::new();
     for group in groups {
-        for position in group
-            .positions
+        for committed in group
+            .committed_offsets
             .iter()
-            .filter(|position| survey.is_pending(&position.topic))
+            .filter(|committed| survey.is_pending(&committed.topic))
         {
-            found.entry(group.id.clone()).or_default().push(position.clone());
+            found.entry(group.id.clone()).or_default().push(committed.clone());
         }
     }
     found

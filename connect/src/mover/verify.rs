@@ -6,7 +6,7 @@ use super::report::counted;
 use super::steps::late_change;
 use super::survey::{Survey, SurveyedTopic};
 use super::{Mover, StepError, repeat};
-use move_api::{MoveRequest, SourcePosition};
+use move_api::{MoveRequest, SourceOffset};
 
 impl Mover {
     pub(super) fn verify(&mut self) -> Result<(), StepError> {
@@ -30,12 +30,12 @@ impl Mover {
             self.report.blocks(line);
         }
         for group in &groups {
-            for position in &group.positions {
-                if lost_unread_records(&survey, position) == Some(true) {
+            for committed in &group.committed_offsets {
+                if lost_unread_records(&survey, committed) == Some(true) {
                     self.report.differs(format!(
                         "group {}: the store has deleted records of {} that the group had not read in Kafka. Unless it \
                          has read them since, keep Kafka's topic, which still has them",
-                        group.id, position.topic
+                        group.id, committed.topic
                     ));
                 }
             }
@@ -91,10 +91,10 @@ impl Mover {
     }
 }
 
-/// Whether only Kafka still has offsets from this position on. `None` if its partition has not moved.
-fn lost_unread_records(survey: &Survey, position: &SourcePosition) -> Option<bool> {
-    let topic = survey.topics.get(&position.topic)?;
-    let kafka = topic.kafka.partitions.get(position.partition as usize)?;
-    let stored = topic.copy.as_ref()?.stored.get(position.partition as usize)?;
-    Some(position.offset.max(kafka.start) < stored.start.min(kafka.end))
+/// Whether only Kafka still has offsets from this committed offset on. `None` if its partition has not moved.
+fn lost_unread_records(survey: &Survey, committed: &SourceOffset) -> Option<bool> {
+    let topic = survey.topics.get(&committed.topic)?;
+    let kafka = topic.kafka.partitions.get(committed.partition as usize)?;
+    let stored = topic.copy.as_ref()?.stored.get(committed.partition as usize)?;
+    Some(committed.offset.max(kafka.start) < stored.start.min(kafka.end))
 }

@@ -4,7 +4,7 @@ use crate::declarations;
 use crate::error::{BackupError, Result};
 use crate::point::Point;
 use crate::proto::{ClosedTopic, DroppedTopic, Manifest, PartitionLag};
-use broker::StoredReader;
+use broker::ConsumerOffsets;
 use cluster::catalog::{SavedRows, Topic};
 use std::collections::BTreeSet;
 use storage::ids::{DatabaseId, TopicId};
@@ -49,7 +49,7 @@ impl Point {
             self.queue_starts
                 .retain(|target, _| !released.contains(&target.partition().topic));
             self.readers.retain(|_, reader| {
-                reader.positions.retain(|id, _| !released.contains(&id.topic));
+                reader.committed_offsets.retain(|id, _| !released.contains(&id.topic));
                 !reader.is_empty()
             });
         }
@@ -79,7 +79,7 @@ impl Point {
         };
         self.declarations = rows.into();
         for saved in closed.readers {
-            let reader = StoredReader::decode(&saved.row).map_err(|error| {
+            let reader = ConsumerOffsets::decode(&saved.row).map_err(|error| {
                 BackupError::Invalid(format!(
                     "the committed offsets of {} can't be read: {error}",
                     saved.name

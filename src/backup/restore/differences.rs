@@ -20,7 +20,7 @@ pub(super) fn of_point(read: &ReadPoint, topics: &[&Arc<Topic>]) -> RestoreRepor
             to: lack.to,
             why: lack.why.to_string(),
         }));
-        if read.point.has_old_positions(topic) {
+        if read.point.has_old_offsets(topic) {
             differences.push(format!(
                 "the committed offsets in {name} may be missing, or older than the restore point"
             ));

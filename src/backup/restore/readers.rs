@@ -1,11 +1,11 @@
-//! Gives readers, consumer groups and queues their positions and settings in the topics of a restore.
+//! Gives readers, consumer groups and queues their committed offsets and settings in the topics of a restore.
 
 use super::COMMAND_TIMEOUT;
 use super::differences::group_name;
 use crate::Backup;
 use crate::error::{Result, within};
 use crate::point::{Point, SavedPartition};
-use broker::{Position, StoredReader};
+use broker::{CommittedOffset, ConsumerOffsets};
 use cluster::catalog::{
     Account, CatalogState, DeadLetterTopic, GroupSettings, Queue, QueueKind, Restore, Scope, SettingValue, Topic,
 };
@@ -25,7 +25,7 @@ pub(super) struct RestoredGroups {
     pub differences: Vec<String>,
 }
 
-/// Stores the positions.
+/// Stores the committed offsets.
 pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<RestoredGroups> {
     let catalog = backup.broker.catalog().view();
     let mut mapping = Mapping::new(&restore.topics, point, &catalog);
@@ -38,12 +38,12 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -
         if running.len() == PARALLEL_READERS {
             running.try_next().await?;
         }
-        let positions = mapping.positions(name, reader, backup.broker.now_ms());
+        let committed_offsets = mapping.committed_offsets(name, reader, backup.broker.now_ms());
         let account = mapping.account(reader.account);
         let stored = backup
             .broker
             .backup
-            .restore_positions(database, name.clone(), account, positions);
+            .restore_offsets(database, name.clone(), account, committed_offsets);
         running.push(within(COMMAND_TIMEOUT, name, stored));
     }
     running.try_collect::<()>().await?;
@@ -59,20 +59,20 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -
     Ok(mapping.restored)
 }
 
-/// The positions that a restore gives to a topic, by the home and the name of their readers. `topic` has its id in the
-/// point, and its id in the store.
+/// The committed offsets that a restore gives to a topic, by the home and the name of their readers. `topic` has its id
+/// in the point, and its id in the store.
 pub(crate) fn restored_readers(
     point: &Point,
     topic: (TopicId, TopicId),
     catalog: &CatalogState,
-) -> Vec<((DatabaseId, String), StoredReader)> {
+) -> Vec<((DatabaseId, String), ConsumerOffsets)> {
     let mut mapping = Mapping::new(&[topic], point, catalog);
     let mut readers = Vec::new();
     for ((saved_database, name), saved) in &point.readers {
         if let Some(database) = mapping.add_reader(*saved_database, name, saved) {
             let mut reader = saved.clone();
-            reader.positions = mapping
-                .positions(name, saved, point.header.time_ms)
+            reader.committed_offsets = mapping
+                .committed_offsets(name, saved, point.header.time_ms)
                 .into_iter()
                 .collect();
             reader.account = mapping.account(saved.account);
@@ -82,7 +82,7 @@ pub(crate) fn restored_readers(
     readers
 }
 
-/// The consumer groups that have positions in some topics of a point, with their homes in `catalog`.
+/// The consumer groups that have committed offsets in some topics of a point, with their homes in `catalog`.
 pub(super) fn groups_in(
     point: &Point,
     topics: &BTreeSet<TopicId>,
@@ -91,7 +91,7 @@ pub(super) fn groups_in(
     let mut groups = BTreeSet::new();
     for ((database, name), reader) in &point.readers {
         if let Some(group) = group_of_reader(name)
-            && reader.positions.keys().any(|id| topics.contains(&id.topic))
+            && reader.committed_offsets.keys().any(|id| topics.contains(&id.topic))
             && let Some(home) = catalog.same_scope(&point.declarations, Scope::of_storage_id(*database))
         {
             groups.insert((home, group.to_owned()));
@@ -180,20 +180,25 @@ impl<'r> Mapping<'r> {
         offset.min(end)
     }
 
-    /// The positions count as committed now, so that they do not expire at once.
-    fn positions(&mut self, name: &str, reader: &StoredReader, now_ms: i64) -> Vec<(PartitionId, Position)> {
-        let positions = reader.positions.iter().filter_map(|(id, saved)| {
+    /// The committed offsets count as committed now, so that they do not expire at once.
+    fn committed_offsets(
+        &mut self,
+        name: &str,
+        reader: &ConsumerOffsets,
+        now_ms: i64,
+    ) -> Vec<(PartitionId, CommittedOffset)> {
+        let committed_offsets = reader.committed_offsets.iter().filter_map(|(id, saved)| {
             let topic = self.topic(id.topic)?;
-            let position = Position {
+            let committed = CommittedOffset {
                 offset: self.limit_to_end(name, topic, id.index, saved.offset),
                 // The restored log knows only the epochs that still have records.
                 leader_epoch: -1,
                 commit_ms: now_ms,
                 ..saved.clone()
             };
-            Some((PartitionId::new(topic.now.id.0, id.index), position))
+            Some((PartitionId::new(topic.now.id.0, id.index), committed))
         });
-        positions.collect()
+        committed_offsets.collect()
     }
 
     /// The queue begins with its first unfinished records. `None` if its topic or its home is not restored.
@@ -256,8 +261,8 @@ impl<'r> Mapping<'r> {
     }
 
     /// Returns the storage id of a reader's home. `None` if the reader is not restored.
-    fn add_reader(&mut self, saved_database: DatabaseId, name: &str, reader: &StoredReader) -> Option<DatabaseId> {
-        let topic = reader.positions.keys().find_map(|id| self.topic(id.topic))?;
+    fn add_reader(&mut self, saved_database: DatabaseId, name: &str, reader: &ConsumerOffsets) -> Option<DatabaseId> {
+        let topic = reader.committed_offsets.keys().find_map(|id| self.topic(id.topic))?;
         let home = match group_of_reader(name) {
             Some(group) => self.add_group(group, Scope::of_storage_id(saved_database), Some(topic))?,
             None => Scope::Database(topic.now.database),

@@ -1,8 +1,8 @@
-//! Gives a restored topic the runs that it was restored from. So the first point with the topic has all its records, and
-//! they are not uploaded again. It has its positions, too, even if a coordinator does not respond.
+//! Gives a restored topic the runs that it was restored from. So the first point with the topic has all its records,
+//! and they are not uploaded again. It has its committed offsets, too, even if a coordinator does not respond.
 
 use super::Topics;
-use super::positions::Positions;
+use super::committed_offsets::RoundOffsets;
 use crate::chain::Chain;
 use crate::error::{Result, separate_damage};
 use crate::history::read_point;
@@ -15,12 +15,13 @@ use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
 /// The partitions of the restored topics that the chain's point lacks. A topic whose source has expired or is damaged
-/// is left out, and is uploaded like a new one. `positions` gets what the restore gave to the homes that it lacks.
+/// is left out, and is uploaded like a new one. `committed_offsets` gets what the restore gave to the homes that it
+/// lacks.
 pub(super) async fn find(
     chain: &Chain,
     catalog: &CatalogState,
     topics: &Topics,
-    positions: &mut Positions,
+    committed_offsets: &mut RoundOffsets,
 ) -> Result<BTreeMap<PartitionId, SavedPartition>> {
     let oldest = chain.point.kept.first().map_or(u64::MAX, |oldest| oldest.number);
     let mut by_manifest: BTreeMap<u64, Vec<_>> = BTreeMap::new();
@@ -45,10 +46,10 @@ pub(super) async fn find(
             if (read.id.number, read.id.checksum) != (number, source.checksum) {
                 continue;
             }
-            if !positions.failed_homes.is_empty() {
+            if !committed_offsets.failed_homes.is_empty() {
                 let mut point = read.point.clone();
                 point.reopen(source.topic)?;
-                positions.adopt(
+                committed_offsets.adopt(
                     &chain.point,
                     restored_readers(&point, (source.topic, topic.id), catalog),
                 );

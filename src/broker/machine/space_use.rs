@@ -23,20 +23,20 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
             bytes: command.size() as u64 + view.windows.lock().rewritten_bytes(window.target),
         },
         // The deletion of single positions does not count: it writes the reader's other ones again.
-        Some(RangeCommand::ChangePositions { changes, .. }) if changes == [ReaderChange::DeleteAll] => {
+        Some(RangeCommand::ChangeOffsets { changes, .. }) if changes == [ReaderChange::DeleteAll] => {
             need(SpaceUse::Deletion)
         }
-        Some(RangeCommand::ChangePositions {
+        Some(RangeCommand::ChangeOffsets {
             database,
             reader,
             changes,
             ..
         }) => {
-            let positions = view.positions.lock();
-            let grows = positions.would_grow(database, &reader, &changes);
+            let committed_offsets = view.committed_offsets.lock();
+            let grows = committed_offsets.would_grow(database, &reader, &changes);
             SpaceNeed {
                 purpose: if grows { SpaceUse::Growth } else { SpaceUse::Update },
-                bytes: command.size() as u64 + positions.rewritten_bytes(database, &reader),
+                bytes: command.size() as u64 + committed_offsets.rewritten_bytes(database, &reader),
             }
         }
     }

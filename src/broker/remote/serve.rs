@@ -9,14 +9,14 @@ use crate::reads::batch_run::BatchQuery;
 use crate::reads::fetch::Fetched;
 use crate::reads::offset_query::PartitionQuery;
 use crate::upkeep::compaction::expired_end;
-use crate::{AccessError, Copies, Declarations, LocalReader, PositionStore, ReadPass, read_chunk};
+use crate::{AccessError, Copies, Declarations, LocalReader, OffsetStore, ReadPass, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError, ResponseSender};
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::peer_response::Part;
 use cluster::peer::proto::{
-    BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionResponses, PositionList, RecordFetch,
+    BatchRead, BatchReads, CommittedOffsetList, CompactedEnds, FetchedRecords, PartitionResponses, RecordFetch,
     WokenPartitions,
 };
 use futures::future::OptionFuture;
@@ -41,7 +41,7 @@ pub(crate) struct MemberServer {
     pub catalog: Catalog,
     pub local: Arc<LocalReader>,
     pub copies: Arc<Copies>,
-    pub positions: Arc<PositionStore>,
+    pub committed_offsets: Arc<OffsetStore>,
     pub declarations: Arc<Declarations>,
     pub stop: CancellationToken,
 }
@@ -113,10 +113,10 @@ impl MemberServer {
                 };
                 self.read_partitions(read).await?
             }
-            Request::Positions(query) => {
-                let rows = self.positions.list_local(&query).await;
+            Request::CommittedOffsets(query) => {
+                let rows = self.committed_offsets.list_local(&query).await;
                 let rows = rows.map_err(|error| HandlerError(error.to_string()))?;
-                Part::Positions(PositionList { rows })
+                Part::CommittedOffsets(CommittedOffsetList { rows })
             }
             Request::Declaration(declared) => {
                 let topics = declared.topics.into_iter().map(TopicId).collect();

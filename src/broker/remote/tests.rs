@@ -5,7 +5,7 @@ use crate::reads::offset_query::OffsetQuery;
 use crate::testing::member::until;
 use crate::testing::spread::SpreadCluster;
 use crate::testing::store::{batch_at, content};
-use crate::{PartitionOffsets, Position, ReaderChange};
+use crate::{CommittedOffset, PartitionOffsets, ReaderChange};
 use bytes::Bytes;
 use cluster::peer::proto::RecordFetch;
 use cluster::peer::proto::offset_query::Find;
@@ -285,10 +285,10 @@ async fn a_remote_fetch_ends_when_the_leader_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn positions_are_the_same_from_every_member() {
+async fn committed_offsets_are_the_same_from_every_member() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
-    let position = Position {
+    let committed = CommittedOffset {
         offset: 4,
         leader_epoch: 2,
         metadata: "as sent".into(),
@@ -299,32 +299,41 @@ async fn positions_are_the_same_from_every_member() {
         topic: topic.id,
         index: 1,
     };
-    let change = vec![ReaderChange::Set(id, position.clone())];
+    let change = vec![ReaderChange::Set(id, committed.clone())];
     let database = topic.database;
     trio.get(3)
         .broker
-        .positions
+        .committed_offsets
         .change(database, "r", change)
         .await
         .unwrap();
     let mut leaders = 0;
     for member in [1, 2, 3].map(|id| &trio.get(id).broker) {
-        let positions = member.positions.of_reader(database, "r").await.unwrap();
-        assert_eq!(positions, [(id, position.clone())]);
-        assert_eq!(member.positions.of_reader(database, "nobody").await.unwrap(), []);
+        let committed_offsets = member.committed_offsets.of_reader(database, "r").await.unwrap();
+        assert_eq!(committed_offsets, [(id, committed.clone())]);
+        assert_eq!(
+            member.committed_offsets.of_reader(database, "nobody").await.unwrap(),
+            []
+        );
         // Only the leader of the coordinator range has a barrier.
-        if member.positions.read_barrier(database).await.is_ok() {
-            assert_eq!(member.positions.local_readers(database, |_| true), ["r"]);
+        if member.committed_offsets.read_barrier(database).await.is_ok() {
+            assert_eq!(member.committed_offsets.local_readers(database, |_| true), ["r"]);
             leaders += 1;
         }
-        let all = member.positions.in_topic(&topic).await.unwrap();
-        assert_eq!(all, [("r".to_owned(), 1, position.clone())]);
-        let (kept, missed) = member.positions.in_databases(&[database].into(), topic.id).await;
+        let all = member.committed_offsets.in_topic(&topic).await.unwrap();
+        assert_eq!(all, [("r".to_owned(), 1, committed.clone())]);
+        let (kept, missed) = member
+            .committed_offsets
+            .in_databases(&[database].into(), topic.id)
+            .await;
         assert_eq!(
             (kept, missed),
-            (vec![(database, "r".to_owned(), 1, position.clone())], None)
+            (vec![(database, "r".to_owned(), 1, committed.clone())], None)
         );
-        let (others, _) = member.positions.in_databases(&[DatabaseId(99)].into(), topic.id).await;
+        let (others, _) = member
+            .committed_offsets
+            .in_databases(&[DatabaseId(99)].into(), topic.id)
+            .await;
         assert_eq!(others, []);
     }
     assert_eq!(leaders, 1);

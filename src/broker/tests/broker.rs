@@ -3,8 +3,8 @@
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
 use crate::upkeep::compaction::compacted_end;
 use crate::{
-    AccessError, AppendError, BrokerConfig, DeleteError, OffsetQuery, PartitionQuery, Position, PositionError,
-    ReaderChange,
+    AccessError, AppendError, BrokerConfig, CommittedOffset, DeleteError, OffsetQuery, OffsetStoreError,
+    PartitionQuery, ReaderChange,
 };
 use cluster::catalog::{CatalogError, CatalogFailure, Requester, Topic, TopicSpec};
 use cluster::raft::ProposeError;
@@ -426,8 +426,8 @@ async fn a_subscription_wakes_after_an_append_and_finds_it() {
     assert!(other.changed().now_or_never().is_none());
 }
 
-fn position(offset: i64) -> Position {
-    Position {
+fn committed(offset: i64) -> CommittedOffset {
+    CommittedOffset {
         offset,
         leader_epoch: 1,
         metadata: "m".into(),
@@ -437,56 +437,68 @@ fn position(offset: i64) -> Position {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn positions_are_kept_per_reader_and_survive() {
+async fn committed_offsets_are_kept_per_reader_and_survive() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(2)).await;
     let id = |index| PartitionId { topic: topic.id, index };
     let broker = &store.broker;
     let set = vec![
-        ReaderChange::Set(id(0), position(3)),
-        ReaderChange::SetIf(id(1), None, position(4)),
+        ReaderChange::Set(id(0), committed(3)),
+        ReaderChange::SetIf(id(1), None, committed(4)),
     ];
     broker
-        .positions
+        .committed_offsets
         .change(topic.database, "kafka:billing", set.clone())
         .await
         .unwrap();
-    let moved = broker.positions.change(topic.database, "kafka:billing", set).await;
-    assert_eq!(moved, Err(PositionError::Moved));
+    let moved = broker
+        .committed_offsets
+        .change(topic.database, "kafka:billing", set)
+        .await;
+    assert_eq!(moved, Err(OffsetStoreError::Moved));
     let readers = broker
-        .positions
+        .committed_offsets
         .local_page(topic.database, "", 10, |reader| reader.group.clone());
     assert_eq!(readers, [("kafka:billing".to_owned(), None)]);
-    let nowhere = broker.positions.of_reader(DatabaseId(99), "kafka:billing").await;
-    assert_eq!(nowhere, Err(PositionError::NoDatabase));
+    let nowhere = broker
+        .committed_offsets
+        .of_reader(DatabaseId(99), "kafka:billing")
+        .await;
+    assert_eq!(nowhere, Err(OffsetStoreError::NoDatabase));
     let store = store.crash().await;
     let found = store
         .broker
-        .positions
+        .committed_offsets
         .of_reader(topic.database, "kafka:billing")
         .await
         .unwrap();
-    assert_eq!(found, [(id(0), position(3)), (id(1), position(4))]);
-    let found = store.broker.positions.in_topic(&topic).await.unwrap();
-    assert_eq!(found[1], ("kafka:billing".to_owned(), 1, position(4)));
+    assert_eq!(found, [(id(0), committed(3)), (id(1), committed(4))]);
+    let found = store.broker.committed_offsets.in_topic(&topic).await.unwrap();
+    assert_eq!(found[1], ("kafka:billing".to_owned(), 1, committed(4)));
     assert_eq!(
-        store.broker.positions.of_reader(topic.database, "other").await.unwrap(),
+        store
+            .broker
+            .committed_offsets
+            .of_reader(topic.database, "other")
+            .await
+            .unwrap(),
         []
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_topic_is_gone_with_data_and_positions() {
+async fn a_dropped_topic_is_gone_with_data_and_committed_offsets() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(4)).await;
     let kept = store.topic("kept", partitions(1)).await;
     let broker = &store.broker;
     let batches = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
     broker.appender.append(batches).await.await[0].clone().unwrap();
-    let positions = [&topic, &kept].map(|t| ReaderChange::Set(PartitionId { topic: t.id, index: 0 }, position(1)));
+    let committed_offsets =
+        [&topic, &kept].map(|t| ReaderChange::Set(PartitionId { topic: t.id, index: 0 }, committed(1)));
     broker
-        .positions
-        .change(topic.database, "r", positions.to_vec())
+        .committed_offsets
+        .change(topic.database, "r", committed_offsets.to_vec())
         .await
         .unwrap();
     let dropped_user = Requester::User {
@@ -500,7 +512,7 @@ async fn a_dropped_topic_is_gone_with_data_and_positions() {
     for response in broker.appender.append(late).await.await {
         assert_eq!(response, Err(AppendError::Gone));
     }
-    let left = broker.positions.of_reader(topic.database, "r").await.unwrap();
+    let left = broker.committed_offsets.of_reader(topic.database, "r").await.unwrap();
     assert_eq!(left.iter().map(|(id, _)| id.topic).collect::<Vec<_>>(), [kept.id]);
     assert!(broker.deleter.drop_topic(topic, None).await.is_err(), "it is not there");
 }
@@ -516,9 +528,14 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
             topic: topic.id,
             index: 0,
         },
-        position(1),
+        committed(1),
     )];
-    store.broker.positions.change(topic.database, "r", set).await.unwrap();
+    store
+        .broker
+        .committed_offsets
+        .change(topic.database, "r", set)
+        .await
+        .unwrap();
     // Drop only the catalog row.
     let drop = cluster::catalog::CatalogCommand::DropTopic { topic: topic.id };
     store.broker.catalog().propose(drop).await.unwrap();
@@ -528,7 +545,15 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
     for response in store.broker.appender.append(late).await.await {
         assert_eq!(response, Err(AppendError::Gone));
     }
-    assert_eq!(store.broker.positions.of_reader(topic.database, "r").await.unwrap(), []);
+    assert_eq!(
+        store
+            .broker
+            .committed_offsets
+            .of_reader(topic.database, "r")
+            .await
+            .unwrap(),
+        []
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

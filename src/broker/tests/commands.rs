@@ -1,8 +1,8 @@
 //! Round trips of commands and answers; no input can harm the decoder.
 
-use crate::command::PositionVerdict::{Changed, Moved, NoRoom};
+use crate::command::OffsetChangeResult::{Changed, Moved, NoRoom};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
-use crate::{GroupMetadata, Position, ReaderChange};
+use crate::{CommittedOffset, GroupMetadata, ReaderChange};
 use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -15,9 +15,9 @@ fn partition() -> impl Strategy<Value = PartitionId> {
     })
 }
 
-fn position() -> impl Strategy<Value = Position> {
+fn committed() -> impl Strategy<Value = CommittedOffset> {
     (0..=i64::MAX, any::<i32>(), any::<i64>(), "\\PC{0,40}").prop_map(|(offset, leader_epoch, commit_ms, metadata)| {
-        Position {
+        CommittedOffset {
             offset,
             leader_epoch,
             metadata,
@@ -38,8 +38,8 @@ fn group() -> impl Strategy<Value = GroupMetadata> {
 
 fn change() -> impl Strategy<Value = ReaderChange> {
     prop_oneof![
-        (partition(), position()).prop_map(|(id, p)| ReaderChange::Set(id, p)),
-        (partition(), proptest::option::of(0..=i64::MAX), position()).prop_map(|(id, seen, p)| ReaderChange::SetIf(
+        (partition(), committed()).prop_map(|(id, p)| ReaderChange::Set(id, p)),
+        (partition(), proptest::option::of(0..=i64::MAX), committed()).prop_map(|(id, seen, p)| ReaderChange::SetIf(
             id,
             seen.map(Offset),
             p
@@ -77,7 +77,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
         ),
         vec((partition(), any::<i64>().prop_map(Offset)), 0..20).prop_map(RangeCommand::TrimLogStart),
         (any::<u32>(), "\\PC{0,40}", vec(change(), 0..20)).prop_map(|(database, reader, changes)| {
-            RangeCommand::ChangePositions {
+            RangeCommand::ChangeOffsets {
                 term: None,
                 database: DatabaseId(database),
                 reader,
@@ -110,12 +110,14 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
 
 fn response() -> impl Strategy<Value = RangeResponse> {
     let log_starts = vec(proptest::option::of((0..=i64::MAX).prop_map(Offset)), 0..30);
-    let positions = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoRoom][..]));
-    (vec(verdict(), 0..30), log_starts, positions).prop_map(|(verdicts, log_starts, positions)| RangeResponse {
-        restored_end: None,
-        verdicts,
-        log_starts,
-        positions,
+    let committed_offsets = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoRoom][..]));
+    (vec(verdict(), 0..30), log_starts, committed_offsets).prop_map(|(verdicts, log_starts, committed_offsets)| {
+        RangeResponse {
+            restored_end: None,
+            verdicts,
+            log_starts,
+            committed_offsets,
+        }
     })
 }
 

@@ -12,7 +12,7 @@ use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeRespon
 use crate::machine::{MachineParts, PartitionMachine};
 use crate::reads::wakeups::Wakeups;
 use crate::snapshot::BatchSource;
-use crate::{Position, ReaderChange, log_checkpoints};
+use crate::{CommittedOffset, ReaderChange, log_checkpoints};
 use bytes::Bytes;
 use cluster::peer::proto::TopicOwner;
 use cluster::raft::Leadership;
@@ -249,14 +249,14 @@ fn stored(verdict: BatchVerdict) -> (i64, bool) {
 }
 
 fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
-    RangeCommand::ChangePositions {
+    RangeCommand::ChangeOffsets {
         term: None,
         max_bytes: u64::MAX,
         database: DATABASE,
         reader: "r".into(),
         changes: vec![ReaderChange::Set(
             partition(topic, index),
-            Position {
+            CommittedOffset {
                 offset,
                 leader_epoch: 1,
                 metadata: String::new(),

@@ -3,7 +3,7 @@
 use super::member::until;
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_of, content, partitions, to};
-use crate::{AppendError, Broker, Position, ReaderChange};
+use crate::{AppendError, Broker, CommittedOffset, ReaderChange};
 use cluster::catalog::{CatalogCommand, CatalogReply, Topic};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
@@ -240,7 +240,7 @@ async fn requests_move_to_the_next_leader_when_one_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_only() {
+async fn committed_offsets_are_changed_from_any_member_and_by_a_coordinator_in_its_term_only() {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "t", partitions(1)).await;
     let database = topic.database;
@@ -249,7 +249,7 @@ async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_
         view.coordinator_range(database).unwrap()
     };
     many.give(coordinator_range, 1).await;
-    let position = |offset| Position {
+    let committed = |offset| CommittedOffset {
         offset,
         leader_epoch: -1,
         metadata: String::new(),
@@ -260,15 +260,28 @@ async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_
         topic: topic.id,
         index: 0,
     };
-    let set = |offset| vec![ReaderChange::Set(partition, position(offset))];
+    let set = |offset| vec![ReaderChange::Set(partition, committed(offset))];
     let (one, three) = (&many.member(1).broker, &many.member(3).broker);
-    three.positions.change(database, "r", set(5)).await.unwrap();
-    assert_eq!(one.positions.of_reader(database, "r").await.unwrap()[0].1.offset, 5);
+    three.committed_offsets.change(database, "r", set(5)).await.unwrap();
+    assert_eq!(
+        one.committed_offsets.of_reader(database, "r").await.unwrap()[0]
+            .1
+            .offset,
+        5
+    );
     let term = one.ranges.leadership(coordinator_range).unwrap().borrow().term;
-    one.positions.change_in(term, database, "r", set(6)).await.unwrap();
+    one.committed_offsets
+        .change_in(term, database, "r", set(6))
+        .await
+        .unwrap();
     for (broker, term) in [(one, term + 1), (three, term)] {
-        let refused = broker.positions.change_in(term, database, "r", set(9)).await;
+        let refused = broker.committed_offsets.change_in(term, database, "r", set(9)).await;
         assert!(refused.is_err());
     }
-    assert_eq!(one.positions.of_reader(database, "r").await.unwrap()[0].1.offset, 6);
+    assert_eq!(
+        one.committed_offsets.of_reader(database, "r").await.unwrap()[0]
+            .1
+            .offset,
+        6
+    );
 }

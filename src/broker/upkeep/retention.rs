@@ -3,7 +3,7 @@
 
 use crate::ReaderChange;
 use crate::command::RangeCommand;
-use crate::positions::Positions;
+use crate::committed_offsets::OffsetTable;
 use crate::ranges::{Ranges, partitions_of};
 use cluster::catalog::{Catalog, CatalogState, Topic};
 use futures::future::join_all;
@@ -54,13 +54,13 @@ impl Retention {
         }
         for (range, held) in self.ranges.led_here() {
             let mut topics = held.view.topics.lock().clone();
-            topics.extend(held.view.positions.lock().topics());
+            topics.extend(held.view.committed_offsets.lock().topics());
             topics.extend(held.view.closed.lock().iter());
             // Dropped topics that still have data in the range.
             for topic in topics.into_iter().filter(|topic| catalog.is_deleted(*topic)) {
                 self.ranges.drop_in_range(range, topic).await;
             }
-            let abandoned = abandoned_readers(&catalog, &held.view.positions.lock());
+            let abandoned = abandoned_readers(&catalog, &held.view.committed_offsets.lock());
             join_all(
                 abandoned
                     .into_iter()
@@ -86,7 +86,7 @@ impl Retention {
 
     async fn delete_reader(&self, range: RangeId, database: DatabaseId, reader: String) {
         for change in [ReaderChange::DeleteMembers, ReaderChange::DeleteAll] {
-            let command = RangeCommand::ChangePositions {
+            let command = RangeCommand::ChangeOffsets {
                 database,
                 reader: reader.clone(),
                 changes: vec![change],
@@ -109,12 +109,19 @@ impl Retention {
 }
 
 /// Some of the groups whose homes were dropped. Those with positions that the backup still needs stay.
-fn abandoned_readers(catalog: &CatalogState, positions: &Positions) -> Vec<(DatabaseId, String)> {
-    let ended = positions.databases().filter(|database| catalog.has_ended(*database));
+fn abandoned_readers(catalog: &CatalogState, committed_offsets: &OffsetTable) -> Vec<(DatabaseId, String)> {
+    let ended = committed_offsets
+        .databases()
+        .filter(|database| catalog.has_ended(*database));
     let readers = ended.flat_map(|database| {
-        positions
+        committed_offsets
             .readers(database)
-            .filter(|(_, reader)| reader.positions.keys().all(|id| catalog.kept_topic(id.topic).is_none()))
+            .filter(|(_, reader)| {
+                reader
+                    .committed_offsets
+                    .keys()
+                    .all(|id| catalog.kept_topic(id.topic).is_none())
+            })
             .map(move |(name, _)| (database, name.clone()))
     });
     readers.take(MAX_DELETED_READERS).collect()

@@ -8,7 +8,7 @@ use crate::member::NEVER;
 use crate::placement::{CoordinatorTerm, GroupAddress, reader_name};
 use crate::results::GroupError;
 use crate::writer::GroupWriter;
-use broker::StoredReader;
+use broker::ConsumerOffsets;
 use broker::{GroupMetadata, MemberRows};
 use cluster::catalog::Account;
 use cluster::catalog::Scope;
@@ -43,9 +43,9 @@ impl Coordinator {
     }
 
     fn stored(&self, (home, group): &GroupKey) -> Option<(GroupMetadata, MemberRows, Account)> {
-        let select = |reader: &StoredReader| Some((reader.group.clone()?, reader.members.clone(), reader.account));
+        let select = |reader: &ConsumerOffsets| Some((reader.group.clone()?, reader.members.clone(), reader.account));
         self.broker
-            .positions
+            .committed_offsets
             .local_reader(home.storage_id(), &reader_name(group), select)?
     }
 
@@ -54,7 +54,7 @@ impl Coordinator {
     pub(super) fn stored_metadata(&self, home: Scope, group: &str) -> Option<GroupMetadata> {
         let stored = self
             .broker
-            .positions
+            .committed_offsets
             .local_reader(home.storage_id(), &reader_name(group), |reader| {
                 reader.group.clone().unwrap_or_default()
             });

@@ -9,7 +9,7 @@ use crate::{AssignmentProtocol, JoinRequest, LeavingMember, MemberClaim, Partiti
 use broker::testing::member::until;
 use broker::testing::replicated::ReplicatedCluster;
 use broker::testing::store::{NODE, Store, partitions};
-use broker::{Position, ReaderChange};
+use broker::{CommittedOffset, ReaderChange};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use partition_log::Offset;
@@ -119,12 +119,12 @@ async fn offsets_and_members_survive_a_crash() {
     let groups = Coordinator::new(store.broker.clone(), quick());
     let offsets = groups.offsets(&address).await.unwrap();
     assert_eq!(offsets.len(), 1);
-    let position = &offsets[&PartitionId {
+    let committed = &offsets[&PartitionId {
         topic: topic.id,
         index: 1,
     }];
-    assert_eq!((position.offset, position.leader_epoch), (42, 3));
-    assert_eq!(position.metadata, "where I was");
+    assert_eq!((committed.offset, committed.leader_epoch), (42, 3));
+    assert_eq!(committed.metadata, "where I was");
     let listed = groups.list(Scope::Store, None, None).await.unwrap();
     assert_eq!(listed.len(), 1);
     assert_eq!((&*listed[0].group, &*listed[0].protocol_type), ("billing", "consumer"));
@@ -223,7 +223,7 @@ async fn commits_need_a_current_member_or_an_empty_group() {
     }
     let offsets = groups.offsets(&address).await.unwrap();
     assert_eq!(offsets.values().map(|p| p.offset).collect::<Vec<_>>(), [1]);
-    // A negative offset deletes the position.
+    // A negative offset deletes the committed offset.
     let me = claim(&member, generation);
     groups.commit(&address, &me, commit(&topic, 0, -1)).await.unwrap();
     assert!(groups.offsets(&address).await.unwrap().is_empty());

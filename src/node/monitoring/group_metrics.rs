@@ -128,12 +128,15 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
 fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
     let (mut groups, mut left_out, mut series, mut count) = (Vec::new(), 0, 0, 0);
     let catalog = broker.catalog().view();
-    for (database, reader) in broker.positions.led_readers() {
+    for (database, reader) in broker.committed_offsets.led_readers() {
         let Some(group) = group_of_reader(&reader) else {
             continue;
         };
-        let commits: HashMap<PartitionId, Offset> =
-            broker.positions.led_offsets(database, &reader).into_iter().collect();
+        let commits: HashMap<PartitionId, Offset> = broker
+            .committed_offsets
+            .led_offsets(database, &reader)
+            .into_iter()
+            .collect();
         let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic).collect();
         let size = |topic| catalog.topic_by_id(topic).map_or(0, |topic| topic.partitions.len());
         let partitions: usize = topics.iter().copied().map(size).sum();
@@ -181,7 +184,7 @@ mod tests {
     use broker::testing::member::until;
     use broker::testing::spread::SpreadCluster;
     use broker::testing::store::{Store, partitions};
-    use broker::{Position, ReaderChange};
+    use broker::{CommittedOffset, ReaderChange};
     use metrics::Names;
 
     /// The series of the metrics: names and lag.
@@ -207,22 +210,22 @@ mod tests {
         }
         let commit = |index, offset| {
             let partition = PartitionId { topic: topic.id, index };
-            let position = Position {
+            let committed = CommittedOffset {
                 offset,
-                ..Position::default()
+                ..CommittedOffset::default()
             };
-            ReaderChange::Set(partition, position)
+            ReaderChange::Set(partition, committed)
         };
         let broker = &cluster.get(1).broker;
         let changes = vec![commit(indexes[0], 1), commit(indexes[1], 1)];
         broker
-            .positions
+            .committed_offsets
             .change(topic.database, "kafka:billing", changes)
             .await
             .unwrap();
         let other = vec![commit(indexes[0], 0)];
         broker
-            .positions
+            .committed_offsets
             .change(topic.database, "no group", other)
             .await
             .unwrap();
@@ -245,7 +248,7 @@ mod tests {
                 );
             }
             broker
-                .positions
+                .committed_offsets
                 .change(topic.database, "kafka:billing", vec![ReaderChange::DeleteAll])
                 .await
                 .unwrap();
@@ -261,8 +264,11 @@ mod tests {
             topic: topic.id,
             index: 0,
         };
-        let change = vec![ReaderChange::Set(partition, Position::default())];
-        let changed = store.broker.positions.change(topic.database, "kafka:billing", change);
+        let change = vec![ReaderChange::Set(partition, CommittedOffset::default())];
+        let changed = store
+            .broker
+            .committed_offsets
+            .change(topic.database, "kafka:billing", change);
         changed.await.unwrap();
         let monitor = LagMonitor::start(store.broker.clone(), false);
         let names: Names = vec![("group", "billing".into()), ("topic", "shop.orders.paid".into())];

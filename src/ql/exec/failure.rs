@@ -4,7 +4,7 @@ use super::super::error::ErrorKind;
 use auth::{HashError, NotAuthenticated};
 use backup::BackupError;
 use broker::queues::QueueError;
-use broker::{AccessError, AppendError, PositionError};
+use broker::{AccessError, AppendError, OffsetStoreError};
 use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind, Unconfirmed};
 use cluster::raft::ProposeError;
 use connections::NoMemory;
@@ -83,12 +83,12 @@ impl From<AppendError> for ErrorKind {
     }
 }
 
-impl From<PositionError> for ErrorKind {
-    fn from(error: PositionError) -> Self {
+impl From<OffsetStoreError> for ErrorKind {
+    fn from(error: OffsetStoreError) -> Self {
         match error {
-            PositionError::Propose(error) => error.into(),
-            PositionError::NoRoom => Self::InvalidPosition(error.to_string()),
-            PositionError::Moved | PositionError::NoDatabase => Self::Retry(error.to_string()),
+            OffsetStoreError::Propose(error) => error.into(),
+            OffsetStoreError::NoRoom => Self::InvalidPosition(error.to_string()),
+            OffsetStoreError::Moved | OffsetStoreError::NoDatabase => Self::Retry(error.to_string()),
         }
     }
 }

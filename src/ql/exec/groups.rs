@@ -294,7 +294,7 @@ async fn next_page(pages: &mut GroupPages<'_>, rights: &Rights<'_>) -> Result<Op
     }
     let bytes = |group: &GroupSummary| {
         let topics: usize = group.topics.iter().map(|name| size_of_val(name) + name.len()).sum();
-        size_of_val(group) + group.group.len() + size_of_val(&group.positions[..]) + topics
+        size_of_val(group) + group.group.len() + size_of_val(&group.committed_offsets[..]) + topics
     };
     rights.memory.try_reserve(page.iter().flatten().map(bytes).sum())?;
     Ok(page)
@@ -304,7 +304,7 @@ async fn next_page(pages: &mut GroupPages<'_>, rights: &Rights<'_>) -> Result<Op
 fn topics_of<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<&'s Arc<Topic>> {
     let state = rights.state;
     let committed = group
-        .positions
+        .committed_offsets
         .iter()
         .filter_map(|at| state.topic_by_id(TopicId(at.topic)));
     let names = member_names(group, rights);
@@ -327,7 +327,7 @@ fn concerns(group: &GroupSummary, namespace: NamespaceId, rights: &Rights<'_>) -
 /// All partitions of the group's topics: messages in partitions without a commit count as lag, too.
 fn backlogs<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
     let positions = group
-        .positions
+        .committed_offsets
         .iter()
         .map(|at| ((at.topic, at.index), Offset(at.offset)));
     let positions: BTreeMap<(u64, u32), Offset> = positions.collect();

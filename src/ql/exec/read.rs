@@ -10,13 +10,13 @@ use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
-use super::readers::{find_reader, position_at};
+use super::readers::{committed_offset_at, find_reader};
 use super::rights::Rights;
 use super::scan::{Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
 use auth::Action;
-use broker::{Broker, PositionError, ReaderChange};
+use broker::{Broker, OffsetStoreError, ReaderChange};
 use cluster::catalog::Topic;
 use consumer_groups::group_of_reader;
 use partition_log::Offset;
@@ -141,7 +141,7 @@ impl MessageReader {
         database: DatabaseId,
         consumer: &str,
     ) -> Result<Option<ReadResult>, ErrorKind> {
-        let positions = self.broker.positions.of_reader(database, consumer).await?;
+        let positions = self.broker.committed_offsets.of_reader(database, consumer).await?;
         let positions = positions.into_iter().filter(|(id, _)| id.topic == work.topic.id);
         let seen: BTreeMap<u32, Offset> = positions
             .map(|(id, position)| (id.index, Offset(position.offset)))
@@ -184,7 +184,7 @@ impl MessageReader {
                 }
             }
             let id = PartitionId::new(work.topic.id.0, partition);
-            let position = position_at(scan.next(part), commit_ms);
+            let position = committed_offset_at(scan.next(part), commit_ms);
             if start.is_some() {
                 changes.push(ReaderChange::Set(id, position));
             } else if scan.next(part) != part.start {
@@ -194,9 +194,9 @@ impl MessageReader {
         changes.extend(
             (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.rights.access.account().for_readers())),
         );
-        match with_commit_timeout(self.broker.positions.change(database, consumer, changes)).await? {
+        match with_commit_timeout(self.broker.committed_offsets.change(database, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.finish(scan, notes))),
-            Err(PositionError::Moved) => Ok(None),
+            Err(OffsetStoreError::Moved) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

@@ -7,8 +7,8 @@ use super::groups::{listed_name, resolve};
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use auth::Action;
-use broker::StoredPosition;
-use broker::{Broker, Position};
+use broker::StoredOffset;
+use broker::{Broker, CommittedOffset};
 use cluster::catalog::Scope;
 use cluster::catalog::Topic;
 use connections::NoMemory;
@@ -21,12 +21,12 @@ use storage::ids::DatabaseId;
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;
 
 /// A position that a statement sets.
-pub(super) fn position_at(next: Offset, commit_ms: i64) -> Position {
-    Position {
+pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffset {
+    CommittedOffset {
         offset: next.0,
         leader_epoch: -1,
         commit_ms,
-        ..Position::default()
+        ..CommittedOffset::default()
     }
 }
 
@@ -56,9 +56,12 @@ fn visible_name(rights: &Rights<'_>, topic: &Topic, home: Scope, reader: String)
 }
 
 /// Reserves the memory of positions that have arrived.
-fn reserve<'p>(rights: &Rights<'_>, rows: impl Iterator<Item = (&'p String, &'p Position)>) -> Result<(), NoMemory> {
+fn reserve<'p>(
+    rights: &Rights<'_>,
+    rows: impl Iterator<Item = (&'p String, &'p CommittedOffset)>,
+) -> Result<(), NoMemory> {
     rights.memory.try_reserve(
-        rows.map(|(reader, position)| size_of::<StoredPosition>() + reader.len() + position.metadata.len())
+        rows.map(|(reader, position)| size_of::<StoredOffset>() + reader.len() + position.metadata.len())
             .sum(),
     )
 }
@@ -69,7 +72,7 @@ pub(super) async fn readers_of(
     topic: &Topic,
     rights: &Rights<'_>,
 ) -> Result<Option<Readers>, ErrorKind> {
-    let own = || async { Ok(broker.positions.in_topic(topic).await?) };
+    let own = || async { Ok(broker.committed_offsets.in_topic(topic).await?) };
     let own = match retry_without_leader(broker, own).await {
         Err(ErrorKind::NoLeader(why)) => {
             tracing::debug!(why, "the information about a topic is incomplete");
@@ -79,7 +82,7 @@ pub(super) async fn readers_of(
     };
     reserve(rights, own.iter().map(|(reader, _, position)| (reader, position)))?;
     let (in_others, missed) = broker
-        .positions
+        .committed_offsets
         .in_databases(&other_homes(rights, topic), topic.id)
         .await;
     reserve(

@@ -7,7 +7,7 @@ use super::OBJECT_BYTES;
 use super::check_writable;
 use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
-use super::readers::position_at;
+use super::readers::committed_offset_at;
 use super::rights::Rights;
 use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
@@ -82,21 +82,21 @@ async fn reset_once(
         // Consumers take a position before the oldest message for an error.
         let to = target.max(offsets.log_start).min(end);
         let from = group
-            .positions
+            .committed_offsets
             .binary_search_by_key(&(topic.id.0, index), |at| (at.topic, at.index));
         rows.push(Value::object([
-            ("from", from.ok().map(|at| group.positions[at].offset).into()),
+            ("from", from.ok().map(|at| group.committed_offsets[at].offset).into()),
             ("lag", offsets.unread(Some(to)).into()),
             ("partition", index.into()),
             ("to", MessagePosition::before(to).into()),
         ]));
         let id = PartitionId { topic: topic.id, index };
-        changes.push(ReaderChange::Set(id, position_at(to, commit_ms)));
+        changes.push(ReaderChange::Set(id, committed_offset_at(to, commit_ms)));
     }
     if !reset.preview {
         changes.push(ReaderChange::ChargeTo(rights.access.account()));
         let reader = reader_name(&group.group);
-        with_commit_timeout(broker.positions.change(home.storage_id(), &reader, changes)).await??;
+        with_commit_timeout(broker.committed_offsets.change(home.storage_id(), &reader, changes)).await??;
     }
     Ok(Value::Array(rows))
 }

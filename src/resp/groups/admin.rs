@@ -166,7 +166,7 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
 async fn has_reader(call: &RespCall<'_>, stream: &StreamPartition, name: &str) -> Result<bool, ErrorKind> {
     let broker = &call.shared.broker;
     let positions = retry_without_leader(broker, || async {
-        Ok(broker.positions.of_reader(stream.topic.database, name).await?)
+        Ok(broker.committed_offsets.of_reader(stream.topic.database, name).await?)
     });
     Ok(positions.await?.into_iter().any(|(id, _)| id.topic == stream.topic.id))
 }

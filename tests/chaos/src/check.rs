@@ -57,7 +57,7 @@ pub enum HistoryViolation {
         at: Millis,
     },
     /// A committed offset is lower than one reported or accepted earlier.
-    PositionBack {
+    OffsetWentBack {
         group: String,
         partition: i32,
         from: i64,
@@ -80,7 +80,7 @@ pub fn check(history: &[Event]) -> Vec<HistoryViolation> {
         return vec![HistoryViolation::NoBeginning];
     };
     let mut wrong = Vec::new();
-    for rule in [records, retries::order, leaders, epochs, positions, liveness] {
+    for rule in [records, retries::order, leaders, epochs, committed_offsets, liveness] {
         wrong.extend(rule(history, &scene));
     }
     let mut counts = HashMap::new();
@@ -321,7 +321,7 @@ fn epochs(history: &[Event], _: &Scene) -> Vec<HistoryViolation> {
     wrong
 }
 
-fn positions(history: &[Event], _: &Scene) -> Vec<HistoryViolation> {
+fn committed_offsets(history: &[Event], _: &Scene) -> Vec<HistoryViolation> {
     // By group and partition: the highest known offset, by the time at which it was known.
     let mut known: HashMap<(&str, i32), Vec<(Millis, i64)>> = HashMap::new();
     for event in history {
@@ -331,7 +331,7 @@ fn positions(history: &[Event], _: &Scene) -> Vec<HistoryViolation> {
             partition,
             offset,
         }
-        | Event::Position {
+        | Event::CommittedOffset {
             at,
             group,
             partition,
@@ -351,7 +351,7 @@ fn positions(history: &[Event], _: &Scene) -> Vec<HistoryViolation> {
         }
     }
     let back = history.iter().filter_map(|event| match event {
-        Event::Position {
+        Event::CommittedOffset {
             requested,
             via,
             group,
@@ -363,7 +363,7 @@ fn positions(history: &[Event], _: &Scene) -> Vec<HistoryViolation> {
             // Strictly before, because times are rounded.
             let before = known.partition_point(|(at, _)| at < requested);
             let (_, from) = known.get(before.checked_sub(1)?)?;
-            (from > offset).then(|| HistoryViolation::PositionBack {
+            (from > offset).then(|| HistoryViolation::OffsetWentBack {
                 group: group.clone(),
                 partition: *partition,
                 from: *from,
@@ -414,7 +414,7 @@ fn liveness(history: &[Event], scene: &Scene) -> Vec<HistoryViolation> {
             Event::Led { at, via, partition, .. } if *at > healed => {
                 wanted.remove(&format!("member {via} knows no leader of partition {partition}"));
             }
-            Event::Position {
+            Event::CommittedOffset {
                 at,
                 group,
                 partition,

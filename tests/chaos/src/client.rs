@@ -85,7 +85,7 @@ impl MemberClient {
     ///
     /// # Errors
     /// No response, or an error.
-    pub fn positions(&mut self, group: &str, topic: &str, partitions: i32) -> anyhow::Result<Vec<(i32, i64)>> {
+    pub fn committed_offsets(&mut self, group: &str, topic: &str, partitions: i32) -> anyhow::Result<Vec<(i32, i64)>> {
         let requested = OffsetFetchRequestTopic::default()
             .with_name(name(topic))
             .with_partition_indexes((0..partitions).collect());

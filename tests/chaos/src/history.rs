@@ -65,7 +65,7 @@ pub enum Event {
         offset: i64,
     },
     /// A member reported a group's offset, requested at `requested`; -1: none.
-    Position {
+    CommittedOffset {
         requested: Millis,
         at: Millis,
         via: u32,

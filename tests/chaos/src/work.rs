@@ -317,11 +317,11 @@ pub fn pollers(scene: &Scene) -> Workers {
                 std::thread::sleep(Duration::from_millis(50));
             }
         });
-        let of_positions = scene.clone();
+        let of_committed_offsets = scene.clone();
         crew.add(move |stop| {
-            let mut client = MemberClient::new(of_positions.members[via], CHECK_TIMEOUT);
+            let mut client = MemberClient::new(of_committed_offsets.members[via], CHECK_TIMEOUT);
             while !stop.load(Ordering::Relaxed) {
-                ask_positions(&of_positions, &mut client, via as u32);
+                query_offsets(&of_committed_offsets, &mut client, via as u32);
                 std::thread::sleep(Duration::from_millis(100));
             }
         });
@@ -342,14 +342,14 @@ pub fn pollers(scene: &Scene) -> Workers {
     crew
 }
 
-fn ask_positions(scene: &Scene, client: &mut MemberClient, via: u32) {
+fn query_offsets(scene: &Scene, client: &mut MemberClient, via: u32) {
     let requested = scene.recorder.now();
-    let Ok(positions) = client.positions(GROUP, TOPIC, scene.partitions) else {
+    let Ok(committed_offsets) = client.committed_offsets(GROUP, TOPIC, scene.partitions) else {
         return;
     };
     let at = scene.recorder.now();
-    for (partition, offset) in positions {
-        scene.recorder.add(&Event::Position {
+    for (partition, offset) in committed_offsets {
+        scene.recorder.add(&Event::CommittedOffset {
             requested,
             at,
             via,
@@ -388,8 +388,10 @@ fn read_on(
 pub fn is_at_end(scene: &Scene, via: usize) -> bool {
     let mut client = MemberClient::new(scene.members[via], CHECK_TIMEOUT);
     let ends: Option<Vec<i64>> = (0..scene.partitions).map(|p| client.end(TOPIC, p).ok()).collect();
-    let positions = client.positions(GROUP, TOPIC, scene.partitions).unwrap_or_default();
-    let at = |partition: i32, end: i64| positions.contains(&(partition, end));
+    let committed_offsets = client
+        .committed_offsets(GROUP, TOPIC, scene.partitions)
+        .unwrap_or_default();
+    let at = |partition: i32, end: i64| committed_offsets.contains(&(partition, end));
     ends.is_some_and(|ends| (0..).zip(ends).all(|(partition, end)| at(partition, end)))
 }
 
@@ -417,6 +419,6 @@ pub fn read_all(scene: &Scene, timeout: Duration) {
                 }
             }
         }
-        ask_positions(scene, &mut client, via as u32);
+        query_offsets(scene, &mut client, via as u32);
     }
 }

@@ -13,8 +13,8 @@ mod consumer_groups;
 mod fetches;
 mod groups;
 mod metadata;
+mod offset_queries;
 mod offsets;
-mod positions;
 mod produce;
 mod producers;
 mod protocol;
@@ -73,7 +73,7 @@ pub fn all() -> Vec<Scenario> {
         batches::SCENARIOS,
         producers::SCENARIOS,
         fetches::SCENARIOS,
-        positions::SCENARIOS,
+        offset_queries::SCENARIOS,
         topics::SCENARIOS,
         configs::SCENARIOS,
         topic_settings::SCENARIOS,

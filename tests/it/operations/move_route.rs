@@ -11,7 +11,7 @@ use harness::process::Process;
 use harness::wait::eventually;
 use harness::wire::Wire;
 use move_api::{
-    Bounds, Findings, MoveRequest, MoveScope, MovedTopic, Source, SourcePosition, SourceTopic, Uuid, WritePart,
+    Bounds, Findings, MoveRequest, MoveScope, MovedTopic, Source, SourceOffset, SourceTopic, Uuid, WritePart,
 };
 use record::{BatchBuilder, NewRecord, filter_batch};
 use serde::de::DeserializeOwned;
@@ -121,8 +121,8 @@ pub(super) fn source(name: &str, Range { start, end }: Range<i64>) -> Source {
     }
 }
 
-fn with_position(mut source: Source, group: &str, offset: i64) -> Source {
-    let position = SourcePosition {
+fn with_committed_offset(mut source: Source, group: &str, offset: i64) -> Source {
+    let position = SourceOffset {
         topic: source.topics[0].name.clone(),
         partition: 0,
         offset,
@@ -174,7 +174,7 @@ fn assert_has(lines: &[String], expected: &str) {
 #[test]
 fn a_topic_is_hidden_until_it_is_complete_and_finished() {
     let (mut node, mover) = start();
-    let kafka = with_position(source("paid", 0..3), "billing", 2);
+    let kafka = with_committed_offset(source("paid", 0..3), "billing", 2);
     assert_eq!(mover.findings(MoveRequest::Plan, &kafka), Findings::default());
     assert!(mover.is_stale(MoveRequest::Finish, &kafka));
     assert_eq!(mover.status(), []);
@@ -201,7 +201,7 @@ fn a_topic_is_hidden_until_it_is_complete_and_finished() {
 #[test]
 fn late_requests_change_no_finished_topic() {
     let (node, mover) = start();
-    let kafka = with_position(source("paid", 0..1), "billing", 1);
+    let kafka = with_committed_offset(source("paid", 0..1), "billing", 1);
     let id = mover.declare(&kafka);
     mover.write(id, 0..1, &batch_at(&[0]));
     let late = batch_at(&[1]);
@@ -209,7 +209,7 @@ fn late_requests_change_no_finished_topic() {
     mover.finish(&kafka);
     let finished = mover.status();
 
-    let mut later = with_position(source("paid", 1..2), "billing", 0);
+    let mut later = with_committed_offset(source("paid", 1..2), "billing", 0);
     later.topics[0].known = Some(id);
     later.topics[0].starts_anew = true;
     mover.declare(&later);

@@ -2,6 +2,7 @@
 
 pub mod acknowledged;
 mod catalog;
+mod committed_offsets;
 pub mod compaction;
 pub mod fetches;
 mod identity;
@@ -12,7 +13,6 @@ mod majority;
 mod offsets;
 mod owners;
 pub mod pauses;
-mod positions;
 mod promises;
 pub mod queues;
 pub mod registers;
@@ -41,7 +41,7 @@ pub struct Invariants {
     pub offsets: offsets::Offsets,
     pub owners: owners::Owners,
     pub pauses: pauses::Pauses,
-    pub positions: positions::Positions,
+    pub committed_offsets: committed_offsets::CommittedOffsets,
     pub promises: promises::Promises,
     pub queues: queues::Queues,
     pub replicas: replicas::Replicas,

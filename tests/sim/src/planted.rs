@@ -39,7 +39,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::TrustsOwnStart => "fetches:deleted",
         Bug::SilentAppend => "wakeups",
         Bug::TombstoneExpiresAlone => "tombstones",
-        Bug::UnsavedPositions => "positions",
+        Bug::UnsavedOffsets => "positions",
         Bug::SkippedDeclaration => "catalog",
         Bug::UnconfirmedCatalog | Bug::ComparesLocally => "registers",
         Bug::NeverReady => "liveness",
@@ -49,12 +49,12 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::NeverRelays => crate::run::links::NAME,
         Bug::IdleScrubber => "scrubbed",
         Bug::SkipsFence => "fence",
-        Bug::ReadsPositionsLast | Bug::ReadsStartsLast => "pipeline",
+        Bug::ReadsOffsetsLast | Bug::ReadsStartsLast => "pipeline",
         Bug::DropsUnsaved => "drops",
         Bug::DiscardsProgress | Bug::PartialNeverExpires => "bounded",
-        Bug::PartialSavesNoPositions | Bug::TrustsManifests => "restores",
+        Bug::PartialSavesNoOffsets | Bug::TrustsManifests => "restores",
         Bug::SkipsAdoption => "restores:End",
-        Bug::MovesNoPositions => crate::workload::move_in::NAME,
+        Bug::MovesNoOffsets => crate::workload::move_in::NAME,
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
         Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
         Bug::WaitsForSilentLeader => "pauses",
@@ -73,12 +73,12 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     match bug {
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
         // The pipeline must make a step within the upload of a round.
-        Bug::ReadsPositionsLast | Bug::ReadsStartsLast => {
+        Bug::ReadsOffsetsLast | Bug::ReadsStartsLast => {
             plan.backup.deletion == Some(Deletion::Pipeline) && plan.backup.link.latency >= 25
         }
-        Bug::PartialSavesNoPositions | Bug::PartialNeverExpires => plan.backup.lasting == Some(LastingFault::NoLeader),
+        Bug::PartialSavesNoOffsets | Bug::PartialNeverExpires => plan.backup.lasting == Some(LastingFault::NoLeader),
         Bug::DropsUnsaved | Bug::SkipsAdoption => plan.backup.deletion == Some(Deletion::Drop),
-        Bug::MovesNoPositions => plan.has_movers(),
+        Bug::MovesNoOffsets => plan.has_movers(),
         Bug::DiscardsProgress => plan.backup.lasting == Some(LastingFault::UnreadableBatch),
         Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenBackupLeader),
         // While the original process answers, the members refuse its copy anyway.

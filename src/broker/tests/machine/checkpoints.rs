@@ -29,7 +29,12 @@ fn a_checkpoint_waits_while_the_disk_is_full_unless_the_node_stops() {
         stored(node.append(1, vec![(id, batch(Some((9, 0, 0)), 3))])[0]),
         (0, true)
     );
-    assert_eq!(node.machine.view().positions.lock().of(DATABASE, "r")[0].1.offset, 2);
+    assert_eq!(
+        node.machine.view().committed_offsets.lock().of(DATABASE, "r")[0]
+            .1
+            .offset,
+        2
+    );
 }
 
 /// Regression: a snapshot kept the rows of readers that were deleted since the last checkpoint. They reappeared after a
@@ -41,7 +46,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     node.append(1, vec![(id, batch(None, 1))]);
     node.run(&set(1, 0, 1));
     node.checkpoint(b"1").unwrap();
-    let forget = || RangeCommand::ChangePositions {
+    let forget = || RangeCommand::ChangeOffsets {
         term: None,
         max_bytes: u64::MAX,
         database: DATABASE,
@@ -57,7 +62,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     leader.run(&RangeCommand::DropTopic(id.topic));
     node.install_from(&mut leader, b"3").unwrap();
     let node = node.crash();
-    assert_eq!(node.machine.view().positions.lock().of(DATABASE, "r"), []);
+    assert_eq!(node.machine.view().committed_offsets.lock().of(DATABASE, "r"), []);
     assert!(node.logs.get(id).is_none(), "the partition's row is gone, too");
 }
 
@@ -109,7 +114,7 @@ fn with_member() -> Vec<ReaderChange> {
 }
 
 fn change_group(term: Option<u64>, changes: Vec<ReaderChange>) -> RangeCommand {
-    RangeCommand::ChangePositions {
+    RangeCommand::ChangeOffsets {
         max_bytes: u64::MAX,
         database: DATABASE,
         reader: "kafka:g".into(),
@@ -118,10 +123,10 @@ fn change_group(term: Option<u64>, changes: Vec<ReaderChange>) -> RangeCommand {
     }
 }
 
-fn stored_group(node: &Node) -> Option<crate::StoredReader> {
+fn stored_group(node: &Node) -> Option<crate::ConsumerOffsets> {
     node.machine
         .view()
-        .positions
+        .committed_offsets
         .lock()
         .reader(DATABASE, "kafka:g")
         .cloned()

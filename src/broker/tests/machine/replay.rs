@@ -60,7 +60,7 @@ fn step() -> impl Strategy<Value = Step> {
 fn comparable(response: &[u8]) -> String {
     let RangeResponse {
         mut verdicts,
-        positions,
+        committed_offsets,
         ..
     } = RangeResponse::decode(response);
     for verdict in &mut verdicts {
@@ -68,7 +68,7 @@ fn comparable(response: &[u8]) -> String {
             *log_start = Offset(0);
         }
     }
-    format!("{verdicts:?} {positions:?}")
+    format!("{verdicts:?} {committed_offsets:?}")
 }
 
 /// A node that crashes, next to one that never does.
@@ -216,8 +216,8 @@ impl Pair {
                 assert_eq!(node.content(id), self.steady.content(id), "{id}");
             }
         }
-        let positions = |n: &Node| n.machine.view().positions.lock().of(DATABASE, "r");
-        assert_eq!(positions(node), positions(&self.steady));
+        let committed_offsets = |n: &Node| n.machine.view().committed_offsets.lock().of(DATABASE, "r");
+        assert_eq!(committed_offsets(node), committed_offsets(&self.steady));
     }
 }
 

@@ -65,7 +65,7 @@ async fn members_expire_after_a_takeover_without_any_request() {
     let stored = || {
         store
             .broker
-            .positions
+            .committed_offsets
             .local_reader(topic.database, "kafka:g", |reader| reader.members.clone())
     };
     until("the member is removed", || {
@@ -87,7 +87,7 @@ async fn no_assignment_is_sent_before_it_is_stored() {
             .unwrap();
         let members = store
             .broker
-            .positions
+            .committed_offsets
             .local_reader(topic.database, "kafka:g", |reader| reader.members.clone())
             .unwrap();
         assert_eq!(members.len(), n + 1);

@@ -39,7 +39,7 @@ async fn limits_on_groups_and_members_are_enforced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_offsets_have_a_memory_limit() {
     let config = broker::BrokerConfig {
-        max_position_bytes: 5500,
+        max_offset_bytes: 5500,
         ..Default::default()
     };
     let store = Store::open(storage::fs::MemoryFs::new(1), config).await;
@@ -120,7 +120,7 @@ async fn offsets_of_groups_without_members_expire() {
 #[tokio::test(flavor = "multi_thread")]
 async fn other_readers_leave_room_for_new_groups() {
     let config = broker::BrokerConfig {
-        max_position_bytes: 10_000,
+        max_offset_bytes: 10_000,
         ..Default::default()
     };
     let store = Store::open(storage::fs::MemoryFs::new(1), config).await;
@@ -136,7 +136,7 @@ async fn other_readers_leave_room_for_new_groups() {
     for n in 0..100 {
         outcome = store
             .broker
-            .positions
+            .committed_offsets
             .change(
                 topic.database,
                 &format!("reader {n}"),
@@ -144,7 +144,7 @@ async fn other_readers_leave_room_for_new_groups() {
             )
             .await;
     }
-    assert_eq!(outcome, Err(broker::PositionError::NoRoom));
+    assert_eq!(outcome, Err(broker::OffsetStoreError::NoRoom));
     let groups = Coordinator::new(store.broker.clone(), quick());
     groups
         .commit(&at("new", Some(&topic)), &claim("", -1), commit(&topic, 0, 1))
@@ -154,7 +154,7 @@ async fn other_readers_leave_room_for_new_groups() {
 
 #[test]
 fn all_that_the_limits_admit_fits_into_a_snapshot() {
-    let of_range = GroupConfig::default().max_bytes as u64 + broker::BrokerConfig::default().max_position_bytes;
+    let of_range = GroupConfig::default().max_bytes as u64 + broker::BrokerConfig::default().max_offset_bytes;
     let of_catalog = cluster::catalog::MAX_DECLARED_BYTES;
     // The other half is for the rows of partitions and producers.
     assert!(of_range.max(of_catalog) <= cluster::raft::MAX_SNAPSHOT as u64 / 2);

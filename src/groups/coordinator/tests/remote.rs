@@ -52,13 +52,13 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
             topic: topic.id,
             index: 1,
         };
-        let position = Position {
+        let committed = CommittedOffset {
             offset: n as i64,
-            ..Position::default()
+            ..CommittedOffset::default()
         };
-        let change = vec![ReaderChange::Set(id, position)];
+        let change = vec![ReaderChange::Set(id, committed)];
         broker
-            .positions
+            .committed_offsets
             .change(topic.database, &crate::reader_name(&format!("g{n}")), change)
             .await
     });
@@ -75,7 +75,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
         }
         assert_eq!(all.len(), GROUPS + 1);
         let group = &all["g700"];
-        let offsets: Vec<_> = group.positions.iter().map(|at| (at.index, at.offset)).collect();
+        let offsets: Vec<_> = group.committed_offsets.iter().map(|at| (at.index, at.offset)).collect();
         assert_eq!(
             (&*group.state, group.members, &offsets[..]),
             ("Empty", 0, &[(1, 700)][..])

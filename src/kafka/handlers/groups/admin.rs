@@ -200,9 +200,9 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
     let state = access.state();
     let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);
     let is_own = |topic: &Topic| is_named(topic) && state.is_within(Scope::Database(topic.database), access.scope());
-    let positions = call.shared.groups.offsets(address).await.map_err(error)?;
+    let committed_offsets = call.shared.groups.offsets(address).await.map_err(error)?;
     let queues = state.share_queues(address.home, &address.group);
-    let topics = positions
+    let topics = committed_offsets
         .keys()
         .map(|partition| partition.topic)
         .chain(queues.map(|queue| queue.topic));

@@ -7,7 +7,7 @@ use crate::call::KafkaCall;
 use crate::errors;
 use crate::partitions;
 use auth::{AccessTarget, Action};
-use broker::Position;
+use broker::CommittedOffset;
 use cluster::catalog::CatalogState;
 use consumer_groups::{GroupError, PartitionCommit};
 use itertools::Itertools;
@@ -189,9 +189,9 @@ async fn read(
     let access = Access::new(call, &state);
     let address = address(call, &access, Action::Describe, group)?;
     reserve_for_group(call, call.shared.groups.offsets_bytes(&address)).await?;
-    let positions = call.shared.groups.offsets(&address).await.map_err(error)?;
+    let committed_offsets = call.shared.groups.offsets(&address).await.map_err(error)?;
     let Some(requested) = requested else {
-        return Ok(all_offsets(&access, positions));
+        return Ok(all_offsets(&access, committed_offsets));
     };
     // A request can repeat a partition, and so its metadata.
     let named = requested
@@ -202,17 +202,19 @@ async fn read(
             .iter()
             .map(move |index| PartitionId::new(topic.0, *index as u32))
     });
-    let metadata: usize = ids.filter_map(|id| Some(positions.get(&id)?.metadata.len())).sum();
+    let metadata: usize = ids
+        .filter_map(|id| Some(committed_offsets.get(&id)?.metadata.len()))
+        .sum();
     call.reservation.try_reserve(2 * metadata).map_err(errors::no_memory)?;
     let topics = requested.into_iter().map(|(name, indexes)| {
         let partitions = indexes.into_iter().map(|index| {
-            let position = match partition(&access, Action::Describe, &name, index) {
-                Ok(id) => Ok(positions.get(&id).cloned()),
+            let committed = match partition(&access, Action::Describe, &name, index) {
+                Ok(id) => Ok(committed_offsets.get(&id).cloned()),
                 // A missing topic has no offset, which is not an error.
                 Err(ResponseError::UnknownTopicOrPartition) => Ok(None),
                 Err(error) => Err(error),
             };
-            offset(index, position)
+            offset(index, committed)
         });
         topic_offsets(name.clone(), partitions)
     });
@@ -221,19 +223,24 @@ async fn read(
 
 /// The offsets in all topics that the caller may describe. Tools match them by name, so each topic has the name of its
 /// latest commit.
-fn all_offsets(access: &Access<'_>, positions: BTreeMap<PartitionId, Position>) -> Vec<OffsetFetchResponseTopics> {
-    let mut by_topic: BTreeMap<TopicId, Vec<(i32, Position)>> = BTreeMap::new();
-    for (id, position) in positions {
-        by_topic.entry(id.topic).or_default().push((id.index as i32, position));
+fn all_offsets(
+    access: &Access<'_>,
+    committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
+) -> Vec<OffsetFetchResponseTopics> {
+    let mut by_topic: BTreeMap<TopicId, Vec<(i32, CommittedOffset)>> = BTreeMap::new();
+    for (id, committed) in committed_offsets {
+        by_topic.entry(id.topic).or_default().push((id.index as i32, committed));
     }
-    let topics = by_topic.into_iter().filter_map(|(id, positions)| {
+    let topics = by_topic.into_iter().filter_map(|(id, committed_offsets)| {
         let topic = access.state().topic_by_id(id);
         let topic = topic.filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))?;
-        let is_short = positions.first()?.1.has_short_name == Some(true);
+        let is_short = committed_offsets.first()?.1.has_short_name == Some(true);
         let names = &access.names;
         let short = names.short_name(topic).filter(|_| is_short);
         let name = short.map(str::to_owned).or_else(|| names.listed_name(topic))?;
-        let partitions = positions.into_iter().map(|(index, p)| offset(index, Ok(Some(p))));
+        let partitions = committed_offsets
+            .into_iter()
+            .map(|(index, p)| offset(index, Ok(Some(p))));
         Some(topic_offsets(TopicName(StrBytes::from_string(name)), partitions))
     });
     let mut topics: Vec<_> = topics.collect();
@@ -241,14 +248,14 @@ fn all_offsets(access: &Access<'_>, positions: BTreeMap<PartitionId, Position>) 
     topics
 }
 
-/// The position of a partition, if it has one.
-fn offset(index: i32, position: Result<Option<Position>, ResponseError>) -> OffsetFetchResponsePartitions {
+/// The committed offset of a partition, if it has one.
+fn offset(index: i32, committed: Result<Option<CommittedOffset>, ResponseError>) -> OffsetFetchResponsePartitions {
     let response = OffsetFetchResponsePartitions::default().with_partition_index(index);
-    match position {
-        Ok(Some(position)) => response
-            .with_committed_offset(position.offset)
-            .with_committed_leader_epoch(position.leader_epoch)
-            .with_metadata(Some(StrBytes::from_string(position.metadata))),
+    match committed {
+        Ok(Some(committed)) => response
+            .with_committed_offset(committed.offset)
+            .with_committed_leader_epoch(committed.leader_epoch)
+            .with_metadata(Some(StrBytes::from_string(committed.metadata))),
         Ok(None) => response.with_committed_offset(-1),
         Err(error) => response.with_committed_offset(-1).with_error_code(error.code()),
     }

@@ -173,7 +173,7 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
     let position = async |store: &Store| {
         let positions = store
             .broker
-            .positions
+            .committed_offsets
             .of_reader(topic.database, "kafka:live")
             .await
             .unwrap();

@@ -2,7 +2,7 @@
 
 use super::groups::settle;
 use super::*;
-use broker::{Position, ReaderChange};
+use broker::{CommittedOffset, ReaderChange};
 use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
 
@@ -54,12 +54,12 @@ async fn groups_are_listed_with_what_they_have_not_read() {
             topic: topic.id,
             index: 2,
         };
-        let position = Position {
+        let position = CommittedOffset {
             offset,
-            ..Position::default()
+            ..CommittedOffset::default()
         };
         let change = vec![ReaderChange::Set(id, position)];
-        let changed = store.broker.positions.change(topic.database, reader, change);
+        let changed = store.broker.committed_offsets.change(topic.database, reader, change);
         changed.await.unwrap();
     }
     let listed = store.text("INFO FOR GROUPS").await;
@@ -142,8 +142,11 @@ async fn errors_suggest_the_nearest_name_that_the_caller_sees() {
         topic: topic.id,
         index: 0,
     };
-    let change = vec![ReaderChange::Set(id, Position::default())];
-    let changed = store.broker.positions.change(topic.database, "kafka:billing", change);
+    let change = vec![ReaderChange::Set(id, CommittedOffset::default())];
+    let changed = store
+        .broker
+        .committed_offsets
+        .change(topic.database, "kafka:billing", change);
     changed.await.unwrap();
     store.define("ada", "", "none").await;
     store.as_user("root", "GRANT read ON shop.orders.plain TO ada").await;

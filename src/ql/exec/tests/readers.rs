@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::exec::Note;
-use broker::{Position, ReaderChange};
+use broker::{CommittedOffset, ReaderChange};
 use partition_log::Offset;
 use std::collections::BTreeSet;
 
@@ -58,7 +58,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
         topic: topic.id,
         index: 1,
     };
-    let committed = Position {
+    let committed = CommittedOffset {
         offset: 2,
         leader_epoch: 1,
         metadata: "m".to_owned(),
@@ -68,7 +68,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
     let change = vec![ReaderChange::Set(id, committed)];
     store
         .broker
-        .positions
+        .committed_offsets
         .change(topic.database, "kafka:billing", change)
         .await
         .unwrap();
@@ -81,7 +81,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
     assert_eq!((read.lines().count(), read.starts_with("1:3: ")), (1, true), "{read}");
     let positions = store
         .broker
-        .positions
+        .committed_offsets
         .of_reader(topic.database, "kafka:billing")
         .await
         .unwrap();
@@ -233,7 +233,7 @@ async fn a_position_beyond_the_end_is_reported_and_reset() {
         topic: topic.id,
         index: 0,
     };
-    let position = Position {
+    let position = CommittedOffset {
         offset: 9,
         leader_epoch: -1,
         metadata: String::new(),
@@ -243,7 +243,7 @@ async fn a_position_beyond_the_end_is_reported_and_reset() {
     let change = vec![ReaderChange::Set(id, position)];
     store
         .broker
-        .positions
+        .committed_offsets
         .change(topic.database, "c", change)
         .await
         .unwrap();

@@ -3,7 +3,7 @@
 use super::*;
 use broker::testing::member::TestMember;
 use broker::testing::spread::SpreadCluster;
-use broker::{Position, ReaderChange};
+use broker::{CommittedOffset, ReaderChange};
 use std::time::Duration;
 
 /// An engine on a member. Other members ask its coordinator.
@@ -77,10 +77,10 @@ async fn one_member_describes_topics_and_groups_of_all() {
     let engines = [1, 2, 3].map(|id| engine(trio.get(id)));
     let change = (0..6).map(|index| {
         let id = PartitionId { topic: topic.id, index };
-        ReaderChange::Set(id, Position::default())
+        ReaderChange::Set(id, CommittedOffset::default())
     });
     let broker = &trio.get(1).broker;
-    let changed = broker.positions.change(
+    let changed = broker.committed_offsets.change(
         cluster::catalog::Scope::Store.storage_id(),
         "kafka:billing",
         change.collect(),

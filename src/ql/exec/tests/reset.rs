@@ -3,7 +3,7 @@
 use super::groups::settle;
 use super::*;
 use crate::ErrorKind;
-use broker::{Position, ReaderChange};
+use broker::{CommittedOffset, ReaderChange};
 use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
 use partition_log::Offset;
@@ -16,14 +16,17 @@ async fn commit(store: &Store, positions: &[(u32, i64)]) {
             topic: topic.id,
             index: *index,
         };
-        let position = Position {
+        let position = CommittedOffset {
             offset: *offset,
-            ..Position::default()
+            ..CommittedOffset::default()
         };
         ReaderChange::Set(id, position)
     };
     let changes = positions.iter().map(change).collect();
-    let changed = store.broker.positions.change(topic.database, "kafka:billing", changes);
+    let changed = store
+        .broker
+        .committed_offsets
+        .change(topic.database, "kafka:billing", changes);
     changed.await.unwrap();
 }
 
@@ -32,7 +35,7 @@ async fn positions(store: &Store) -> Vec<i64> {
     let database = store.topic("orders").database;
     let positions = store
         .broker
-        .positions
+        .committed_offsets
         .of_reader(database, "kafka:billing")
         .await
         .unwrap();

@@ -15,12 +15,12 @@ fn good() -> Vec<Event> {
         },
         acknowledged(10, 0, 0),
         committed(20, 1),
-        position(25, 1),
+        reported_offset(25, 1),
         Event::Healed { at: 30 },
         acknowledged(40, 1, 1),
         Event::Sent { partition: 0, count: 2 },
         committed(45, 2),
-        position(50, 2),
+        reported_offset(50, 2),
         led(0, 3, 7),
         led(1, 3, 7),
         led(1, 4, 8),
@@ -54,8 +54,8 @@ fn committed(at: u64, offset: i64) -> Event {
     }
 }
 
-fn position(requested: u64, offset: i64) -> Event {
-    Event::Position {
+fn reported_offset(requested: u64, offset: i64) -> Event {
+    Event::CommittedOffset {
         requested,
         at: requested + 1,
         via: 1,
@@ -133,7 +133,7 @@ fn retried(numbers: &[u64], at: u64, offsets: [i64; 2]) -> Vec<Event> {
         without_idempotence.push(0);
     }
     history.extend([acknowledged(at, 0, offsets[0]), acknowledged(at + 1, 1, offsets[1])]);
-    history.push(position(80, numbers.len() as i64));
+    history.push(reported_offset(80, numbers.len() as i64));
     history
 }
 
@@ -307,22 +307,22 @@ fn an_epoch_that_goes_back_at_a_member_is_found() {
 }
 
 #[test]
-fn a_position_that_goes_back_is_found() {
+fn a_committed_offset_that_goes_back_is_found() {
     // An accepted commit was lost.
     let mut history = good();
-    history.push(position(46, 1));
+    history.push(reported_offset(46, 1));
     finds(&history, |wrong| {
-        matches!(wrong, HistoryViolation::PositionBack { from: 2, to: 1, .. })
+        matches!(wrong, HistoryViolation::OffsetWentBack { from: 2, to: 1, .. })
     });
     // A reported offset was lost; -1: no offset.
     let mut history = good();
-    history.push(position(52, -1));
+    history.push(reported_offset(52, -1));
     finds(&history, |wrong| {
-        matches!(wrong, HistoryViolation::PositionBack { from: 2, to: -1, .. })
+        matches!(wrong, HistoryViolation::OffsetWentBack { from: 2, to: -1, .. })
     });
     // Requested before the commit was answered, so both offsets are valid.
     let mut history = good();
-    history.push(position(44, 1));
+    history.push(reported_offset(44, 1));
     assert_eq!(check(&history), []);
 }
 
@@ -336,7 +336,10 @@ fn missing_recovery_is_found() {
     let dead = |wrong: &HistoryViolation| matches!(wrong, HistoryViolation::Dead { .. });
     finds(&without(|e| matches!(e, Event::Acknowledged { at: 40, .. })), dead);
     finds(&without(|e| matches!(e, Event::Led { via: 0, .. })), dead);
-    finds(&without(|e| matches!(e, Event::Position { requested: 50, .. })), dead);
+    finds(
+        &without(|e| matches!(e, Event::CommittedOffset { requested: 50, .. })),
+        dead,
+    );
     finds(&without(|e| matches!(e, Event::End { via: 0, .. })), dead);
     finds(&without(|e| matches!(e, Event::Healed { .. })), dead);
 }

@@ -4,7 +4,7 @@
 //! which has a key of its own. A scenario then waits until certain offsets are gone, and compares what is left.
 
 use super::compaction_configs::{SET, change};
-use super::positions::delete;
+use super::offset_queries::delete;
 use super::requests::*;
 use super::{Scenario, scenario};
 use crate::batch::{Batch, Codec, Record, describe_records};

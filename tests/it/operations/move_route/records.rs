@@ -1,6 +1,6 @@
 //! Batches, gaps, times and space.
 
-use super::{Mover, batch_at, batch_with, source, start, with_position, write};
+use super::{Mover, batch_at, batch_with, source, start, with_committed_offset, write};
 use crate::support::requests::{batch, fetch_one, list_offset, produce_one, records, until_led};
 use crate::support::scripts::until_says;
 use bytes::Bytes;
@@ -172,7 +172,7 @@ fn the_backup_restores_a_moved_topic_while_another_one_moves() {
     let node = Process::start(&["--kafka-plain-names", "--bucket", &url]);
     let mover = Mover::at(&node);
     mover.declare(&source("later", 0..0));
-    let kafka = with_position(source("paid", 5..20), "billing", 9);
+    let kafka = with_committed_offset(source("paid", 5..20), "billing", 9);
     mover.write(mover.declare(&kafka), 5..20, &batch_at(&[7, 9]));
     node.script("ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
     mover.finish(&kafka);

@@ -1,6 +1,6 @@
 //! Who may move topics, and which rights arrive.
 
-use super::{Mover, PASSWORD, assert_has, scope, source, start, with_position};
+use super::{Mover, PASSWORD, assert_has, scope, source, start, with_committed_offset};
 use harness::process::Process;
 use harness::wait::until;
 use move_api::{Findings, MoveRequest, Source, SourceAcl};
@@ -129,11 +129,11 @@ fn a_right_to_create_topics_in_other_databases_is_named() {
 fn a_comparison_names_positions_settings_and_grants_that_differ() {
     let (_node, mover) = secured();
     mover.declare(&source("paid", 0..0));
-    mover.finish(&with_position(with_acl(|_| {}), "billing", 5));
-    let earlier = with_position(with_acl(|_| {}), "billing", 4);
+    mover.finish(&with_committed_offset(with_acl(|_| {}), "billing", 5));
+    let earlier = with_committed_offset(with_acl(|_| {}), "billing", 4);
     assert_eq!(mover.findings(MoveRequest::Compare, &earlier), Findings::default());
 
-    let mut later = with_position(with_acl(|acl| acl.operation = 4), "billing", 6);
+    let mut later = with_committed_offset(with_acl(|acl| acl.operation = 4), "billing", 6);
     later.topics[0]
         .settings
         .insert("retention.ms".to_owned(), "9".to_owned());

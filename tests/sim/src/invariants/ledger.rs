@@ -1,7 +1,7 @@
 //! What clients wrote, and when it was acknowledged. A restored store is compared with it.
 //!
-//! A register has one writer. So a point can have only the last value that was acknowledged before its round, or one that
-//! was tried later.
+//! A register has one writer. So a point can have only the last value that was acknowledged before its round, or one
+//! that was tried later.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,7 +14,7 @@ pub enum Register {
     /// Its end. Each record of such a topic follows from its offset.
     End(&'static str),
     /// The committed offset of a group in the first partition.
-    Position {
+    CommittedOffset {
         topic: &'static str,
         group: &'static str,
     },
@@ -30,7 +30,7 @@ impl Register {
         match self {
             Self::Start(topic)
             | Self::End(topic)
-            | Self::Position { topic, .. }
+            | Self::CommittedOffset { topic, .. }
             | Self::QueueStart(topic)
             | Self::Retention(topic) => Some(topic),
             Self::Quota => None,

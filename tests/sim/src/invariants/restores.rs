@@ -1,9 +1,9 @@
 //! A restored point has all that was acknowledged before it, in the same bytes, and nothing that was deleted before it.
-//! Its positions are older than its records.
+//! Its committed offsets are older than its records.
 
 use super::{Checked, Invariants, check, compaction};
 use crate::workload::sequence::value;
-use broker::Position;
+use broker::CommittedOffset;
 use cluster::catalog::{LackingOffsets, Topic};
 use partition_log::{PartitionLog, UNKNOWN_TIME};
 use record::{RecordReader, split_batches};
@@ -34,7 +34,7 @@ pub struct Acknowledged {
     /// The start and the end of each partition.
     pub offsets: Vec<Range<i64>>,
     /// The offset of each group.
-    pub positions: Vec<i64>,
+    pub committed_offsets: Vec<i64>,
     pub table_end: i64,
 }
 
@@ -45,8 +45,8 @@ pub struct Restored {
     pub table: Arc<Topic>,
     /// The offsets that the response has named as missing.
     pub lacks: Vec<LackingOffsets>,
-    /// The position of each group in the restored topic.
-    pub positions: Vec<Option<Position>>,
+    /// The committed offset of each group in the restored topic.
+    pub committed_offsets: Vec<Option<CommittedOffset>>,
 }
 
 impl Restored {
@@ -67,14 +67,14 @@ impl Restored {
             || format!("partition {index} is restored with {start}..{end}, but had {before:?}"),
         )?;
         let is_named = |offset| is_named(&self.lacks, &self.topic.name, index, offset);
-        let groups = self.positions.iter().zip(&self.before.positions);
-        for (position, before) in groups.skip(index as usize).step_by(self.before.offsets.len()) {
-            let offset = position.as_ref().map_or(0, |position| position.offset);
-            let written = position.as_ref().map_or(Ok(0), |position| position.metadata.parse());
+        let groups = self.committed_offsets.iter().zip(&self.before.committed_offsets);
+        for (committed, before) in groups.skip(index as usize).step_by(self.before.offsets.len()) {
+            let offset = committed.as_ref().map_or(0, |committed| committed.offset);
+            let written = committed.as_ref().map_or(Ok(0), |committed| committed.metadata.parse());
             check(
                 NAME,
                 offset >= end.0.min(*before) && written.is_ok_and(|written: i64| (end.0..written).all(is_named)),
-                || format!("partition {index} is restored up to {end} with {position:?}; the group was at {before}"),
+                || format!("partition {index} is restored up to {end} with {committed:?}; the group was at {before}"),
             )?;
         }
         let Some(log) = log else { return Ok(()) };

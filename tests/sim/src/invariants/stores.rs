@@ -8,7 +8,7 @@ use crate::bucket::SimulatedBucket;
 use crate::node::Node;
 use crate::workload::pipeline::{INPUT, OUTPUT, PROGRESS};
 use crate::workload::{DROPPED, move_in};
-use broker::Position;
+use broker::CommittedOffset;
 use cluster::catalog::{Restore, RestoreState, Scope, Topic};
 use partition_log::PartitionLog;
 use std::sync::Arc;
@@ -70,14 +70,14 @@ impl RestoredStore {
     }
 
     fn check_pipeline(&self) -> Checked {
-        let [start, position, end] =
+        let [start, committed, end] =
             [Register::Start(INPUT), PROGRESS, Register::End(OUTPUT)].map(|register| self.read(register));
         let holds = match self.restore.spec.partial_ms {
-            None => start <= position && position <= end,
-            Some(_) => (end..start.max(position)).all(|offset| self.names(OUTPUT, offset)),
+            None => start <= committed && committed <= end,
+            Some(_) => (end..start.max(committed)).all(|offset| self.names(OUTPUT, offset)),
         };
         check(PIPELINE, holds, || {
-            format!("the input starts at {start}, its group is at {position}, and the output ends at {end}")
+            format!("the input starts at {start}, its group is at {committed}, and the output ends at {end}")
         })
     }
 
@@ -87,7 +87,7 @@ impl RestoredStore {
         };
         let differences = &self.restore.report.differences;
         let is_named = differences.iter().any(|line| line.contains(&topic.full_name()));
-        let holds = is_named || self.position(move_in::TOPIC, &topic.name, 0).is_some();
+        let holds = is_named || self.committed(move_in::TOPIC, &topic.name, 0).is_some();
         check(move_in::NAME, holds, || {
             format!("the moved topic is restored without its group, and the response says {differences:?}")
         })
@@ -108,9 +108,9 @@ impl RestoredStore {
             drill.taken
         };
         let mut values = ledger.values(register, from..=to);
-        // A restore cuts positions to the end of their partition.
+        // A restore cuts committed offsets to the end of their partition.
         let limit = match register {
-            Register::Position { topic, .. } => self.end(topic, 0),
+            Register::CommittedOffset { topic, .. } => self.end(topic, 0),
             Register::QueueStart(topic) => self.end(topic, 1),
             _ => i64::MAX,
         };
@@ -137,9 +137,9 @@ impl RestoredStore {
         };
         let before = self.drill.point.before.clone();
         let partitions = before.offsets.len() as u32;
-        let position = |group| self.position(&format!("group{group}"), &topic.name, group % partitions);
+        let committed = |group| self.committed(&format!("group{group}"), &topic.name, group % partitions);
         let restored = Restored {
-            positions: (0..before.positions.len() as u32).map(position).collect(),
+            committed_offsets: (0..before.committed_offsets.len() as u32).map(committed).collect(),
             lacks: self.restore.report.lacks.clone(),
             before,
             topic,
@@ -168,7 +168,9 @@ impl RestoredStore {
         let value = match register {
             Register::Start(topic) => self.log(topic, 0).map(|log| log.log_start().0),
             Register::End(topic) => Some(self.end(topic, 0)),
-            Register::Position { topic, group } => self.position(group, topic, 0).map(|position| position.offset),
+            Register::CommittedOffset { topic, group } => {
+                self.committed(group, topic, 0).map(|committed| committed.offset)
+            }
             Register::QueueStart(topic) => self
                 .topic(topic)
                 .and_then(|topic| Some(catalog.queues_of(topic.id).next()?.start(1))),
@@ -196,11 +198,11 @@ impl RestoredStore {
         self.log(topic, index).map_or(0, |log| log.log_end().0)
     }
 
-    fn position(&self, group: &str, topic: &str, index: u32) -> Option<Position> {
+    fn committed(&self, group: &str, topic: &str, index: u32) -> Option<CommittedOffset> {
         let id = PartitionId::new(self.topic(topic)?.id.0, index);
-        let positions = &self.node.broker.positions;
-        positions.local_reader(Scope::Store.storage_id(), &format!("kafka:{group}"), |reader| {
-            reader.positions.get(&id).cloned()
+        let committed_offsets = &self.node.broker.committed_offsets;
+        committed_offsets.local_reader(Scope::Store.storage_id(), &format!("kafka:{group}"), |reader| {
+            reader.committed_offsets.get(&id).cloned()
         })?
     }
 }

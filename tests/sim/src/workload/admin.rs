@@ -53,7 +53,7 @@ impl Object {
             Self::Retention => Register::Retention(topic),
             Self::Quota => Register::Quota,
             Self::Topic => Register::Retention("temporary"),
-            Self::Offset => Register::Position { topic, group: GROUP },
+            Self::Offset => Register::CommittedOffset { topic, group: GROUP },
             Self::ShareOffset => Register::QueueStart(topic),
         }
     }
@@ -101,8 +101,8 @@ pub async fn run(clients: Clients, object: Object) {
     }
 }
 
-/// Changes the retention at the majority, and tries to change it back at a member that is absent from `at` milliseconds on.
-/// If that fails, it continues at the majority. The last acknowledged value must stay.
+/// Changes the retention at the majority, and tries to change it back at a member that is absent from `at` milliseconds
+/// on. If that fails, it continues at the majority. The last acknowledged value must stay.
 pub async fn alter_around_absence(clients: Clients, absent: usize, at: u64) {
     let topic = topic_name(&clients.administered);
     let request = |value: i64| config_request(topic.clone(), RETENTION, value.to_string());

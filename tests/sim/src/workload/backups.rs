@@ -240,7 +240,9 @@ impl Operator {
                 offsets: (0..plan.partitions)
                     .map(|index| i.watermarks.starts(index)[0]..i.watermarks.acknowledged(index))
                     .collect(),
-                positions: (0..plan.groups).map(|group| i.positions.acknowledged(group)).collect(),
+                committed_offsets: (0..plan.groups)
+                    .map(|group| i.committed_offsets.acknowledged(group))
+                    .collect(),
                 table_end: *shared.table_end.lock(),
             })
         })?;

@@ -34,7 +34,7 @@ struct Consumer {
     /// Most bytes of a response.
     max_bytes: i32,
     /// By partition.
-    positions: Vec<i64>,
+    committed_offsets: Vec<i64>,
     /// A partition that open sessions leave out.
     paused: Option<u32>,
     /// By member.
@@ -48,7 +48,7 @@ pub async fn run(clients: Clients, requests: Requests) {
     while !clients.is_over() {
         let node = endpoints.some();
         let partition = endpoints.any(plan.partitions.into()) as u32;
-        let position = &mut consumer.positions[partition as usize];
+        let position = &mut consumer.committed_offsets[partition as usize];
         *position = (*position - endpoints.pick(&[0, 0, 40])).max(0);
         consumer.paused = (endpoints.any(4) == 0).then_some(partition);
         consumer.max_bytes = endpoints.pick(&[2_000, i32::MAX, i32::MAX]);
@@ -80,7 +80,7 @@ pub async fn wake_all(clients: Clients) {
     let waits = (0..plan.nodes).map(|node| {
         let requests = endpoints.pick(&[Requests::Full, Requests::Incremental]);
         let mut consumer = Consumer::new(&clients, format!("waiter{node}"), requests);
-        consumer.positions.clone_from(&ends);
+        consumer.committed_offsets.clone_from(&ends);
         consumer.wait(node, partition as usize, &acknowledged)
     });
     tokio::join!(produce, join_all(waits));
@@ -93,7 +93,7 @@ impl Consumer {
             requests,
             rack: String::new(),
             max_bytes: i32::MAX,
-            positions: vec![0; clients.plan.partitions as usize],
+            committed_offsets: vec![0; clients.plan.partitions as usize],
             paused: None,
             sessions: BTreeMap::new(),
         }
@@ -102,10 +102,10 @@ impl Consumer {
     /// Waits for the next batch of a partition. `acknowledged`: when its producer got the response.
     async fn wait(mut self, node: usize, partition: usize, acknowledged: &OnceLock<u64>) {
         let Clients { endpoints, plan, .. } = self.client.clients.clone();
-        let end = self.positions[partition];
+        let end = self.committed_offsets[partition];
         self.poll(node, 0).await;
         self.client.request_timeout += Duration::from_millis(LONG_WAIT as u64);
-        while self.positions[partition] == end {
+        while self.committed_offsets[partition] == end {
             let sent = endpoints.history.now();
             if self.poll(node, LONG_WAIT).await
                 && let Some(acknowledged) = acknowledged.get()
@@ -150,7 +150,7 @@ impl Consumer {
         for (expected, data) in wanted.into_iter().zip(responses.values()) {
             self.take(expected, data);
             if is_empty {
-                let from = self.positions[expected.partition as usize];
+                let from = self.committed_offsets[expected.partition as usize];
                 clients.endpoints.history.report(|_| expected.empty(from));
             }
         }
@@ -158,7 +158,7 @@ impl Consumer {
     }
 
     fn request(&self, wanted: &[Expected]) -> FetchRequest {
-        let from = |wanted: &Expected| (wanted.partition, self.positions[wanted.partition as usize]);
+        let from = |wanted: &Expected| (wanted.partition, self.committed_offsets[wanted.partition as usize]);
         fetch_request(&self.client.clients.topic, -1, 64 << 10, wanted.iter().map(from))
             .with_max_bytes(self.max_bytes)
             .with_rack_id(self.rack.clone().into())
@@ -166,7 +166,7 @@ impl Consumer {
 
     fn take(&mut self, expected: Expected, response: &PartitionData) {
         let (history, partition) = (&self.client.clients.endpoints.history, expected.partition);
-        let position = &mut self.positions[partition as usize];
+        let position = &mut self.committed_offsets[partition as usize];
         match ResponseError::try_from_code(response.error_code) {
             None => *position = check_response(&self.client, expected, *position, response),
             Some(OffsetOutOfRange) => {

@@ -1,5 +1,5 @@
-//! A consumer that assigns its partition itself. It commits rising offsets, and reads them back. No generation fences its
-//! commits, so a late one would set the offset back.
+//! A consumer that assigns its partition itself. It commits rising offsets, and reads them back. No generation fences
+//! its commits, so a late one would set the offset back.
 
 use super::Clients;
 use crate::client::{Client, Route, group_id, topic_name};
@@ -22,9 +22,9 @@ pub async fn run(clients: Clients, number: u32) {
             .report(|i| Ok(i.watermarks.acknowledged(partition)))
             .unwrap_or(0);
         request.topics[0].partitions[0].committed_metadata = Some(written.to_string().into());
-        history.record(|i| i.positions.tried(number, offset));
+        history.record(|i| i.committed_offsets.tried(number, offset));
         client.complete(&Route::Coordinator(group.clone()), &request).await;
-        history.record(|i| i.positions.acknowledge(number, offset));
+        history.record(|i| i.committed_offsets.acknowledge(number, offset));
         client.may_restart(30);
         endpoints.pause(2 * plan.pause).await;
         if clients.is_over() || endpoints.any(2) == 0 {
@@ -58,13 +58,13 @@ pub fn fetch(group: &GroupId, topic: &Topic, partition: u32) -> OffsetFetchReque
 /// Asks once for a committed offset, which has this `key` in the invariant of positions. 0 stands for no offset.
 pub async fn check_offset(client: &mut Client, group: &GroupId, partition: u32, key: u32) -> Option<i64> {
     let history = client.clients.endpoints.history.clone();
-    let before = history.report(|i| Ok(i.positions.acknowledged(key)))?;
+    let before = history.report(|i| Ok(i.committed_offsets.acknowledged(key)))?;
     let request = fetch(group, &client.clients.topic, partition);
     let response = client
         .send(&Route::Coordinator(group.clone()), &request, &[])
         .await
         .ok()?;
     let offset = response.topics[0].partitions[0].committed_offset.max(0);
-    history.report(|i| i.positions.read(key, before, offset));
+    history.report(|i| i.committed_offsets.read(key, before, offset));
     Some(offset)
 }

@@ -1,4 +1,5 @@
-//! The members of two consumer groups, one of each type. They join, commit what they own, and now and then leave or crash.
+//! The members of two consumer groups, one of each type. They join, commit what they own, and now and then leave or
+//! crash.
 
 use super::{Clients, groups};
 use crate::client::{Client, Failure, ModelRequest, Outcome, Route, group_id, topic_name};
@@ -212,21 +213,23 @@ impl Member {
         }
     }
 
-    /// The key of a partition's offset in the invariant of positions. Lower ones belong to other clients.
-    fn position(&self, index: u32) -> u32 {
+    /// The key of a partition's offset in the invariant of committed offsets. Lower ones belong to other clients.
+    fn committed(&self, index: u32) -> u32 {
         1000 * (1 + self.group_type as u32) + index
     }
 
     /// The committed offset, if the coordinator answers.
     async fn offset(&mut self, index: u32) -> Option<i64> {
-        let key = self.position(index);
+        let key = self.committed(index);
         groups::check_offset(&mut self.client, &self.group, index, key).await
     }
 
     /// Commits once. Each attempt has an offset of its own, so that a read shows which one was stored.
     async fn commit(&mut self, index: u32) {
-        let (history, key) = (self.client.clients.endpoints.history.clone(), self.position(index));
-        let offset = history.report(|i| Ok(i.positions.try_next(key))).unwrap_or_default();
+        let (history, key) = (self.client.clients.endpoints.history.clone(), self.committed(index));
+        let offset = history
+            .report(|i| Ok(i.committed_offsets.try_next(key)))
+            .unwrap_or_default();
         let request = groups::commit(&self.group, &self.client.clients.topic, index, offset)
             .with_member_id(self.id.clone())
             .with_generation_id_or_member_epoch(self.generation);
@@ -234,9 +237,9 @@ impl Member {
         let fenced = [REJOIN, &[StaleMemberEpoch, GroupIdNotFound]].concat();
         let route = Route::Coordinator(self.group.clone());
         match self.client.send(&route, &request, &fenced).await {
-            Ok(_) => history.record(|i| i.positions.acknowledge(key, offset)),
+            Ok(_) => history.record(|i| i.committed_offsets.acknowledge(key, offset)),
             Err(failure) if failure.is_unknown() => {}
-            Err(_) => history.record(|i| i.positions.refuse(key, offset)),
+            Err(_) => history.record(|i| i.committed_offsets.refuse(key, offset)),
         }
     }
 

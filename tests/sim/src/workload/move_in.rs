@@ -7,8 +7,7 @@ use bytes::Bytes;
 use cluster::catalog::Scope;
 use futures::FutureExt;
 use move_api::{
-    Bounds, MoveError, MoveRequest, MoveScope, MovedTopic, Source, SourcePosition, SourceTopic, WritePart, decode,
-    encode,
+    Bounds, MoveError, MoveRequest, MoveScope, MovedTopic, Source, SourceOffset, SourceTopic, WritePart, decode, encode,
 };
 use record::{BatchBuilder, NewRecord, split_batches};
 use std::ops::Range;
@@ -36,9 +35,10 @@ fn scope() -> MoveScope {
     }
 }
 
-/// The movers see different positions, so each has to replace what an interrupted `Finish` of the other has left.
+/// The movers see different committed offsets, so each has to replace what an interrupted `Finish` of the other has
+/// left.
 fn source(Range { start, end }: Range<i64>, mover: i64) -> Source {
-    let position = SourcePosition {
+    let committed = SourceOffset {
         topic: TOPIC.to_owned(),
         partition: 0,
         offset: end - mover,
@@ -51,7 +51,7 @@ fn source(Range { start, end }: Range<i64>, mover: i64) -> Source {
             partitions: vec![Bounds { start, end }],
             ..SourceTopic::default()
         }],
-        groups: [(TOPIC.to_owned(), vec![position])].into(),
+        groups: [(TOPIC.to_owned(), vec![committed])].into(),
         ..Source::default()
     }
 }
@@ -157,16 +157,22 @@ async fn check(clients: &Clients) -> Option<()> {
         }
     }
     let endpoints = &clients.endpoints;
-    let positions = endpoints.ask(endpoints.some(), |life| async move {
-        let positions = &life.node().broker.positions;
-        positions.of_reader(Scope::Store.storage_id(), "kafka:moved").await
+    let committed_offsets = endpoints.ask(endpoints.some(), |life| async move {
+        let committed_offsets = &life.node().broker.committed_offsets;
+        committed_offsets
+            .of_reader(Scope::Store.storage_id(), "kafka:moved")
+            .await
     });
-    let positions = positions.await.ok()?.ok()?;
-    let has_position = matches!(&positions[..], [(_, at)] if at.offset >= LAST.end - 1 && at.leader_epoch == -1);
-    if !topic.is_finished || (start..end) != LAST || stored != batches(LAST) || !has_position {
+    let committed_offsets = committed_offsets.await.ok()?.ok()?;
+    let has_committed_offset =
+        matches!(&committed_offsets[..], [(_, at)] if at.offset >= LAST.end - 1 && at.leader_epoch == -1);
+    if !topic.is_finished || (start..end) != LAST || stored != batches(LAST) || !has_committed_offset {
         endpoints.history.violate(Violation {
             invariant: NAME,
-            what: format!("{topic:?} has {} bytes and the positions {positions:?}", stored.len()),
+            what: format!(
+                "{topic:?} has {} bytes and the positions {committed_offsets:?}",
+                stored.len()
+            ),
         });
     }
     endpoints.history.note(format_args!("moved in"));

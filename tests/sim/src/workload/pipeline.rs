@@ -1,5 +1,5 @@
-//! A pipeline like those of Kafka Streams: it copies records from its input to its output, commits, and purges the input.
-//! A record has the same offset in both topics. A second group jumps back and forth in the output.
+//! A pipeline like those of Kafka Streams: it copies records from its input to its output, commits, and purges the
+//! input. A record has the same offset in both topics. A second group jumps back and forth in the output.
 
 use super::sequence::SequenceWriter;
 use super::{Clients, groups, trimmer};
@@ -10,7 +10,7 @@ use cluster::catalog::Topic;
 pub const INPUT: &str = "input";
 pub const OUTPUT: &str = "output";
 const GROUP: &str = "pipeline";
-pub const PROGRESS: Register = Register::Position {
+pub const PROGRESS: Register = Register::CommittedOffset {
     topic: INPUT,
     group: GROUP,
 };
@@ -49,6 +49,6 @@ pub async fn commit(client: &mut Client, group: &'static str, name: &'static str
     let clients = client.clients.clone();
     let route = Route::Coordinator(group_id(group));
     let request = groups::commit(&group_id(group), topic, 0, offset);
-    let register = Register::Position { topic: name, group };
+    let register = Register::CommittedOffset { topic: name, group };
     clients.write(register, offset, client.complete(&route, &request)).await;
 }

@@ -66,11 +66,11 @@ impl Operator {
             self.bucket.state().loses_responses = false;
             self.plan_drill(vec![(DROPPED, dropped)]);
         }
-        let position = self.position(GROUP, topic.id).await.map(|position| position.offset);
-        if position != Some(COMMITTED) {
+        let committed = self.committed(GROUP, topic.id).await.map(|committed| committed.offset);
+        if committed != Some(COMMITTED) {
             self.violate(
                 DROPS,
-                format!("the group of a dropped topic is restored at {position:?}"),
+                format!("the group of a dropped topic is restored at {committed:?}"),
             );
         }
     }

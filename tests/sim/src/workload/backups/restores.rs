@@ -5,7 +5,7 @@ use crate::invariants::restores::{NotedPoint, Restored};
 use crate::workload::declare::propose;
 use crate::workload::{Clients, queues};
 use backup::{BackupError, RestorePlan, RestoreRequest, TopicRestore};
-use broker::Position;
+use broker::CommittedOffset;
 use cluster::catalog::{BackupCommand, LackingOffsets, RestoreState, Scope, Topic};
 use futures::FutureExt;
 use std::sync::Arc;
@@ -57,32 +57,32 @@ impl Operator {
         if !lacks.is_empty() {
             return Err(self.failure(BackupError::Invalid(format!("a complete point lacks {lacks:?}"))));
         }
-        let mut positions = Vec::new();
+        let mut committed_offsets = Vec::new();
         for group in 0..plan.groups {
-            positions.push(self.position(&format!("group{group}"), topic.id).await);
+            committed_offsets.push(self.committed(&format!("group{group}"), topic.id).await);
         }
         queues::check_restored(&self.clients, topic.id).await;
         Ok(Restored {
             before: point.before.clone(),
             topic,
             table,
-            positions,
+            committed_offsets,
             lacks,
         })
     }
 
-    /// The only position of a group in a topic.
-    pub(super) async fn position(&self, group: &str, topic: TopicId) -> Option<Position> {
+    /// The only committed offset of a group in a topic.
+    pub(super) async fn committed(&self, group: &str, topic: TopicId) -> Option<CommittedOffset> {
         let reader = format!("kafka:{group}");
         let rows = self.ask(move |life| {
             Box::pin(async move {
-                let positions = &life.node().broker.positions;
-                let rows = positions.of_reader(Scope::Store.storage_id(), &reader).await;
+                let committed_offsets = &life.node().broker.committed_offsets;
+                let rows = committed_offsets.of_reader(Scope::Store.storage_id(), &reader).await;
                 rows.map_err(|error| BackupError::Unavailable(error.to_string()))
             })
         });
         let row = rows.await.ok()?.into_iter().find(|(id, _)| id.topic == topic);
-        row.map(|(_, position)| position)
+        row.map(|(_, committed)| committed)
     }
 
     /// Returns the new topic, and the offsets that the response names as missing.

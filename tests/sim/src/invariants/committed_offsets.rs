@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 const NAME: &str = "positions";
 
 #[derive(Default)]
-pub struct Positions {
+pub struct CommittedOffsets {
     /// By group: acknowledged, and the largest that was tried.
     groups: BTreeMap<u32, (i64, i64)>,
     /// Each with its group.
     refused: BTreeSet<(u32, i64)>,
 }
 
-impl Positions {
+impl CommittedOffsets {
     /// Acknowledged so far.
     pub fn acknowledged(&self, group: u32) -> i64 {
         self.groups.get(&group).map_or(0, |(acknowledged, _)| *acknowledged)

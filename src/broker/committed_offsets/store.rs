@@ -1,12 +1,12 @@
-//! Reader positions: the interface for protocol servers and group coordinators.
+//! Reader committed offsets: the interface for protocol servers and group coordinators.
 
 use crate::LeaderLocation;
-use crate::command::{PositionVerdict, RangeCommand, RangeResponse};
-use crate::positions::{Positions, StoredReader};
+use crate::command::{OffsetChangeResult, RangeCommand, RangeResponse};
+use crate::committed_offsets::{ConsumerOffsets, OffsetTable};
 use crate::ranges::Ranges;
-use crate::{BrokerParts, Position, PositionError, ReaderChange, RemoteReader, StoredPosition};
+use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
 use cluster::catalog::{Catalog, Topic};
-use cluster::peer::proto::{PositionQuery, PositionRow};
+use cluster::peer::proto::{CommittedOffsetQuery, CommittedOffsetRow};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -15,23 +15,24 @@ use std::sync::Arc;
 use storage::ids::{DatabaseId, PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
 
-/// A list of the positions in a topic ends with the reader that brings it to this size. No response could show more.
+/// A list of the committed offsets in a topic ends with the reader that brings it to this size. No response could show
+/// more.
 const MAX_LISTED_BYTES: usize = 32 << 20;
 
-/// Reads and changes the positions of readers and consumer groups.
+/// Reads and changes the committed offsets of readers and consumer groups.
 ///
 /// For a group, `database` is the [storage id](cluster::catalog::Scope::storage_id) of its home.
-pub struct PositionStore {
+pub struct OffsetStore {
     catalog: Catalog,
     ranges: Arc<Ranges>,
     remote: RemoteReader,
-    /// See [`BrokerConfig::max_position_bytes`](crate::BrokerConfig::max_position_bytes).
+    /// See [`BrokerConfig::max_offset_bytes`](crate::BrokerConfig::max_offset_bytes).
     max_bytes: u64,
 }
 
-impl PositionStore {
+impl OffsetStore {
     pub(crate) fn new(parts: &BrokerParts, ranges: Arc<Ranges>, remote: RemoteReader) -> Self {
-        let (catalog, max_bytes) = (parts.catalog.clone(), parts.config.max_position_bytes);
+        let (catalog, max_bytes) = (parts.catalog.clone(), parts.config.max_offset_bytes);
         Self {
             catalog,
             ranges,
@@ -40,14 +41,14 @@ impl PositionStore {
         }
     }
 
-    /// Changes a reader's positions with one entry in the log of the database's coordinator range. All changes apply
-    /// or none. Conditions are checked against the state before. Positions in dropped topics are ignored.
+    /// Changes a reader's committed offsets with one entry in the log of the database's coordinator range. All changes
+    /// apply or none. Conditions are checked against the state before. Committed offsets in dropped topics are ignored.
     pub async fn change(
         &self,
         database: DatabaseId,
         reader: &str,
         changes: Vec<ReaderChange>,
-    ) -> Result<(), PositionError> {
+    ) -> Result<(), OffsetStoreError> {
         if changes.is_empty() {
             return Ok(());
         }
@@ -67,7 +68,7 @@ impl PositionStore {
         database: DatabaseId,
         reader: &str,
         changes: Vec<ReaderChange>,
-    ) -> Result<(), PositionError> {
+    ) -> Result<(), OffsetStoreError> {
         if changes.is_empty() {
             return Ok(());
         }
@@ -89,7 +90,7 @@ impl PositionStore {
         changes: Vec<ReaderChange>,
         term: Option<u64>,
     ) -> RangeCommand {
-        RangeCommand::ChangePositions {
+        RangeCommand::ChangeOffsets {
             database,
             reader: reader.to_owned(),
             changes,
@@ -98,25 +99,25 @@ impl PositionStore {
         }
     }
 
-    /// All positions of one reader.
+    /// All committed offsets of one reader.
     pub async fn of_reader(
         &self,
         database: DatabaseId,
         reader: &str,
-    ) -> Result<Vec<(PartitionId, Position)>, PositionError> {
-        let query = PositionQuery {
+    ) -> Result<Vec<(PartitionId, CommittedOffset)>, OffsetStoreError> {
+        let query = CommittedOffsetQuery {
             reader: Some(reader.to_owned()),
             ..self.query(database)?
         };
-        let rows = self.list_positions(query).await?.into_iter();
-        let id = |row: &PositionRow| PartitionId::new(row.topic, row.index);
-        Ok(rows.map(|row| (id(&row), row.position.unwrap_or_default())).collect())
+        let rows = self.list_committed(query).await?.into_iter();
+        let id = |row: &CommittedOffsetRow| PartitionId::new(row.topic, row.index);
+        Ok(rows.map(|row| (id(&row), row.committed.unwrap_or_default())).collect())
     }
 
     /// Everything that is stored about a reader. Only for the node that leads the database's coordinator range; others
     /// get [`ProposeError::NotLeader`].
-    pub async fn reader(&self, database: DatabaseId, name: &str) -> Result<StoredReader, PositionError> {
-        let find = |positions: &Positions| positions.reader(database, name).cloned();
+    pub async fn reader(&self, database: DatabaseId, name: &str) -> Result<ConsumerOffsets, OffsetStoreError> {
+        let find = |committed_offsets: &OffsetTable| committed_offsets.reader(database, name).cloned();
         Ok(self.read_database(database, find).await?.unwrap_or_default())
     }
 
@@ -126,10 +127,10 @@ impl PositionStore {
         database: DatabaseId,
         from: &str,
         most: usize,
-        select: fn(&StoredReader) -> T,
+        select: fn(&ConsumerOffsets) -> T,
     ) -> Vec<(String, T)> {
-        let page = self.read_local(database, |positions| {
-            let readers = positions.readers_from(database, from).take(most);
+        let page = self.read_local(database, |committed_offsets| {
+            let readers = committed_offsets.readers_from(database, from).take(most);
             Some(readers.map(|(name, reader)| (name.clone(), select(reader))).collect())
         });
         page.unwrap_or_default()
@@ -137,14 +138,16 @@ impl PositionStore {
 
     /// Resolves once this node surely leads the database's coordinator range, and has applied all that was committed
     /// before. Waits briefly for a range that is starting.
-    pub async fn read_barrier(&self, database: DatabaseId) -> Result<(), PositionError> {
+    pub async fn read_barrier(&self, database: DatabaseId) -> Result<(), OffsetStoreError> {
         self.read_database(database, |_| ()).await
     }
 
     /// The names of a database's readers that match, in this node's copy of the coordinator range.
-    pub fn local_readers(&self, database: DatabaseId, matches: impl Fn(&StoredReader) -> bool) -> Vec<String> {
-        let names = self.read_local(database, |positions| {
-            let readers = positions.readers(database).filter(|(_, reader)| matches(reader));
+    pub fn local_readers(&self, database: DatabaseId, matches: impl Fn(&ConsumerOffsets) -> bool) -> Vec<String> {
+        let names = self.read_local(database, |committed_offsets| {
+            let readers = committed_offsets
+                .readers(database)
+                .filter(|(_, reader)| matches(reader));
             Some(readers.map(|(name, _)| name.clone()).collect())
         });
         names.unwrap_or_default()
@@ -156,47 +159,50 @@ impl PositionStore {
         &self,
         database: DatabaseId,
         name: &str,
-        select: impl FnOnce(&StoredReader) -> T,
+        select: impl FnOnce(&ConsumerOffsets) -> T,
     ) -> Option<T> {
-        self.read_local(database, |positions| positions.reader(database, name).map(select))
+        self.read_local(database, |committed_offsets| {
+            committed_offsets.reader(database, name).map(select)
+        })
     }
 
     /// Reads this node's copy of a database's coordinator range, without a barrier. `None` if it has none.
-    fn read_local<T>(&self, database: DatabaseId, read: impl FnOnce(&Positions) -> Option<T>) -> Option<T> {
+    fn read_local<T>(&self, database: DatabaseId, read: impl FnOnce(&OffsetTable) -> Option<T>) -> Option<T> {
         let held = self.ranges.get(self.coordinator_range(database).ok()?)?;
-        read(&held.view.positions.lock())
+        read(&held.view.committed_offsets.lock())
     }
 
     /// The readers in all coordinator ranges that this node leads.
     pub fn led_readers(&self) -> BTreeSet<(DatabaseId, String)> {
         let led = self.ranges.led_here().into_iter();
-        led.flat_map(|(_, held)| held.view.positions.lock().all()).collect()
+        led.flat_map(|(_, held)| held.view.committed_offsets.lock().all())
+            .collect()
     }
 
     /// The committed offsets of one of these readers, without those that are just being committed.
     pub fn led_offsets(&self, database: DatabaseId, reader: &str) -> Vec<(PartitionId, Offset)> {
-        let offsets = self.read_local(database, |positions| {
-            let own = positions.reader(database, reader)?.positions.iter();
-            Some(own.map(|(id, position)| (*id, Offset(position.offset))).collect())
+        let offsets = self.read_local(database, |committed_offsets| {
+            let own = committed_offsets.reader(database, reader)?.committed_offsets.iter();
+            Some(own.map(|(id, committed)| (*id, Offset(committed.offset))).collect())
         });
         offsets.unwrap_or_default()
     }
 
-    /// All readers' positions in one topic: (reader, partition, position).
-    pub async fn in_topic(&self, topic: &Topic) -> Result<Vec<(String, u32, Position)>, PositionError> {
-        let query = PositionQuery {
+    /// All readers' committed offsets in one topic: (reader, partition, committed offset).
+    pub async fn in_topic(&self, topic: &Topic) -> Result<Vec<(String, u32, CommittedOffset)>, OffsetStoreError> {
+        let query = CommittedOffsetQuery {
             topic: Some(topic.id.0),
             ..self.query(topic.database)?
         };
-        let rows = self.list_positions(query).await?.into_iter();
+        let rows = self.list_committed(query).await?.into_iter();
         Ok(rows
             .map(stored)
             .map(|(_, reader, index, at)| (reader, index, at))
             .collect())
     }
 
-    /// Positions in a topic that readers of these databases hold. Each coordinator range gets one request. The error
-    /// says why some are missing, if any are.
+    /// Committed offsets in a topic that readers of these databases hold. Each coordinator range gets one request. The
+    /// error says why some are missing, if any are.
     ///
     /// A reader belongs to the topic's database. The exception is Kafka groups: they may read topics of other
     /// databases.
@@ -204,16 +210,16 @@ impl PositionStore {
         &self,
         databases: &BTreeSet<DatabaseId>,
         topic: TopicId,
-    ) -> (Vec<StoredPosition>, Option<PositionError>) {
+    ) -> (Vec<StoredOffset>, Option<OffsetStoreError>) {
         let coordinator_ranges: BTreeSet<RangeId> = {
             let view = self.catalog.view();
             databases.iter().filter_map(|id| view.coordinator_range(*id)).collect()
         };
         let lists = coordinator_ranges.into_iter().map(|range| {
-            self.list_positions(PositionQuery {
+            self.list_committed(CommittedOffsetQuery {
                 range: range.0,
                 topic: Some(topic.0),
-                ..PositionQuery::default()
+                ..CommittedOffsetQuery::default()
             })
         });
         let (mut all, mut missed) = (Vec::new(), None);
@@ -229,43 +235,48 @@ impl PositionStore {
         (all, missed)
     }
 
-    fn coordinator_range(&self, database: DatabaseId) -> Result<RangeId, PositionError> {
+    fn coordinator_range(&self, database: DatabaseId) -> Result<RangeId, OffsetStoreError> {
         self.catalog
             .view()
             .coordinator_range(database)
-            .ok_or(PositionError::NoDatabase)
+            .ok_or(OffsetStoreError::NoDatabase)
     }
 
     /// A query for the readers of a database.
-    fn query(&self, database: DatabaseId) -> Result<PositionQuery, PositionError> {
-        Ok(PositionQuery {
+    fn query(&self, database: DatabaseId) -> Result<CommittedOffsetQuery, OffsetStoreError> {
+        Ok(CommittedOffsetQuery {
             range: self.coordinator_range(database)?.0,
             database: Some(database.0),
-            ..PositionQuery::default()
+            ..CommittedOffsetQuery::default()
         })
     }
 
     /// Runs a query on the leader of the coordinator range. The result contains everything acknowledged before this
     /// call. Waits briefly if there is no leader.
-    async fn list_positions(&self, query: PositionQuery) -> Result<Vec<PositionRow>, PositionError> {
+    async fn list_committed(&self, query: CommittedOffsetQuery) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
         match self.ranges.leader(RangeId(query.range)).await? {
             LeaderLocation::Here => self.list_local(&query).await,
-            LeaderLocation::At(node) => self.remote.list_positions(node, query).await,
+            LeaderLocation::At(node) => self.remote.list_committed(node, query).await,
         }
     }
 
     /// Runs a query on a coordinator range that this node leads.
-    pub(crate) async fn list_local(&self, query: &PositionQuery) -> Result<Vec<PositionRow>, PositionError> {
-        self.read_led(RangeId(query.range), |positions| select(positions, query))
-            .await
+    pub(crate) async fn list_local(
+        &self,
+        query: &CommittedOffsetQuery,
+    ) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
+        self.read_led(RangeId(query.range), |committed_offsets| {
+            select(committed_offsets, query)
+        })
+        .await
     }
 
     /// Reads from a database's coordinator range, if this node leads it. Waits briefly for a range that is starting.
     async fn read_database<T>(
         &self,
         database: DatabaseId,
-        read: impl FnOnce(&Positions) -> T,
-    ) -> Result<T, PositionError> {
+        read: impl FnOnce(&OffsetTable) -> T,
+    ) -> Result<T, OffsetStoreError> {
         let range = self.coordinator_range(database)?;
         self.ranges.wait_for_local_lead(range).await?;
         self.read_led(range, read).await
@@ -273,38 +284,38 @@ impl PositionStore {
 
     /// Reads from a coordinator range that this node leads. The state includes everything acknowledged before this
     /// call.
-    async fn read_led<T>(&self, range: RangeId, read: impl FnOnce(&Positions) -> T) -> Result<T, PositionError> {
+    async fn read_led<T>(&self, range: RangeId, read: impl FnOnce(&OffsetTable) -> T) -> Result<T, OffsetStoreError> {
         let held = self.ranges.get(range).filter(|held| held.leadership().serves_here);
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
         held.range.read_barrier().await?;
-        let positions = held.view.positions.lock();
-        Ok(read(&positions))
+        let committed_offsets = held.view.committed_offsets.lock();
+        Ok(read(&committed_offsets))
     }
 }
 
-fn select(positions: &Positions, query: &PositionQuery) -> Vec<PositionRow> {
+fn select(committed_offsets: &OffsetTable, query: &CommittedOffsetQuery) -> Vec<CommittedOffsetRow> {
     let database = DatabaseId(query.database.unwrap_or_default());
-    let row = |database: DatabaseId, reader, id: PartitionId, position| PositionRow {
+    let row = |database: DatabaseId, reader, id: PartitionId, committed| CommittedOffsetRow {
         database: database.0,
         reader,
         topic: id.topic.0,
         index: id.index,
-        position: Some(position),
+        committed: Some(committed),
     };
     if let (Some(reader), None) = (&query.reader, query.topic) {
-        let own = positions.of(database, reader).into_iter();
+        let own = committed_offsets.of(database, reader).into_iter();
         return own.map(|(id, at)| row(database, String::new(), id, at)).collect();
     }
     let topic = TopicId(query.topic.unwrap_or_default());
     let (mut rows, mut bytes) = (Vec::new(), 0);
-    for of in positions
+    for of in committed_offsets
         .databases()
         .filter(|of| query.database.is_none() || *of == database)
     {
-        for (name, reader) in positions.readers(of) {
-            for (id, position) in reader.in_topic(topic) {
-                bytes += size_of::<PositionRow>() + name.len() + position.metadata.len();
-                rows.push(row(of, name.clone(), *id, position.clone()));
+        for (name, reader) in committed_offsets.readers(of) {
+            for (id, committed) in reader.in_topic(topic) {
+                bytes += size_of::<CommittedOffsetRow>() + name.len() + committed.metadata.len();
+                rows.push(row(of, name.clone(), *id, committed.clone()));
             }
             if bytes > MAX_LISTED_BYTES {
                 return rows;
@@ -314,16 +325,16 @@ fn select(positions: &Positions, query: &PositionQuery) -> Vec<PositionRow> {
     rows
 }
 
-fn stored(row: PositionRow) -> StoredPosition {
-    let position = row.position.unwrap_or_default();
-    (DatabaseId(row.database), row.reader, row.index, position)
+fn stored(row: CommittedOffsetRow) -> StoredOffset {
+    let committed = row.committed.unwrap_or_default();
+    (DatabaseId(row.database), row.reader, row.index, committed)
 }
 
-pub(crate) fn changed(response: &[u8]) -> Result<(), PositionError> {
-    match RangeResponse::decode(response).positions {
-        Some(PositionVerdict::Changed) => Ok(()),
-        Some(PositionVerdict::Moved) => Err(PositionError::Moved),
-        Some(PositionVerdict::NoRoom) => Err(PositionError::NoRoom),
+pub(crate) fn changed(response: &[u8]) -> Result<(), OffsetStoreError> {
+    match RangeResponse::decode(response).committed_offsets {
+        Some(OffsetChangeResult::Changed) => Ok(()),
+        Some(OffsetChangeResult::Moved) => Err(OffsetStoreError::Moved),
+        Some(OffsetChangeResult::NoRoom) => Err(OffsetStoreError::NoRoom),
         None => Err(ProposeError::Unknown("the range's response cannot be read").into()),
     }
 }

@@ -1,15 +1,16 @@
 //! Readers: the offset of each reader of a database in each partition, and the state of consumer groups.
 //!
-//! Part of the applied state of the coordinator range of the database's namespace. Only the range's state machine changes it.
+//! Part of the applied state of the coordinator range of the database's namespace. Only the range's state machine
+//! changes it.
 
 pub(super) mod store;
 
-use super::command::PositionVerdict;
+use super::command::OffsetChangeResult;
 use super::command::{decode_account, encode_account};
-use super::{GroupMetadata, Position, ReaderChange};
+use super::{CommittedOffset, GroupMetadata, ReaderChange};
 use bytes::Bytes;
 use cluster::catalog::{Account, Charge, Charges};
-use cluster::peer::proto::{PositionRow, ReaderRow};
+use cluster::peer::proto::{CommittedOffsetRow, ReaderRow};
 use partition_log::Offset;
 use prost::{DecodeError, Message};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,17 +18,17 @@ use std::ops::Bound;
 use storage::ids::{DatabaseId, PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
-/// A stored position in some topic: database, reader, partition number, position.
-pub type StoredPosition = (DatabaseId, String, u32, Position);
+/// A stored committed offset in some topic: database, reader, partition number, committed offset.
+pub type StoredOffset = (DatabaseId, String, u32, CommittedOffset);
 
 /// The members of a group: an encoded `MemberRow` for each member id.
 pub type MemberRows = BTreeMap<String, Bytes>;
 
 /// What is stored about a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoredReader {
+pub struct ConsumerOffsets {
     /// Its committed offsets.
-    pub positions: BTreeMap<PartitionId, Position>,
+    pub committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
     /// Only consumer groups with members, now or earlier, have it.
     pub group: Option<GroupMetadata>,
     /// The members of its group. The coordinator charges them, with the names in the metadata.
@@ -36,17 +37,17 @@ pub struct StoredReader {
     pub account: Account,
 }
 
-impl StoredReader {
+impl ConsumerOffsets {
     /// A `ReaderRow` in Protobuf.
     pub fn encode(&self) -> Vec<u8> {
-        let position = |(id, position): (&PartitionId, &Position)| PositionRow {
+        let committed = |(id, committed): (&PartitionId, &CommittedOffset)| CommittedOffsetRow {
             topic: id.topic.0,
             index: id.index,
-            position: Some(position.clone()),
-            ..PositionRow::default()
+            committed: Some(committed.clone()),
+            ..CommittedOffsetRow::default()
         };
         let row = ReaderRow {
-            positions: self.positions.iter().map(position).collect(),
+            committed_offsets: self.committed_offsets.iter().map(committed).collect(),
             account: Some(encode_account(self.account)),
             group: self.group.clone(),
             members: self.members.clone(),
@@ -57,69 +58,75 @@ impl StoredReader {
     /// Reads the result of [`Self::encode`].
     pub fn decode(row: &[u8]) -> Result<Self, DecodeError> {
         let row = ReaderRow::decode(row)?;
-        let position = |at: PositionRow| (PartitionId::new(at.topic, at.index), at.position.unwrap_or_default());
+        let committed =
+            |at: CommittedOffsetRow| (PartitionId::new(at.topic, at.index), at.committed.unwrap_or_default());
         Ok(Self {
-            positions: row.positions.into_iter().map(position).collect(),
+            committed_offsets: row.committed_offsets.into_iter().map(committed).collect(),
             account: decode_account(row.account.unwrap_or_default()),
             group: row.group,
             members: row.members,
         })
     }
 
-    /// A reader without positions and metadata is not stored.
+    /// A reader without committed offsets and metadata is not stored.
     pub fn is_empty(&self) -> bool {
-        self.positions.is_empty() && self.group.is_none()
+        self.committed_offsets.is_empty() && self.group.is_none()
     }
 
-    /// Approximate memory of its positions, in bytes.
-    pub fn position_bytes(&self) -> usize {
-        self.positions.values().map(position_bytes).sum()
+    /// Approximate memory of its committed offsets, in bytes.
+    pub fn offset_bytes(&self) -> usize {
+        self.committed_offsets.values().map(offset_bytes).sum()
     }
 
-    /// Its positions in one topic.
-    pub(super) fn in_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &Position)> {
-        self.positions
+    /// Its committed offsets in one topic.
+    pub(super) fn in_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &CommittedOffset)> {
+        self.committed_offsets
             .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
     }
 
-    /// Sets a position. All positions in a topic have one form of its name: the last that a change has given.
-    fn set(&mut self, partition: PartitionId, mut position: Position) {
+    /// Sets a committed offset. All committed offsets in a topic have one form of its name: the last that a change has
+    /// given.
+    fn set(&mut self, partition: PartitionId, mut committed: CommittedOffset) {
         let topic = partition.topic;
         let in_topic = PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX };
-        let mut others = self.positions.range_mut(in_topic).map(|(_, other)| other).peekable();
+        let mut others = self
+            .committed_offsets
+            .range_mut(in_topic)
+            .map(|(_, other)| other)
+            .peekable();
         let before = others.peek().and_then(|other| other.has_short_name);
-        position.has_short_name = position.has_short_name.or(before);
-        if position.has_short_name != before {
-            others.for_each(|other| other.has_short_name = position.has_short_name);
+        committed.has_short_name = committed.has_short_name.or(before);
+        if committed.has_short_name != before {
+            others.for_each(|other| other.has_short_name = committed.has_short_name);
         }
-        self.positions.insert(partition, position);
+        self.committed_offsets.insert(partition, committed);
     }
 
     /// The time of its last commit or, if later, [`GroupMetadata::active_ms`].
     pub fn active_ms(&self) -> i64 {
-        let commits = self.positions.values().map(|position| position.commit_ms);
+        let commits = self.committed_offsets.values().map(|committed| committed.commit_ms);
         let group = self.group.iter().map(|group| group.active_ms);
         commits.chain(group).max().unwrap_or(i64::MIN)
     }
 }
 
-/// Approximate memory of a position without its metadata. Its encoding is shorter.
+/// Approximate memory of a committed offset without its metadata. Its encoding is shorter.
 const ENTRY_BYTES: usize = 100;
-/// The same for a reader without its name. Its map has room for several positions from the first on.
+/// The same for a reader without its name. Its map has room for several committed offsets from the first on.
 const READER_BYTES: usize = 800;
 
-/// Memory charged for a reader without its positions.
+/// Memory charged for a reader without its committed offsets.
 fn reader_bytes(name: &str) -> usize {
     READER_BYTES + name.len()
 }
 
-/// Memory charged for a position.
-fn position_bytes(position: &Position) -> usize {
-    ENTRY_BYTES + position.metadata.len()
+/// Memory charged for a committed offset.
+fn offset_bytes(committed: &CommittedOffset) -> usize {
+    ENTRY_BYTES + committed.metadata.len()
 }
 
 /// The account of a reader, and the memory charged to it.
-fn charge(name: &str, reader: &StoredReader) -> Charge {
+fn charge(name: &str, reader: &ConsumerOffsets) -> Charge {
     if reader.is_empty() {
         return (reader.account, 0);
     }
@@ -130,25 +137,25 @@ fn charge(name: &str, reader: &StoredReader) -> Charge {
         .map_or(0, Message::encoded_len);
     (
         reader.account,
-        (reader_bytes(name) + group + reader.position_bytes()) as u64,
+        (reader_bytes(name) + group + reader.offset_bytes()) as u64,
     )
 }
 
-/// How much more memory a reader's positions need after the changes.
-fn growth(name: &str, reader: Option<&StoredReader>, changes: &[ReaderChange]) -> u64 {
+/// How much more memory a reader's committed offsets need after the changes.
+fn growth(name: &str, reader: Option<&ConsumerOffsets>, changes: &[ReaderChange]) -> u64 {
     // The memory charged for each changed partition afterwards.
     let mut after: BTreeMap<PartitionId, usize> = BTreeMap::new();
     for change in changes {
         match change {
-            ReaderChange::Set(partition, position) | ReaderChange::SetIf(partition, _, position) => {
-                after.insert(*partition, position_bytes(position));
+            ReaderChange::Set(partition, committed) | ReaderChange::SetIf(partition, _, committed) => {
+                after.insert(*partition, offset_bytes(committed));
             }
             ReaderChange::Delete(partition) => drop(after.insert(*partition, 0)),
             _ => {}
         }
     }
-    let before = after.keys().filter_map(|id| reader?.positions.get(id));
-    let before: usize = before.map(position_bytes).sum();
+    let before = after.keys().filter_map(|id| reader?.committed_offsets.get(id));
+    let before: usize = before.map(offset_bytes).sum();
     let mut after: usize = after.values().sum();
     if reader.is_none() && after > 0 {
         after += reader_bytes(name);
@@ -157,17 +164,17 @@ fn growth(name: &str, reader: Option<&StoredReader>, changes: &[ReaderChange]) -
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Positions {
-    databases: BTreeMap<DatabaseId, BTreeMap<String, StoredReader>>,
+pub(super) struct OffsetTable {
+    databases: BTreeMap<DatabaseId, BTreeMap<String, ConsumerOffsets>>,
     /// The sum of [`charge`] over all readers.
     charges: Charges,
     /// Readers changed since the last [`Self::take_changed`].
     changed: BTreeSet<(DatabaseId, String)>,
 }
 
-impl Positions {
-    /// Applies all changes or none. Conditions are checked against the state before the command. Positions in `dropped`
-    /// topics are not stored. `max_bytes`: the limit on the memory of all readers.
+impl OffsetTable {
+    /// Applies all changes or none. Conditions are checked against the state before the command. Committed offsets in
+    /// `dropped` topics are not stored. `max_bytes`: the limit on the memory of all readers.
     pub(super) fn change(
         &mut self,
         database: DatabaseId,
@@ -175,12 +182,12 @@ impl Positions {
         changes: Vec<ReaderChange>,
         max_bytes: u64,
         dropped: impl Fn(TopicId) -> bool,
-    ) -> PositionVerdict {
+    ) -> OffsetChangeResult {
         let reader = self.reader(database, name);
         let holds = |change: &ReaderChange| match change {
             ReaderChange::SetIf(partition, seen, _) => {
                 reader
-                    .and_then(|r| r.positions.get(partition))
+                    .and_then(|r| r.committed_offsets.get(partition))
                     .map(|p| Offset(p.offset))
                     == *seen
             }
@@ -192,12 +199,12 @@ impl Positions {
             _ => true,
         };
         if !changes.iter().all(holds) {
-            return PositionVerdict::Moved;
+            return OffsetChangeResult::Moved;
         }
         let more = growth(name, reader, &changes);
         let before = reader.map(|reader| charge(name, reader)).unwrap_or_default();
         // The user who makes a reader grow pays for all of it. So no user can fill the account of another.
-        let may_change_account = more > 0 || reader.is_none_or(|reader| reader.positions.is_empty());
+        let may_change_account = more > 0 || reader.is_none_or(|reader| reader.committed_offsets.is_empty());
         let account = changes.iter().find_map(|change| match change {
             ReaderChange::ChargeTo(account) if may_change_account => Some(*account),
             _ => None,
@@ -207,29 +214,30 @@ impl Positions {
         let room = self.charges.room(account, max_bytes);
         if more > 0 && before.1 + more > room {
             self.charges.add(before);
-            return PositionVerdict::NoRoom;
+            return OffsetChangeResult::NoRoom;
         }
         let readers = self.databases.entry(database).or_default();
         let mut reader = readers.remove(name).unwrap_or_default();
         reader.account = account;
         for change in changes {
             match change {
-                ReaderChange::Set(partition, position) | ReaderChange::SetIf(partition, _, position) => {
+                ReaderChange::Set(partition, committed) | ReaderChange::SetIf(partition, _, committed) => {
                     if !dropped(partition.topic) {
-                        reader.set(partition, position);
+                        reader.set(partition, committed);
                     }
                 }
-                ReaderChange::Delete(partition) => drop(reader.positions.remove(&partition)),
+                ReaderChange::Delete(partition) => drop(reader.committed_offsets.remove(&partition)),
                 ReaderChange::SetGroup(group) | ReaderChange::SetGroupIf(_, group) => reader.group = Some(group),
                 ReaderChange::SetMember(id, Some(row)) => drop(reader.members.insert(id, row)),
                 ReaderChange::SetMember(id, None) => drop(reader.members.remove(&id)),
                 ReaderChange::DeleteMembers => reader.members.clear(),
                 ReaderChange::DeleteGroup => reader.group = None,
-                ReaderChange::DeleteAll => reader = StoredReader::default(),
+                ReaderChange::DeleteAll => reader = ConsumerOffsets::default(),
                 ReaderChange::ChargeTo(_) => {}
             }
         }
-        // The last member must be able to leave a group. Without room, the group then loses the name of its protocol type.
+        // The last member must be able to leave a group. Without room, the group then loses the name of its protocol
+        // type.
         if reader.members.is_empty()
             && charge(name, &reader).1 > room.max(before.1)
             && let Some(group) = &mut reader.group
@@ -243,10 +251,11 @@ impl Positions {
             self.databases.remove(&database);
         }
         self.changed.insert((database, name.to_owned()));
-        PositionVerdict::Changed
+        OffsetChangeResult::Changed
     }
 
-    /// Whether the changes add a reader, or memory to its positions. Members do not count, so that groups can rebalance.
+    /// Whether the changes add a reader, or memory to its committed offsets. Members do not count, so that groups can
+    /// rebalance.
     pub(super) fn would_grow(&self, database: DatabaseId, name: &str, changes: &[ReaderChange]) -> bool {
         let reader = self.reader(database, name);
         reader.is_none() || growth(name, reader, changes) > 0
@@ -266,9 +275,9 @@ impl Positions {
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
         for (database, readers) in &mut self.databases {
             readers.retain(|name, reader| {
-                let (before, positions) = (charge(name, reader), reader.positions.len());
-                reader.positions.retain(|partition, _| partition.topic != topic);
-                if reader.positions.len() != positions {
+                let (before, committed_offsets) = (charge(name, reader), reader.committed_offsets.len());
+                reader.committed_offsets.retain(|partition, _| partition.topic != topic);
+                if reader.committed_offsets.len() != committed_offsets {
                     self.changed.insert((*database, name.clone()));
                     self.charges.remove(before);
                     self.charges.add(charge(name, reader));
@@ -279,17 +288,22 @@ impl Positions {
         self.databases.retain(|_, readers| !readers.is_empty());
     }
 
-    pub(super) fn reader(&self, database: DatabaseId, name: &str) -> Option<&StoredReader> {
+    pub(super) fn reader(&self, database: DatabaseId, name: &str) -> Option<&ConsumerOffsets> {
         self.databases.get(&database)?.get(name)
     }
 
-    pub(super) fn of(&self, database: DatabaseId, name: &str) -> Vec<(PartitionId, Position)> {
-        let positions = self.reader(database, name).into_iter().flat_map(|r| &r.positions);
-        positions.map(|(id, position)| (*id, position.clone())).collect()
+    pub(super) fn of(&self, database: DatabaseId, name: &str) -> Vec<(PartitionId, CommittedOffset)> {
+        let committed_offsets = self
+            .reader(database, name)
+            .into_iter()
+            .flat_map(|r| &r.committed_offsets);
+        committed_offsets
+            .map(|(id, committed)| (*id, committed.clone()))
+            .collect()
     }
 
     /// The readers of a database, by name.
-    pub(super) fn readers(&self, database: DatabaseId) -> impl Iterator<Item = (&String, &StoredReader)> {
+    pub(super) fn readers(&self, database: DatabaseId) -> impl Iterator<Item = (&String, &ConsumerOffsets)> {
         self.databases.get(&database).into_iter().flatten()
     }
 
@@ -298,7 +312,7 @@ impl Positions {
         &self,
         database: DatabaseId,
         from: &str,
-    ) -> impl Iterator<Item = (&String, &StoredReader)> {
+    ) -> impl Iterator<Item = (&String, &ConsumerOffsets)> {
         let readers = self.databases.get(&database).into_iter();
         readers.flat_map(move |readers| readers.range::<str, _>((Bound::Included(from), Bound::Unbounded)))
     }
@@ -310,7 +324,10 @@ impl Positions {
 
     pub(super) fn topics(&self) -> BTreeSet<TopicId> {
         let readers = self.databases.values().flat_map(BTreeMap::values);
-        readers.flat_map(|r| r.positions.keys()).map(|id| id.topic).collect()
+        readers
+            .flat_map(|r| r.committed_offsets.keys())
+            .map(|id| id.topic)
+            .collect()
     }
 
     pub(super) fn all(&self) -> Vec<(DatabaseId, String)> {
@@ -336,11 +353,11 @@ impl Positions {
     /// Takes the readers that changed since the last call.
     pub(super) fn take_changed(&mut self) -> Vec<(DatabaseId, String)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
-        changed.filter(|_| !planted::has(Bug::UnsavedPositions)).collect()
+        changed.filter(|_| !planted::has(Bug::UnsavedOffsets)).collect()
     }
 
     /// Adds a reader of a checkpoint.
-    pub(super) fn restore(&mut self, database: DatabaseId, name: String, reader: StoredReader) {
+    pub(super) fn restore(&mut self, database: DatabaseId, name: String, reader: ConsumerOffsets) {
         self.charges.add(charge(&name, &reader));
         self.databases.entry(database).or_default().insert(name, reader);
     }
@@ -360,22 +377,22 @@ mod tests {
     }
 
     fn set(topic: u64, index: u32, metadata: &str) -> ReaderChange {
-        let position = Position {
+        let committed = CommittedOffset {
             offset: 5,
             leader_epoch: 3,
             metadata: metadata.to_owned(),
             commit_ms: 1,
             has_short_name: None,
         };
-        ReaderChange::Set(partition(topic, index), position)
+        ReaderChange::Set(partition(topic, index), committed)
     }
 
     #[test]
-    fn memory_count_equals_stored_positions_after_any_change() {
-        let mut positions = Positions::default();
+    fn memory_count_equals_stored_committed_offsets_after_any_change() {
+        let mut committed_offsets = OffsetTable::default();
         let mut change = |name: &str, changes: Vec<ReaderChange>| {
-            let verdict = positions.change(DATABASE, name, changes, u64::MAX, |topic| topic == TopicId(9));
-            assert_eq!(verdict, PositionVerdict::Changed);
+            let verdict = committed_offsets.change(DATABASE, name, changes, u64::MAX, |topic| topic == TopicId(9));
+            assert_eq!(verdict, OffsetChangeResult::Changed);
         };
         change("a", vec![set(1, 0, "first"), set(2, 0, "x"), set(9, 0, "dropped")]);
         change("a", vec![set(1, 0, "longer than the first")]);
@@ -387,40 +404,43 @@ mod tests {
         change("d", vec![set(9, 0, "dropped")]);
         let text = "longer than the first".len() + "x".len();
         assert_eq!(
-            positions.charges.total() as usize,
+            committed_offsets.charges.total() as usize,
             reader_bytes("a") + reader_bytes("b") + 3 * ENTRY_BYTES + text
         );
-        positions.drop_topic(TopicId(1));
-        assert_eq!(positions.charges.total() as usize, reader_bytes("a") + ENTRY_BYTES + 1);
-        let reader = positions.reader(DATABASE, "a").unwrap().clone();
-        let mut restored = Positions::default();
+        committed_offsets.drop_topic(TopicId(1));
+        assert_eq!(
+            committed_offsets.charges.total() as usize,
+            reader_bytes("a") + ENTRY_BYTES + 1
+        );
+        let reader = committed_offsets.reader(DATABASE, "a").unwrap().clone();
+        let mut restored = OffsetTable::default();
         restored.restore(DATABASE, "a".into(), reader);
-        assert_eq!(restored.charges, positions.charges);
-        positions.change(DATABASE, "a", vec![ReaderChange::DeleteAll], 0, |_| false);
-        assert_eq!(positions.charges, Charges::default());
+        assert_eq!(restored.charges, committed_offsets.charges);
+        committed_offsets.change(DATABASE, "a", vec![ReaderChange::DeleteAll], 0, |_| false);
+        assert_eq!(committed_offsets.charges, Charges::default());
     }
 
     #[test]
     fn a_small_change_costs_the_whole_reader_once_for_each_checkpoint() {
-        let mut positions = Positions::default();
-        positions.change(DATABASE, "a", vec![set(1, 0, &"x".repeat(4000))], u64::MAX, |_| false);
-        assert_eq!(positions.rewritten_bytes(DATABASE, "a"), 0);
-        positions.take_changed();
-        assert!(positions.rewritten_bytes(DATABASE, "a") > 4000);
+        let mut committed_offsets = OffsetTable::default();
+        committed_offsets.change(DATABASE, "a", vec![set(1, 0, &"x".repeat(4000))], u64::MAX, |_| false);
+        assert_eq!(committed_offsets.rewritten_bytes(DATABASE, "a"), 0);
+        committed_offsets.take_changed();
+        assert!(committed_offsets.rewritten_bytes(DATABASE, "a") > 4000);
     }
 
     #[test]
     fn the_user_who_makes_a_reader_grow_pays_for_it() {
-        let (mut positions, first) = (Positions::default(), Account::default());
+        let (mut committed_offsets, first) = (OffsetTable::default(), Account::default());
         let mut payer_after = |change, account| {
-            positions.change(
+            committed_offsets.change(
                 DATABASE,
                 "a",
                 vec![change, ReaderChange::ChargeTo(account)],
                 u64::MAX,
                 |_| false,
             );
-            positions.reader(DATABASE, "a").unwrap().account
+            committed_offsets.reader(DATABASE, "a").unwrap().account
         };
         assert_eq!(payer_after(set(1, 0, ""), first), first);
         assert_eq!(payer_after(set(1, 0, ""), first.for_readers()), first);
@@ -429,13 +449,13 @@ mod tests {
 
     #[test]
     fn an_empty_group_keeps_no_protocol_type_beyond_its_account() {
-        let mut positions = Positions::default();
+        let mut committed_offsets = OffsetTable::default();
         let group = GroupMetadata {
             protocol_type: "x".repeat(30_000),
             ..GroupMetadata::default()
         };
         for name in ["a", "b", "c"] {
-            positions.change(
+            committed_offsets.change(
                 DATABASE,
                 name,
                 vec![ReaderChange::SetGroup(group.clone())],
@@ -443,21 +463,21 @@ mod tests {
                 |_| false,
             );
         }
-        assert!((30_000..50_000).contains(&positions.charges.total()));
+        assert!((30_000..50_000).contains(&committed_offsets.charges.total()));
     }
 
     #[test]
     fn a_full_account_refuses_only_growth() {
-        let mut positions = Positions::default();
-        positions.change(DATABASE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], u64::MAX, |_| {
+        let mut committed_offsets = OffsetTable::default();
+        committed_offsets.change(DATABASE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], u64::MAX, |_| {
             false
         });
-        let full = positions.charges.total() as usize;
+        let full = committed_offsets.charges.total() as usize;
         let fit = |name: &str, changes: &[ReaderChange], share: usize| {
-            let verdict = positions
+            let verdict = committed_offsets
                 .clone()
                 .change(DATABASE, name, changes.to_vec(), 2 * share as u64, |_| false);
-            verdict == PositionVerdict::Changed
+            verdict == OffsetChangeResult::Changed
         };
         assert!(fit("a", &[set(1, 0, "xyz"), set(1, 1, "")], full));
         assert!(fit("a", &[set(1, 0, "")], full - 1), "an earlier bound was higher");

@@ -1,4 +1,4 @@
-//! Reads the positions of readers and queues for a round. A range that fails affects only its own.
+//! Reads the committed offsets of readers and queues for a round. A range that fails affects only its own.
 
 use super::current_catalog;
 use crate::Backup;
@@ -6,7 +6,7 @@ use crate::error::{BackupError, Result};
 use crate::peers::SILENCE_TIMEOUT;
 use crate::point::Point;
 use crate::proto::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
-use broker::StoredReader;
+use broker::ConsumerOffsets;
 use broker::queues::{Inspection, QueueError, QueuePartition};
 use cluster::catalog::{CatalogState, RestoreState, Topic};
 use futures::future::{join, join_all};
@@ -16,9 +16,9 @@ use storage::ids::{DatabaseId, RangeId, TopicId};
 use tokio::time::timeout;
 
 #[derive(Default)]
-pub(super) struct Positions {
+pub(super) struct RoundOffsets {
     /// These readers may have changed. A deleted one is empty.
-    readers: BTreeMap<(DatabaseId, String), StoredReader>,
+    readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
     /// `None` stands for a start that could not be read.
     queues: Vec<(QueuePartition, Option<i64>)>,
     /// The storage ids of the homes whose readers could not be read.
@@ -26,9 +26,9 @@ pub(super) struct Positions {
     pub problem: Option<String>,
 }
 
-impl Positions {
-    /// Reads the positions, and then the current catalog. It begins again if a restore has ended meanwhile, because the
-    /// point would have the restored topics without their groups.
+impl RoundOffsets {
+    /// Reads the committed offsets, and then the current catalog. It begins again if a restore has ended meanwhile,
+    /// because the point would have the restored topics without their groups.
     pub async fn read_with_catalog(
         backup: &Backup,
         mut before: Arc<CatalogState>,
@@ -47,10 +47,10 @@ impl Positions {
             )
         };
         loop {
-            let positions = Self::read(backup, &before, point, query, failed).await;
+            let committed_offsets = Self::read(backup, &before, point, query, failed).await;
             let after = current_catalog(backup).await?;
             if last_done(&after) == last_done(&before) {
-                return Ok((positions, after));
+                return Ok((committed_offsets, after));
             }
             before = after;
         }
@@ -69,43 +69,43 @@ impl Positions {
         let queues = queues_by_range(catalog).into_iter();
         let queues = join_all(queues.map(|(range, targets)| read_queues(backup, range, targets, failed)));
         let (lists, queues) = join(lists, queues).await;
-        let mut positions = Self {
+        let mut committed_offsets = Self {
             queues: queues.concat(),
             ..Self::default()
         };
-        if positions.failed_queues().next().is_some() {
-            positions.problem = Some("the leader of a queue does not respond".to_owned());
+        if committed_offsets.failed_queues().next().is_some() {
+            committed_offsets.problem = Some("the leader of a queue does not respond".to_owned());
         }
         for (homes, list) in homes.values().zip(lists) {
-            if let Err(error) = list.and_then(|list| positions.add_readers(point, homes, list)) {
-                positions.failed_homes.extend(homes.iter().map(|home| home.0));
-                positions.problem = Some(error.to_string());
+            if let Err(error) = list.and_then(|list| committed_offsets.add_readers(point, homes, list)) {
+                committed_offsets.failed_homes.extend(homes.iter().map(|home| home.0));
+                committed_offsets.problem = Some(error.to_string());
             }
         }
-        positions
+        committed_offsets
     }
 
     fn add_readers(&mut self, point: &Point, homes: &BTreeSet<DatabaseId>, list: ReaderList) -> Result<()> {
         let mut readers = BTreeMap::new();
         if list.is_all {
             let saved = point.readers.keys().filter(|(home, _)| homes.contains(home));
-            readers.extend(saved.map(|key| (key.clone(), StoredReader::default())));
+            readers.extend(saved.map(|key| (key.clone(), ConsumerOffsets::default())));
         }
         for saved in list.readers {
-            let reader = StoredReader::decode(&saved.row).map_err(BackupError::unavailable)?;
+            let reader = ConsumerOffsets::decode(&saved.row).map_err(BackupError::unavailable)?;
             readers.insert((DatabaseId(saved.database), saved.name), reader);
         }
         self.readers.extend(readers);
         Ok(())
     }
 
-    /// Adds the positions of a restored topic to those readers of the point that could not be read.
-    pub fn adopt(&mut self, point: &Point, restored: Vec<((DatabaseId, String), StoredReader)>) {
+    /// Adds the committed offsets of a restored topic to those readers of the point that could not be read.
+    pub fn adopt(&mut self, point: &Point, restored: Vec<((DatabaseId, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
             if self.failed_homes.contains(&key.0.0) {
                 let saved = point.readers.get(&key).unwrap_or(&restored);
                 let reader = self.readers.entry(key).or_insert_with(|| saved.clone());
-                reader.positions.extend(restored.positions);
+                reader.committed_offsets.extend(restored.committed_offsets);
             }
         }
     }
@@ -120,25 +120,25 @@ impl Positions {
         })
     }
 
-    /// Adds the positions that differ from those of the point. In the `waiting` topics, they only move back.
+    /// Adds the committed offsets that differ from those of the point. In the `waiting` topics, they only move back.
     pub fn add_to(self, changes: &mut Manifest, point: &Point, catalog: &CatalogState, waiting: &BTreeSet<TopicId>) {
         let entering: BTreeSet<TopicId> = waiting
             .iter()
             .filter_map(|id| catalog.topic_by_id(*id))
-            .filter(|topic| brings_positions(topic, point))
+            .filter(|topic| brings_offsets(topic, point))
             .map(|topic| topic.id)
             .collect();
         for (key, mut reader) in self.readers {
             let saved = point.readers.get(&key);
-            reader.positions.retain(|id, position| {
+            reader.committed_offsets.retain(|id, committed| {
                 if !waiting.contains(&id.topic) {
                     return true;
                 }
-                let Some(earlier) = saved.and_then(|saved| saved.positions.get(id)) else {
+                let Some(earlier) = saved.and_then(|saved| saved.committed_offsets.get(id)) else {
                     return entering.contains(&id.topic);
                 };
-                if earlier.offset <= position.offset {
-                    position.clone_from(earlier);
+                if earlier.offset <= committed.offset {
+                    committed.clone_from(earlier);
                 }
                 true
             });
@@ -170,14 +170,14 @@ impl Positions {
     }
 }
 
-/// Whether a topic has come with positions that the point has yet to get. They must not wait for its namespace: the
-/// first upload of a moved topic may take hours.
-fn brings_positions(topic: &Topic, point: &Point) -> bool {
+/// Whether a topic has come with committed offsets that the point has yet to get. They must not wait for its namespace:
+/// the first upload of a moved topic may take hours.
+fn brings_offsets(topic: &Topic, point: &Point) -> bool {
     if !point.has_topic(topic) {
         return topic.restored_from.is_some() || topic.moved_from.is_some();
     }
     // Unlike a restored topic, a moved one has no earlier point that can stand in for a silent coordinator.
-    topic.moved_from.is_some() && point.may_lack_all_positions(topic.id)
+    topic.moved_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 
 fn homes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<DatabaseId>> {
@@ -248,29 +248,29 @@ async fn read_queues(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use broker::Position;
+    use broker::CommittedOffset;
     use cluster::catalog::{KafkaSource, SavedCatalog};
     use storage::ids::PartitionId;
 
-    fn reader(home: u32, topics: &[u64]) -> ((DatabaseId, String), StoredReader) {
-        let position = |topic: &u64| (PartitionId::new(*topic, 0), Position::default());
-        let reader = StoredReader {
-            positions: topics.iter().map(position).collect(),
-            ..StoredReader::default()
+    fn reader(home: u32, topics: &[u64]) -> ((DatabaseId, String), ConsumerOffsets) {
+        let committed = |topic: &u64| (PartitionId::new(*topic, 0), CommittedOffset::default());
+        let reader = ConsumerOffsets {
+            committed_offsets: topics.iter().map(committed).collect(),
+            ..ConsumerOffsets::default()
         };
         ((DatabaseId(home), "billing".to_owned()), reader)
     }
 
     #[test]
-    fn a_restored_topic_has_its_positions_even_if_their_coordinator_is_silent() {
+    fn a_restored_topic_has_its_committed_offsets_even_if_their_coordinator_is_silent() {
         let mut point = Point::default();
         point.readers.extend([reader(1, &[7])]);
-        let mut positions = Positions {
+        let mut committed_offsets = RoundOffsets {
             failed_homes: vec![1, 2],
-            ..Positions::default()
+            ..RoundOffsets::default()
         };
-        positions.adopt(&point, vec![reader(1, &[8]), reader(2, &[8]), reader(3, &[8])]);
-        assert_eq!(positions.readers, [reader(1, &[7, 8]), reader(2, &[8])].into());
+        committed_offsets.adopt(&point, vec![reader(1, &[8]), reader(2, &[8]), reader(3, &[8])]);
+        assert_eq!(committed_offsets.readers, [reader(1, &[7, 8]), reader(2, &[8])].into());
     }
 
     /// Topic 7 was declared in the store, and topic 8 has moved in.
@@ -290,36 +290,36 @@ mod tests {
         SavedCatalog::default().with_topics(topics.into_iter())
     }
 
-    /// The topics whose first positions a round saves while both topics wait.
+    /// The topics whose first committed offsets a round saves while both topics wait.
     fn saved_while_waiting(point: &Point) -> Vec<u64> {
-        let positions = Positions {
+        let committed_offsets = RoundOffsets {
             readers: [reader(1, &[7, 8])].into(),
-            ..Positions::default()
+            ..RoundOffsets::default()
         };
         let mut changes = Manifest::default();
-        positions.add_to(&mut changes, point, &catalog(), &[TopicId(7), TopicId(8)].into());
+        committed_offsets.add_to(&mut changes, point, &catalog(), &[TopicId(7), TopicId(8)].into());
         let rows = changes.readers.iter();
-        rows.flat_map(|saved| StoredReader::decode(&saved.row).unwrap().positions)
+        rows.flat_map(|saved| ConsumerOffsets::decode(&saved.row).unwrap().committed_offsets)
             .map(|(id, _)| id.topic.0)
             .collect()
     }
 
     #[test]
-    fn a_moved_topic_enters_a_partial_point_with_its_positions() {
+    fn a_moved_topic_enters_a_partial_point_with_its_committed_offsets() {
         assert_eq!(saved_while_waiting(&Point::default()), [8]);
     }
 
     #[test]
-    fn moved_positions_count_as_missing_until_their_coordinator_responds() {
+    fn moved_committed_offsets_count_as_missing_until_their_coordinator_responds() {
         let mut point = Point {
             declarations: catalog(),
             ..Point::default()
         };
         let moved = point.declarations.topic_by_id(TopicId(8)).unwrap().clone();
-        assert!(!point.has_old_positions(&moved));
+        assert!(!point.has_old_offsets(&moved));
         assert!(saved_while_waiting(&point).is_empty(), "a new group waits");
         point.lags.homes = vec![1];
-        assert!(point.has_old_positions(&moved));
+        assert!(point.has_old_offsets(&moved));
         assert_eq!(saved_while_waiting(&point), [8]);
     }
 }

@@ -1,8 +1,9 @@
-//! Gives the groups exactly Kafka's positions in the hidden topics. Their positions in other topics stay.
+//! Gives the groups exactly Kafka's committed offsets in the hidden topics. Their committed offsets in other topics
+//! stay.
 
 use crate::review::Review;
 use crate::{MoveService, PARALLEL_STEPS, Result, ended, not_stored, unavailable};
-use broker::{Position, PositionError, ReaderChange};
+use broker::{CommittedOffset, OffsetStoreError, ReaderChange};
 use cluster::catalog::Topic;
 use consumer_groups::reader_name;
 use futures::future::{join_all, try_join_all};
@@ -12,14 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{DatabaseId, PartitionId};
 
-/// Positions by reader and partition.
-type ReaderPositions = BTreeMap<(String, PartitionId), Position>;
+/// Committed offsets by reader and partition.
+type ReaderOffsets = BTreeMap<(String, PartitionId), CommittedOffset>;
 
 impl MoveService {
-    pub(crate) async fn store_positions(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
+    pub(crate) async fn store_offsets(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
         let home = review.home.storage_id();
-        let wanted = self.wanted_positions(review, topics)?;
-        let present = self.present_positions(home, topics).await?;
+        let wanted = self.wanted_offsets(review, topics)?;
+        let present = self.present_offsets(home, topics).await?;
         // If the topics are still hidden, no client has committed what was read. So a late change can't undo a commit.
         let state = self.current_catalog().await?;
         if topics.iter().any(|topic| state.moving_topic(topic.id).is_none()) {
@@ -30,23 +31,23 @@ impl MoveService {
         while readers.len() > 0 {
             let mut steps = Vec::new();
             for (reader, changes) in readers.by_ref().take(PARALLEL_STEPS) {
-                steps.push(self.broker.backup.change_positions(home, reader, account, changes));
+                steps.push(self.broker.backup.change_offsets(home, reader, account, changes));
             }
             try_join_all(steps).await.map_err(|error| match error {
-                PositionError::Propose(error) => not_stored(error),
+                OffsetStoreError::Propose(error) => not_stored(error),
                 error => unavailable(error),
             })?;
         }
         Ok(())
     }
 
-    fn wanted_positions(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<ReaderPositions> {
+    fn wanted_offsets(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
         let by_name: BTreeMap<_, _> = topics.iter().map(|topic| (&topic.name, topic)).collect();
-        // The positions count as committed now, so that they do not expire at once.
+        // The committed offsets count as committed now, so that they do not expire at once.
         let commit_ms = self.broker.now_ms();
-        let mut wanted = ReaderPositions::new();
-        for (group, positions) in &review.source.groups {
-            for found in positions {
+        let mut wanted = ReaderOffsets::new();
+        for (group, committed_offsets) in &review.source.groups {
+            for found in committed_offsets {
                 let Some(topic) = by_name.get(&found.topic) else {
                     continue;
                 };
@@ -56,7 +57,7 @@ impl MoveService {
                         found.topic, found.partition
                     )));
                 }
-                let position = Position {
+                let committed = CommittedOffset {
                     offset: found.offset,
                     // A consumer would wait for a leader with Kafka's epoch.
                     leader_epoch: -1,
@@ -66,29 +67,29 @@ impl MoveService {
                 };
                 wanted.insert(
                     (reader_name(group), PartitionId::new(topic.id.0, found.partition)),
-                    position,
+                    committed,
                 );
             }
         }
         Ok(wanted)
     }
 
-    /// The positions in these topics. In hidden ones, an interrupted `Finish` has left them.
-    pub(crate) async fn present_positions(&self, home: DatabaseId, topics: &[Arc<Topic>]) -> Result<ReaderPositions> {
+    /// The committed offsets in these topics. In hidden ones, an interrupted `Finish` has left them.
+    pub(crate) async fn present_offsets(&self, home: DatabaseId, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
         let homes = BTreeSet::from([home]);
-        let mut present = ReaderPositions::new();
+        let mut present = ReaderOffsets::new();
         for topics in topics.chunks(PARALLEL_STEPS) {
             let lists = join_all(
                 topics
                     .iter()
-                    .map(|topic| self.broker.positions.in_databases(&homes, topic.id)),
+                    .map(|topic| self.broker.committed_offsets.in_databases(&homes, topic.id)),
             );
             for ((rows, error), topic) in lists.await.into_iter().zip(topics) {
                 if let Some(error) = error {
                     return Err(unavailable(error));
                 }
-                for (_, reader, index, position) in rows {
-                    present.insert((reader, PartitionId::new(topic.id.0, index)), position);
+                for (_, reader, index, committed) in rows {
+                    present.insert((reader, PartitionId::new(topic.id.0, index)), committed);
                 }
             }
         }
@@ -97,15 +98,15 @@ impl MoveService {
 }
 
 /// The changes of each reader. They apply only while it has its `present` offsets.
-fn changes(mut present: ReaderPositions, wanted: ReaderPositions) -> BTreeMap<String, Vec<ReaderChange>> {
+fn changes(mut present: ReaderOffsets, wanted: ReaderOffsets) -> BTreeMap<String, Vec<ReaderChange>> {
     let mut changes = BTreeMap::<String, Vec<ReaderChange>>::new();
-    for (key, position) in wanted {
+    for (key, committed) in wanted {
         let seen = present.remove(&key).map(|seen| Offset(seen.offset));
         let (reader, id) = key;
         changes
             .entry(reader)
             .or_default()
-            .push(ReaderChange::SetIf(id, seen, position));
+            .push(ReaderChange::SetIf(id, seen, committed));
     }
     for ((reader, id), seen) in present {
         // A deletion has no condition of its own.
