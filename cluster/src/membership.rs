@@ -12,7 +12,7 @@
 //! * [`Membership`]: the control loop, and the overview for operators.
 //! * [`Identity`]: what peers know of this node, and the addresses of the others.
 //! * `placement`: the desired voters and leader of each range.
-//! * `redundancy`: whether a copy may be given up.
+//! * `redundancy`: whether a replica may be given up.
 //! * `in_sync`: whether this member has caught up, so that the next one may stop.
 
 mod adoption;

@@ -46,7 +46,7 @@ pub enum Bug {
     /// A member whose write-ahead log has lost its end goes on under its old id.
     ForgetsQuietly,
     /// A repair leaves out the damaged batches instead of fetching them.
-    RepairsWithoutCopy,
+    RepairsWithoutReplica,
     /// The scrubber reads nothing.
     IdleScrubber,
     /// A classic group's assignments are not stored, so the next coordinator starts without its members.
@@ -64,7 +64,7 @@ pub enum Bug {
     /// A member starts from an old copy of its folder.
     StartsOutdated,
     /// A copy is given up although the remaining ones are damaged or can't be written.
-    IgnoresRemainingCopies,
+    IgnoresRemainingReplicas,
     /// No member offers to relay calls.
     NeverRelays,
     /// A member that was away keeps its client connections, and executes their late requests.

@@ -52,7 +52,7 @@ struct ResultSlot {
 }
 
 impl RangeAppend {
-    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_copies: u32, owner: Option<TopicOwner>) {
+    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_in_sync: u32, owner: Option<TopicOwner>) {
         self.slots.push(ResultSlot {
             index,
             log_append_time: batch.log_append_time,
@@ -67,7 +67,7 @@ impl RangeAppend {
             index: batch.partition.index,
             has_separate_header: restamped.is_some(),
             resumes: batch.resumes,
-            min_copies,
+            min_in_sync,
             owner,
         });
         match restamped {
@@ -161,7 +161,7 @@ impl Appender {
             // A split may have changed the range since the caller looked up the topic.
             let current = topic.and_then(|topic| topic.partitions.get(batch.partition.index as usize));
             let range = current.copied().unwrap_or(batch.range);
-            let min_copies = topic.and_then(|topic| catalog.min_copies(topic)).unwrap_or(0);
+            let min_in_sync = topic.and_then(|topic| catalog.min_in_sync(topic)).unwrap_or(0);
             let at = match groups.iter().position(|g| g.range == range) {
                 Some(at) => at,
                 None => {
@@ -183,7 +183,7 @@ impl Appender {
                 namespace: topic.namespace.0,
                 database: topic.database.0,
             });
-            groups[at].push(index as u32, batch, append_ms, min_copies, owner);
+            groups[at].push(index as u32, batch, append_ms, min_in_sync, owner);
         }
         groups
     }

@@ -54,8 +54,8 @@ pub struct LedRange {
 }
 
 impl LedRange {
-    /// The log of a partition, if it has stored a record. It looks empty once the partition has left this copy of the
-    /// range. So believe its offsets only if [`Self::still_has`] holds afterwards.
+    /// The log of a partition, if it has stored a record. It looks empty once the partition has left this replica of
+    /// the range. So believe its offsets only if [`Self::still_has`] holds afterwards.
     pub fn log(&self, id: PartitionId) -> Option<Arc<PartitionLog>> {
         self.held.view.logs.lock().get(&id).cloned()
     }

@@ -10,7 +10,7 @@
 //! exists".) Until a member knows the declaration, it answers retriable errors (3, 5 or 6).
 
 use super::BrokerParts;
-use super::copies::READ_LEASE;
+use super::follower_reads::READ_LEASE;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
 use cluster::peer::proto::{self, peer_request::Request, peer_response::Part};
@@ -103,7 +103,7 @@ impl Declarations {
     }
 
     /// New partitions should have leaders at once, so they avoid the members that are down or full. They should
-    /// have all their copies at once, so they avoid the ranges that still wait for voters.
+    /// have all their replicas at once, so they avoid the ranges that still wait for voters.
     fn with_avoided(&self, command: CatalogCommand) -> CatalogCommand {
         let (live, view) = ((self.live)(), self.catalog.view());
         let holders = view
@@ -146,7 +146,7 @@ impl Declarations {
                     Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
                     Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
                 }
-                // A member that is cut off may still serve its copies, by the rights and topics that it knows.
+                // A member that is cut off may still serve its replicas, by the rights and topics that it knows.
                 sleep_until(leases_expired).await;
             }
         });

@@ -20,7 +20,7 @@ pub struct Deleter {
 
 impl Deleter {
     /// Raises the log start to `to` (`None`: the high watermark) and returns the new log start. Above the high
-    /// watermark: `ReadError::OutOfRange`. Once it returns, no copy serves the deleted records.
+    /// watermark: `ReadError::OutOfRange`. Once it returns, no replica serves the deleted records.
     pub async fn delete_records(
         &self,
         topic: &Arc<Topic>,
@@ -46,8 +46,8 @@ impl Deleter {
         let range = self.ranges.current(partition).ok_or(AccessError::NotLeader)?;
         let (entry, log_starts) = self.ranges.trim(range, vec![(partition, to)]).await?;
         let log_start = log_starts[0].ok_or(AccessError::NotLeader)?;
-        let copies = &self.queries.copies;
-        Box::pin(copies.announce_deletion(range, entry, partition, log_start)).await;
+        let follower_reads = &self.queries.follower_reads;
+        Box::pin(follower_reads.announce_deletion(range, entry, partition, log_start)).await;
         Ok(log_start)
     }
 

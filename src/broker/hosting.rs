@@ -131,12 +131,12 @@ impl Hosting {
         self.machines.stored_ranges.get(&self.machines.meta)
     }
 
-    /// Signals that a copy on this node has passed a split.
+    /// Signals that a replica on this node has passed a split.
     pub fn splits_passed(&self) -> watch::Receiver<()> {
         self.machines.stored_ranges.changed()
     }
 
-    /// Whether this node's copy of `parent` runs, and has given up the partitions of `child` for good.
+    /// Whether this node's replica of `parent` runs, and has given up the partitions of `child` for good.
     pub fn has_passed(&self, parent: RangeId, child: RangeId) -> bool {
         self.ranges
             .get(parent)

@@ -25,10 +25,10 @@ mod backup_access;
 mod checkpoint;
 mod command;
 mod committed_offsets;
-mod copies;
 mod declare;
 mod deleter;
 pub mod entry_ids;
+mod follower_reads;
 mod hosting;
 mod kept;
 mod machine;
@@ -82,9 +82,9 @@ pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_che
 pub use cluster::peer::proto::{AppendClockRow, CommittedOffset, GroupMetadata, StoredBatch};
 pub use committed_offsets::store::OffsetStore;
 pub use committed_offsets::{ConsumerOffsets, MemberRows, StoredOffset};
-pub use copies::{Copies, CopyWatch};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
 pub use deleter::Deleter;
+pub use follower_reads::{FollowerReads, FollowerWatch};
 pub use hosting::Hosting;
 pub use kept::FinalOffsets;
 pub use machine::PartitionMachine;
@@ -166,7 +166,7 @@ pub enum AppendError {
     /// Rejected: the partition was dropped.
     #[error("the partition was dropped")]
     Gone,
-    /// Rejected: fewer copies would have the batch than the topic's `min.insync.replicas` promises (Kafka 19).
+    /// Rejected: fewer replicas would have the batch than the topic's `min.insync.replicas` promises (Kafka 19).
     #[error("the partition has too few replicas for min.insync.replicas; try again when its new replicas are complete")]
     NotEnoughReplicas,
     /// Rejected: the topic's database or namespace has reached its storage quota (Kafka 56).
@@ -340,7 +340,7 @@ pub struct Broker {
     pub producer_ids: ProducerIds,
     pub local: Arc<LocalReader>,
     pub remote: RemoteReader,
-    pub copies: Arc<Copies>,
+    pub follower_reads: Arc<FollowerReads>,
     pub queries: Queries,
     pub committed_offsets: Arc<OffsetStore>,
     pub queues: Arc<Queues>,
@@ -381,9 +381,9 @@ impl Broker {
         let ranges = Arc::new(Ranges::new(&parts));
         let local = Arc::new(LocalReader::new(ranges.clone(), &machines));
         let remote = RemoteReader::new(ranges.clone(), parts.forward.clone());
-        let copies = Arc::new(Copies::new(remote.clone(), parts.forward.clone(), &machines));
+        let follower_reads = Arc::new(FollowerReads::new(remote.clone(), parts.forward.clone(), &machines));
         let queries = Queries {
-            copies: copies.clone(),
+            follower_reads: follower_reads.clone(),
             local: local.clone(),
             remote: remote.clone(),
         };
@@ -393,7 +393,7 @@ impl Broker {
             sessions: remote::LeaderSessions::default(),
             catalog: catalog.clone(),
             local: local.clone(),
-            copies: copies.clone(),
+            follower_reads: follower_reads.clone(),
             committed_offsets: committed_offsets.clone(),
             declarations: declarations.clone(),
             stop: stop.clone(),
@@ -408,13 +408,13 @@ impl Broker {
                 declarations: declarations.clone(),
             },
             backup: BackupAccess { ranges: ranges.clone() },
-            queues: Queues::open(&parts, &machines, local.clone(), copies.clone()),
+            queues: Queues::open(&parts, &machines, local.clone(), follower_reads.clone()),
             hosting: Hosting::new(ranges.clone(), catalog.clone(), machines),
             scrub_progress: Arc::default(),
             _server: server.open(&parts.forward),
             local,
             remote,
-            copies,
+            follower_reads,
             queries,
             committed_offsets,
             declarations,

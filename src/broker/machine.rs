@@ -61,7 +61,7 @@ pub(super) struct RangeView {
     pub(super) logs: Mutex<BTreeMap<PartitionId, Arc<PartitionLog>>>,
     /// The partitions that splits have given to other ranges.
     pub(super) moved: ArcSwap<BTreeSet<PartitionId>>,
-    /// The last child whose partitions are no longer in this copy's checkpoint; 0 if there is none.
+    /// The last child whose partitions are no longer in this replica's checkpoint; 0 if there is none.
     pub(super) saved_child: AtomicU32,
     /// Set while records are fetched for a snapshot.
     pub(super) is_installing: AtomicBool,

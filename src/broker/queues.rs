@@ -4,7 +4,7 @@
 //! ```text
 //!   protocol server --> Queues --(to the partition's leader)--> QueueLeader --> Planner: window + log --> offsets
 //!                                                                   |
-//!                                            the range's log: WindowCommand --> Window::apply, on every copy
+//!                                            the range's log: WindowCommand --> Window::apply, on every replica
 //! ```
 //!
 //! The catalog declares a queue. Its *window* in a partition has the next new offset and the unfinished records.
@@ -12,7 +12,7 @@
 
 mod candidates;
 mod command;
-mod from_copy;
+mod from_replica;
 mod leader;
 mod led;
 mod messages;
@@ -42,7 +42,7 @@ pub use waiting::Turn;
 pub(crate) use window::Window;
 
 use crate::machine::MachineParts;
-use crate::{BrokerParts, Copies, LocalReader};
+use crate::{BrokerParts, FollowerReads, LocalReader};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError};
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
@@ -108,7 +108,7 @@ impl From<ProposeError> for QueueError {
 /// the partitions, and each succeeds or fails by itself. A change is durable before its method returns.
 pub struct Queues {
     leader: QueueLeader,
-    copies: Arc<Copies>,
+    follower_reads: Arc<FollowerReads>,
     forward: Forward,
     routes: Routes,
     waiting: WaitingLines,
@@ -120,7 +120,7 @@ impl Queues {
         parts: &BrokerParts,
         machines: &MachineParts,
         local: Arc<LocalReader>,
-        copies: Arc<Copies>,
+        follower_reads: Arc<FollowerReads>,
     ) -> Arc<Self> {
         let leader = QueueLeader {
             local,
@@ -131,7 +131,7 @@ impl Queues {
         };
         let queues = Arc::new(Self {
             leader,
-            copies,
+            follower_reads,
             forward: parts.forward.clone(),
             routes: parts.routes.clone(),
             waiting: WaitingLines::default(),

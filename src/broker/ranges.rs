@@ -2,7 +2,7 @@
 
 use super::BrokerParts;
 use super::command::{RangeCommand, RangeResponse};
-use super::copies::{CopyState, GrantedReadLeases};
+use super::follower_reads::{FollowerState, GrantedReadLeases};
 use super::machine::RangeView;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub(super) struct LocalRange {
     pub(super) range: Range,
     leadership: watch::Receiver<Leadership>,
     pub(super) view: Arc<RangeView>,
-    pub(super) copy: Mutex<CopyState>,
+    pub(super) follower: Mutex<FollowerState>,
     pub(super) read_leases: Mutex<GrantedReadLeases>,
 }
 
@@ -82,7 +82,7 @@ impl Ranges {
             range,
             leadership,
             view,
-            copy: Mutex::default(),
+            follower: Mutex::default(),
             read_leases: Mutex::default(),
         });
         self.change(|ranges| drop(ranges.insert(held.range.id(), held.clone())));
@@ -134,14 +134,14 @@ impl Ranges {
         term_in(*topic.partitions.get(index as usize)?).or_else(|| term_in(self.current(id)?))
     }
 
-    /// This node's copy of a partition's range, if that follows a leader and is in sync with it.
+    /// This node's replica of a partition's range, if that follows a leader and is in sync with it.
     pub(super) fn followed(&self, id: PartitionId) -> Option<Arc<LocalRange>> {
         let (_, held) = self.followed_range(self.current(id)?)?;
         let has_moved = held.view.moved.load().contains(&id);
         (!has_moved).then_some(held)
     }
 
-    /// A range's leader and this node's copy, if that is in sync with it.
+    /// A range's leader and this node's replica, if that is in sync with it.
     pub(super) fn followed_range(&self, range: RangeId) -> Option<(NodeId, Arc<LocalRange>)> {
         let (held, table) = (self.get(range)?, self.routes.table());
         let leader = table.range(range).filter(|leader| leader.node != self.node)?;
@@ -149,7 +149,7 @@ impl Ranges {
         (is_current && !held.view.is_installing.load(Acquire) && !held.lags()).then_some((leader.node, held))
     }
 
-    /// Whether another member leads the range, and this node's copy can serve reads in its place.
+    /// Whether another member leads the range, and this node's replica can serve reads in its place.
     pub fn follows(&self, range: RangeId) -> bool {
         self.followed_range(range).is_some()
     }
@@ -248,7 +248,7 @@ impl Ranges {
         replicas
     }
 
-    /// The other members that have joined the store. Each may still have a copy of any range.
+    /// The other members that have joined the store. Each may still have a replica of any range.
     pub(super) fn other_members(&self) -> BTreeSet<NodeId> {
         let catalog = self.catalog.view();
         let joined = catalog.members().filter(|member| member.phase == MemberPhase::Joined);

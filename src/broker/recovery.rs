@@ -25,7 +25,7 @@ pub(super) async fn finish(host: &RangeHost, meta: &MetaStore, range: RangeId) -
     if meta.get(RECOVERING, &key).map_err(io::Error::other)?.is_none() {
         return Ok(());
     }
-    // Without a checkpoint, this is a new copy of a child that other members have.
+    // Without a checkpoint, this is a new replica of a child that other members have.
     if let Some(marker) = range_marker(meta, range).map_err(io::Error::other)? {
         tracing::warn!(%range, "the child of a recovered range continues with this node alone");
         host.force_sole_voter(range, Some(&marker)).await?;
@@ -58,10 +58,14 @@ mod tests {
             let rows = CheckpointRows::new(child, marker.clone());
             rows.write(&meta, &CancellationToken::new()).unwrap();
             finish(&host, &meta, child).await.unwrap();
-            let copy = host.surviving_replica(child, Some(&marker)).unwrap();
-            assert_eq!(copy.voters, [BTreeSet::from_iter(voters)]);
+            let replica = host.surviving_replica(child, Some(&marker)).unwrap();
+            assert_eq!(replica.voters, [BTreeSet::from_iter(voters)]);
             finish(&host, &meta, child).await.unwrap();
-            assert_eq!(host.surviving_replica(child, Some(&marker)).unwrap(), copy, "only once");
+            assert_eq!(
+                host.surviving_replica(child, Some(&marker)).unwrap(),
+                replica,
+                "only once"
+            );
         }
     }
 }

@@ -4,8 +4,8 @@
 //!   Queries, PositionStore, a fetch --> RemoteReader --> Forward::request --> MemberServer on the leader --> its logs
 //! ```
 //!
-//! Records take this way only if no [copy](crate::Copies) here can serve them. If the leader is unknown, unreachable or
-//! deposed, the response is "not leader", which every client retries.
+//! Records take this way only if no [copy](crate::FollowerReads) here can serve them. If the leader is unknown,
+//! unreachable or deposed, the response is "not leader", which every client retries.
 
 mod messages;
 mod serve;
@@ -264,7 +264,7 @@ impl RemoteReader {
         responses
     }
 
-    /// How far the tombstones have expired in the copies of these partitions at `node`. `None` if it does not answer.
+    /// How far the tombstones have expired in the replicas of these partitions at `node`. `None` if it does not answer.
     pub(super) async fn expired_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
         let (topics, indexes) = to_columns(partitions);
         let request = Request::Compaction(CompactionQuery { topics, indexes });

@@ -22,7 +22,8 @@ use storage::machine::{BulkFetcher, BulkSource};
 /// Approximate bytes of batches in a chunk.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;
 
-/// So many chunks in a row are requested from the next member if they lack append times. Then no copy may have the times.
+/// So many chunks in a row are requested from the next member if they lack append times. Then no replica may have the
+/// times.
 const MAX_LOST_TIME_RETRIES: u32 = 4;
 
 /// Sends other members the batches of a range's partitions.
@@ -88,7 +89,7 @@ impl Transfer {
         let mut retries = 0;
         while log.log_end() < to {
             let at = log.log_end();
-            // The other copies may not know of the drop: the range may need this copy to commit it.
+            // The other replicas may not know of the drop: the range may need this replica to commit it.
             let chunk = if (self.parts.was_dropped)(log.id().topic) {
                 Some(PartitionLog::empty_chunk(to))
             } else {

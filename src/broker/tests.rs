@@ -3,7 +3,7 @@
 mod broker;
 mod commands;
 mod committed_offsets;
-mod copies;
+mod follower_reads;
 mod machine;
 mod members;
 mod pace;

@@ -1,4 +1,4 @@
-//! Measures how much a copy of a range stores and serves, for the placement.
+//! Measures how much a replica of a range stores and serves, for the placement.
 
 use super::machine::RangeView;
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// Traffic is the average over this time, so that a short burst moves nothing.
 const AVERAGING_TIME: Duration = Duration::from_secs(30);
 
-/// The usage of one copy. While the range is idle, it looks at the partitions only once per window.
+/// The usage of one replica. While the range is idle, it looks at the partitions only once per window.
 #[derive(Default)]
 pub(super) struct UsageMeter {
     is_changed: AtomicBool,

@@ -92,8 +92,8 @@ pub struct UnsafeRecover {
     pub accept_files: bool,
 
     /// Declare the members lost, although they have the only replicas of some ranges.
-    #[arg(long)]
-    pub give_up_only_copies: bool,
+    #[arg(long, alias = "give-up-only-copies")]
+    pub give_up_only_replicas: bool,
 
     /// Join the new incarnation of the store that this command has started on another member.
     #[arg(long, value_name = "ID")]

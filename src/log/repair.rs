@@ -22,7 +22,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes per read of the own copy.
+/// Bytes per read of the own replica.
 const READ_BYTES: usize = 1 << 20;
 
 /// The result of [`PartitionLog::begin_repair`].
@@ -42,7 +42,7 @@ pub struct Repair {
     marks: CompactionMarks,
     /// The offsets that the draft still lacks.
     rest: Range<Offset>,
-    /// Whether sound batches of this copy are taken. That needs its index, which alone has their append times.
+    /// Whether sound batches of this replica are taken. That needs its index, which alone has their append times.
     takes_own: bool,
     /// Set by [`Self::distrust_own`].
     replaces_earlier: bool,
@@ -122,8 +122,8 @@ impl Repair {
         Ok(self.rest.clone())
     }
 
-    /// Whether the sender has compacted further than this copy. It may have dropped the tombstones of records that this
-    /// copy still holds. Mixing the two would then revive deleted keys.
+    /// Whether the sender has compacted further than this replica. It may have dropped the tombstones of records that
+    /// this copy still holds. Mixing the two would then revive deleted keys.
     ///
     /// # Errors
     /// `InvalidData` if the chunk is malformed.
@@ -184,8 +184,8 @@ impl Repair {
         Ok(())
     }
 
-    /// Completes the draft without another copy: it keeps the sound batches, and leaves out the damaged ones. Returns the
-    /// offsets that it leaves out. Batches whose index is damaged lose their append times.
+    /// Completes the draft without another replica: it keeps the sound batches, and leaves out the damaged ones.
+    /// Returns the offsets that it leaves out. Batches whose index is damaged lose their append times.
     ///
     /// # Errors
     /// As for [`Self::copy_sound`].
@@ -235,7 +235,7 @@ impl Repair {
                 .segments
                 .push_front(Segment::found(missing_first_segment().base, FILE_HEADER, 0));
         }
-        // The other copy may lack tombstones that this one had.
+        // The other replica may lack tombstones that this one had.
         log.note_purge(end);
         self.draft.commit(self.append_ms, self.marks)?;
         let repaired = self.old.unwrap_or_else(missing_first_segment).base..end;

@@ -19,7 +19,7 @@ mod proto {
     include!(concat!(env!("OUT_DIR"), "/tessaridb.log.v1.rs"));
 }
 
-/// How far a log was compacted when a copy of it began.
+/// How far a log was compacted when a replica of it began.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyMark {
     rewrites: u32,
@@ -27,7 +27,7 @@ pub struct CopyMark {
 }
 
 impl PartitionLog {
-    /// Call it before the first chunk of a copy is read.
+    /// Call it before the first chunk of a replica is read.
     pub fn copy_mark(&self) -> CopyMark {
         let state = self.state.lock();
         CopyMark {
@@ -176,7 +176,7 @@ pub fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io
     Ok((Offset(log_start), batches))
 }
 
-/// Whether a chunk has records whose append times its sender has lost. Another copy may still have those times.
+/// Whether a chunk has records whose append times its sender has lost. Another replica may still have those times.
 pub fn has_lost_times(chunk: &Bytes) -> bool {
     let is_lost = |sent: &ChunkBatch| sent.append_ms == super::UNKNOWN_TIME && sent.batch.len() > record::HEADER_LEN;
     Chunk::decode(chunk.clone()).is_ok_and(|chunk| chunk.batches.iter().any(is_lost))

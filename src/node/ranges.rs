@@ -73,8 +73,8 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A moved range must have been stable without this node for this long before its local state is removed.
 const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
-/// Starts the ranges that the catalog assigns to this node, splits those that it leads, and removes those that were moved
-/// to other members.
+/// Starts the ranges that the catalog assigns to this node, splits those that it leads, and removes those that were
+/// moved to other members.
 pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, membership: Option<Membership>) {
     tokio::select! {
         () = splits::run(&host, &broker) => {}
@@ -118,7 +118,7 @@ type LastEntry = Option<(u64, u64)>;
 struct MovedRanges {
     /// Ranges that are stable without this node: since when, and their last local entry.
     settled: BTreeMap<RangeId, (Instant, LastEntry)>,
-    /// Those of them that were logged as still needed by the other copies.
+    /// Those of them that were logged as still needed by the other replicas.
     needed: BTreeSet<RangeId>,
     /// Stopped ranges whose local data is being removed. This process can't start them again, because their partition
     /// logs are ahead of their last checkpoint.

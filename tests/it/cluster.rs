@@ -6,8 +6,8 @@ mod chaos;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod coordinator_changes;
-mod copies;
 mod failover;
+mod follower_reads;
 mod formation;
 mod forwarding;
 mod growth;

@@ -83,7 +83,7 @@ pub struct Topic {
     pub max_ahead_ms: Option<u64>,
     /// How far they may lie behind it; `None`: any time.
     pub max_behind_ms: Option<u64>,
-    /// `min.insync.replicas` as set by the client. See [`CatalogState::min_copies`](super::CatalogState::min_copies).
+    /// `min.insync.replicas` as set by the client. See [`CatalogState::min_in_sync`](super::CatalogState::min_in_sync).
     pub min_in_sync: Option<u8>,
     /// Whether the topic is compacted, and how.
     pub cleanup: Cleanup,

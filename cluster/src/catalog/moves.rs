@@ -9,12 +9,12 @@ const MIN_REPLACE_AFTER_MS: u64 = 10_000;
 /// The settings of moves, for the whole store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveSettings {
-    /// No range is split or gets other members, and new copies fetch no records.
+    /// No range is split or gets other members, and new replicas fetch no records.
     pub is_paused: bool,
-    /// Most bytes per second that each member fetches for its new copies; `None`: no limit. Default 100 MB.
+    /// Most bytes per second that each member fetches for its new replicas; `None`: no limit. Default 100 MB.
     pub bytes_per_second: Option<u64>,
-    /// The copies of a member that is away for this many milliseconds are made again on others; `None`: never. Default
-    /// 15 minutes.
+    /// The replicas of a member that is away for this many milliseconds are made again on others; `None`: never.
+    /// Default 15 minutes.
     pub replace_after_ms: Option<u64>,
 }
 

@@ -46,7 +46,7 @@ impl Forward {
     /// Reads a chunk from the damaged folder at the address of `node`.
     ///
     /// # Errors
-    /// No node waits there with a folder of `store`, or its copy can't be read either.
+    /// No node waits there with a folder of `store`, or its replica can't be read either.
     pub async fn salvage(
         &self,
         store: Uuid,

@@ -148,7 +148,7 @@ impl Forward {
             last.stop.cancel();
         }
         let session = ForwardSession {
-            // A copy, so that the received message can be freed.
+            // A replica, so that the received message can be freed.
             run: Bytes::copy_from_slice(&open.run),
             number: open.number,
             stop: CancellationToken::new(),

@@ -103,7 +103,7 @@ fn judge(
             check_owner(member, ids, state)?;
             Loss::Folder {
                 is_serving: false,
-                can_copy: !state.moves().is_paused,
+                can_replicate: !state.moves().is_paused,
             }
         }
     };

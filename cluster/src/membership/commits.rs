@@ -1,12 +1,12 @@
-//! The recent commit indexes of the ranges that this node leads. They measure in time how far a copy lags: a copy may
-//! answer every heartbeat and lack only a few entries, but never get them.
+//! The recent commit indexes of the ranges that this node leads. They measure in time how far a replica lags: a replica
+//! may answer every heartbeat and lack only a few entries, but never get them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use storage::ids::RangeId;
 use tokio::time::Instant;
 
-/// A copy is out of sync if it lacks an entry that was committed this long ago.
+/// A replica is out of sync if it lacks an entry that was committed this long ago.
 const MAX_LAG_TIME: Duration = Duration::from_secs(5);
 
 /// Earlier commit indexes of a range. `None`: no entry.

@@ -71,14 +71,14 @@ impl Controller {
     }
 }
 
-/// The desired members of the system range. Every node that may have the catalog holds a copy, and some of the
+/// The desired members of the system range. Every node that may have the catalog holds a replica, and some of the
 /// coordinating members vote. `known`: nodes that were contacted and belong to this store.
 pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &ClusterView) -> Goal {
     let (mut goal, mut candidates) = (Goal::default(), Vec::new());
     for member in state.members() {
         let Some(node) = member.node else { continue };
-        // A leaving member keeps its copy until it holds no other range: it may lead one, and learns from the catalog
-        // who replaces it there.
+        // A leaving member keeps its replica until it holds no other range: it may lead one, and learns from the
+        // catalog who replaces it there.
         let has = match member.phase {
             MemberPhase::Declared => known.contains(&node),
             MemberPhase::Joined => true,
@@ -106,7 +106,7 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
     goal
 }
 
-/// Whether a member that has a copy of the catalog should vote on it.
+/// Whether a member that has a replica of the catalog should vote on it.
 pub fn is_due_to_vote(state: &CatalogState, seen: &ClusterView, node: NodeId) -> bool {
     let known = seen
         .range(SYSTEM_RANGE)
@@ -179,7 +179,8 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
     state.ranges().filter(lost).map(|row| row.id)
 }
 
-/// Empty ranges that can never have a majority again, because too many of their voters were dropped or lost their disks.
+/// Empty ranges that can never have a majority again, because too many of their voters were dropped or lost their
+/// disks.
 fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
     // A range that was being moved may still be on a member that its row no longer names.

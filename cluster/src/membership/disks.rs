@@ -1,4 +1,4 @@
-//! What members derive from each other's reports about their disks and the state of their copies.
+//! What members derive from each other's reports about their disks and the state of their replicas.
 
 use super::gossip::ClusterView;
 use super::redundancy::Replica;
@@ -55,8 +55,8 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
 }
 
-/// The same for a range with these `voters` that no leader reports on. A new leader reports only after its first commit,
-/// and members with full disks may have to take its log for that.
+/// The same for a range with these `voters` that no leader reports on. A new leader reports only after its first
+/// commit, and members with full disks may have to take its log for that.
 pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters: &[NodeId]) -> Option<u64> {
     let live = voters.iter().filter(|node| seen.live.contains(node));
     let (full, writable): (Vec<NodeId>, _) = live.partition(|node| seen.disk(**node) == DiskState::Full);
@@ -75,7 +75,7 @@ pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -
     seen.disk(me) != DiskState::Sound && members.iter().filter(|node| is_sound(**node)).count() * 2 > members.len()
 }
 
-/// The copies whose digest is not that of most copies at the same index.
+/// The replicas whose digest is not that of most copies at the same index.
 pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
     let mut hashes: BTreeMap<_, Vec<(NodeId, u64)>> = BTreeMap::new();
     for (node, report) in seen.live.iter().filter_map(|node| Some((*node, seen.recent(*node)?))) {
@@ -86,9 +86,9 @@ pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
         }
     }
     let mut diverged = BTreeSet::new();
-    for ((range, ..), copies) in &hashes {
-        let is_rare = |hash: &u64| copies.iter().filter(|(_, other)| other == hash).count() * 2 <= copies.len();
-        let rare = copies.iter().filter(|(_, hash)| is_rare(hash));
+    for ((range, ..), replicas) in &hashes {
+        let is_rare = |hash: &u64| replicas.iter().filter(|(_, other)| other == hash).count() * 2 <= replicas.len();
+        let rare = replicas.iter().filter(|(_, hash)| is_rare(hash));
         diverged.extend(rare.map(|(node, _)| (*node, *range)));
     }
     diverged
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_diverges_if_its_digest_at_an_index_is_not_the_usual_one() {
+    fn a_replica_diverges_if_its_digest_at_an_index_is_not_the_usual_one() {
         let found = |digests: [(u64, u64); 3]| {
             let report = |(index, hash)| StatusReport {
                 digests: vec![(RANGE, StateDigest { index, hash })],

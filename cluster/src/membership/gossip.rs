@@ -55,7 +55,7 @@ pub struct RangeReport {
     pub term: u64,
     /// All members, including the leader.
     pub members: BTreeMap<NodeId, ReplicaReport>,
-    /// What the leader's copy stores and serves.
+    /// What the leader's replica stores and serves.
     pub usage: RangeUsage,
 }
 
@@ -127,11 +127,11 @@ pub struct StatusReport {
     pub disk: DiskState,
     /// How far its catalog is.
     pub catalog: CatalogProgress,
-    /// Recent digests of its copies.
+    /// Recent digests of its replicas.
     pub digests: Vec<(RangeId, StateDigest)>,
-    /// The bytes that its new copies have so far, and those that install a snapshot.
+    /// The bytes that its new replicas have so far, and those that install a snapshot.
     pub copied: BTreeMap<RangeId, u64>,
-    /// Bytes per second that it has fetched from other copies recently.
+    /// Bytes per second that it has fetched from other replicas recently.
     pub fetch_rate: u64,
     /// See [`NodeStatus::process`](crate::peer::NodeStatus::process).
     pub process: u64,
@@ -317,7 +317,7 @@ impl ClusterView {
         self.recent(node).map(|report| report.disk).unwrap_or_default()
     }
 
-    /// The replication status of a range's copy on a node.
+    /// The replication status of a range's replica on a node.
     pub fn replica(&self, range: RangeId, node: NodeId) -> Option<&ReplicaReport> {
         self.range(range)?.members.get(&node)
     }
@@ -365,7 +365,7 @@ mod tests {
     /// Regression test: a learner without gigabytes of purged data counted as caught up, became a voter, and lost its
     /// sources.
     #[test]
-    fn a_member_that_copies_data_is_not_caught_up() {
+    fn a_member_that_fetches_data_is_not_caught_up() {
         let member = |matched| MemberProgress {
             voter: true,
             matched,

@@ -10,13 +10,13 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 /// Why the other members can't count on this one yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotInSync {
-    /// The member has no complete copy of the catalog.
+    /// The member has no complete replica of the catalog.
     #[error("this member is still joining its store")]
     Joining,
     /// Only the range's leader knows what the member lacks.
     #[error("this member is waiting for a report from the leader of range {0}")]
     NoReport(RangeId),
-    /// The member's copy is incomplete, or has no vote yet.
+    /// The member's replica is incomplete, or has no vote yet.
     #[error("this member is catching up in range {0}; `tessaridb status` shows what is left")]
     Behind(RangeId),
 }
@@ -24,8 +24,8 @@ pub enum NotInSync {
 /// The verdict, which the control loop renews in each round.
 pub(super) struct SyncWatch {
     pub verdict: Result<(), NotInSync>,
-    /// Whether the member has caught up since it started, or last had no majority. From then on, elections, new copies
-    /// and a lag that others share don't count, because they can affect all members at once.
+    /// Whether the member has caught up since it started, or last had no majority. From then on, elections, new
+    /// replicas and a lag that others share don't count, because they can affect all members at once.
     has_caught_up: bool,
     /// Whether the member began without copies. Those of its lost disk may be made again on other members, which stay
     /// in sync meanwhile. So this member waits for all ranges.
@@ -60,7 +60,7 @@ impl SyncWatch {
 }
 
 fn keeps_up(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Result<(), NotInSync> {
-    let is_stalled = |copy: &ReplicaReport| copy.voter && copy.heard && copy.is_stalled;
+    let is_stalled = |replica: &ReplicaReport| replica.voter && replica.heard && replica.is_stalled;
     let mut others = state
         .members()
         .filter_map(|member| member.node)
@@ -89,7 +89,7 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
         let wanted = wanted[&row.id];
         let has_vacancy = row.voters.iter().copied().filter(has_disk).count() < wanted;
         let is_awaited = began_empty || row.voters.contains(&me) || (member.holds_data() && has_vacancy);
-        // A copy that only moves here is not needed yet: its previous member still votes.
+        // A replica that only moves here is not needed yet: its previous member still votes.
         let lacks_voters = |report: &RangeReport| report.voters().filter(has_disk).count() < wanted;
         let is_behind = match seen.range(row.id) {
             Some(report) if report.voters().any(|voter| voter == me) => !report.in_sync().contains(&me),

@@ -38,15 +38,15 @@ pub struct Overview {
     pub leading: usize,
     /// Number of partitions in these.
     pub led_partitions: u64,
-    /// Number of data ranges that it has a complete copy of.
-    pub copies: usize,
+    /// Number of data ranges that it has a complete replica of.
+    pub replicas: usize,
     /// Bytes of records in these, as their leaders have them. `None` for a lone member, which sends no reports.
     pub bytes: Option<u64>,
     /// What it does and uses, from its last report; `None` if it is silent.
     pub load: Option<MemberLoad>,
 }
 
-/// The number of copies that each range should have.
+/// The number of replicas that each range should have.
 type Wanted = BTreeMap<RangeId, usize>;
 
 pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Vec<Overview> {
@@ -64,7 +64,7 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
     };
     let overview = |member: &Arc<Member>| Overview {
         led_partitions: led(member),
-        copies: held(member).count(),
+        replicas: held(member).count(),
         bytes: Some(held(member).map(|report| report.usage.bytes).sum()),
         member: member.clone(),
         state: member_state(state, member, me, seen, &wanted),
@@ -75,7 +75,7 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
     let mut all: Vec<Overview> = state.members().map(overview).collect();
     if let [lone] = &mut all[..] {
         let ranges = || state.ranges().filter(|row| row.voters.contains(&me));
-        (lone.copies, lone.leading, lone.bytes) = (ranges().count(), ranges().count() + 1, None);
+        (lone.replicas, lone.leading, lone.bytes) = (ranges().count(), ranges().count() + 1, None);
         lone.led_partitions = ranges().map(|row| u64::from(row.partitions)).sum();
     }
     all

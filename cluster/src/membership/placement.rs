@@ -21,8 +21,8 @@ use layout::{Layout, Measure};
 use std::collections::BTreeSet;
 use storage::ids::NodeId;
 
-/// No range is split once the members have this many copies on average. Each copy costs heartbeats and memory.
-const MAX_COPIES_PER_MEMBER: usize = 32;
+/// No range is split once the members have this many replicas on average. Each replica costs heartbeats and memory.
+const MAX_REPLICAS_PER_MEMBER: usize = 32;
 /// A range is split only if it has more than this percentage of a member's share. Smaller ones fit anywhere.
 const MIN_SPLIT_PERCENT: u64 = 25;
 /// Splits are tried out for this many ranges of the busiest members, and as many of the least busy ones.
@@ -31,7 +31,7 @@ const SPLITS_TRIED: usize = 2;
 /// The commands that bring the placement closer to the rules. Empty if the store is balanced.
 pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let mut required = Layout::new(state, seen);
-    required.fill_copies(seen);
+    required.fill_replicas(seen);
     let (mut layout, mut split) = (required.clone(), None);
     if may_balance(state, seen) && required.knows_bytes {
         layout = balanced(required.clone());
@@ -84,9 +84,9 @@ fn is_settled(seen: &ClusterView, row: &RangeRow) -> bool {
 }
 
 fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
-    layout.balance_copies();
+    layout.balance_replicas();
     layout.balance_leaders();
-    // Only a member with a copy can lead, so copies that are nearly even may keep the leaders from being so.
+    // Only a member with a replica can lead, so copies that are nearly even may keep the leaders from being so.
     let imbalance @ [_, leaders, _] = layout.imbalance();
     if leaders > 0 {
         let mut level = layout.clone();
@@ -101,7 +101,7 @@ fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
 
 /// The range whose split helps most, and the number of partitions for its child. `best`: what moves alone achieve.
 fn best_split(seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(usize, u64)> {
-    if best.copies_per_member() >= MAX_COPIES_PER_MEMBER {
+    if best.replicas_per_member() >= MAX_REPLICAS_PER_MEMBER {
         return None;
     }
     let imbalance = best.imbalance();

@@ -30,10 +30,10 @@ struct Progress {
 }
 
 impl Progress {
-    /// Adds the bytes that a copy has fetched, and the entries that it lacks.
-    fn add_copy(&mut self, seen: &ClusterView, range: RangeId, node: NodeId) {
+    /// Adds the bytes that a replica has fetched, and the entries that it lacks.
+    fn add_replica(&mut self, seen: &ClusterView, range: RangeId, node: NodeId) {
         let copied = seen.reports.get(&node).and_then(|report| report.copied.get(&range));
-        // The numbers of a complete copy change with each write.
+        // The numbers of a complete replica change with each write.
         if let Some(replica) = seen.replica(range, node).filter(|replica| !replica.is_caught_up()) {
             self.done += copied.copied().unwrap_or(0);
             self.left += replica.lag_entries;
@@ -44,7 +44,7 @@ impl Progress {
 /// The running operations.
 fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<Operation, Progress> {
     let mut operations = BTreeMap::new();
-    // By member: what the successors of its copies have fetched.
+    // By member: what the successors of its replicas have fetched.
     let mut handed_over: BTreeMap<NodeId, u64> = BTreeMap::new();
     for row in state.ranges() {
         if let Some(split) = &row.split {
@@ -56,7 +56,7 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
             let left = (moving.adding.len() + moving.removing.len()) as u64;
             let mut progress = Progress { done: 0, left };
             for node in moving.adding {
-                progress.add_copy(seen, row.id, node);
+                progress.add_replica(seen, row.id, node);
             }
             for node in moving.removing {
                 *handed_over.entry(node).or_default() += progress.done;
@@ -78,10 +78,13 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
                 operations.insert(Operation::Repair(name.clone()), Progress { done, left });
             }
         }
-        let copies = observed.copies as u64;
-        let mut received = Progress { done: copies, left: 0 };
+        let replicas = observed.replicas as u64;
+        let mut received = Progress {
+            done: replicas,
+            left: 0,
+        };
         for range in state.ranges().map(|row| row.id).chain([SYSTEM_RANGE]) {
-            received.add_copy(seen, range, node);
+            received.add_replica(seen, range, node);
         }
         if observed.member.phase == MemberPhase::Declared {
             operations.insert(Operation::Join(name), received);
@@ -89,14 +92,15 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
             operations.insert(Operation::CatchUp(name), received);
         } else if observed.state == MemberState::Draining {
             let done = handed_over.get(&node).copied().unwrap_or(0);
-            let left = copies + observed.leading as u64;
+            let left = replicas + observed.leading as u64;
             operations.insert(Operation::Drain(name), Progress { done, left });
         }
     }
     operations
 }
 
-/// Remembers when each operation last made progress. It has at most two entries for each range and four for each member.
+/// Remembers when each operation last made progress. It has at most two entries for each range and four for each
+/// member.
 #[derive(Default)]
 pub(super) struct ProgressWatch(Mutex<Samples>);
 

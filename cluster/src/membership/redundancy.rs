@@ -1,4 +1,5 @@
-//! Decides whether a copy of a range may be given up. Rejoins, drains, moves and replacements all ask [`may_give_up`].
+//! Decides whether a replica of a range may be given up. Rejoins, drains, moves and replacements all ask
+//! [`may_give_up`].
 
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::CatalogState;
@@ -49,36 +50,36 @@ pub enum Loss {
     Folder {
         /// Whether the member still runs on it.
         is_serving: bool,
-        /// Whether new copies can be made now.
-        can_copy: bool,
+        /// Whether new replicas can be made now.
+        can_replicate: bool,
     },
 }
 
-/// Why a copy must stay.
+/// Why a replica must stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Too few of the other copies answer and are complete.
+    /// Too few of the other replicas answer and are complete.
     Incomplete,
     /// This member is needed, but takes no writes.
     NotWritable(NodeId),
-    /// This member's copy is damaged.
+    /// This member's replica is damaged.
     Damaged(NodeId),
-    /// The copy could not be made again now.
-    CannotCopy,
+    /// The replica could not be made again now.
+    CannotReplicate,
 }
 
-/// Whether `node` may give up its copy of a range with these members.
+/// Whether `node` may give up its replica of a range with these members.
 ///
-/// A majority must remain that is complete, writable and not known to be damaged. A copy that can't be reached helps no
-/// other, so a complete majority is enough to go on without it.
+/// A majority must remain that is complete, writable and not known to be damaged. A replica that can't be reached helps
+/// no other, so a complete majority is enough to go on without it.
 pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>) -> Result<(), Obstacle> {
-    if planted::has(Bug::IgnoresRemainingCopies) {
+    if planted::has(Bug::IgnoresRemainingReplicas) {
         return Ok(());
     }
     let own = members.get(&node).copied().unwrap_or_default();
     let others: Vec<_> = members
         .iter()
-        .filter(|(other, copy)| **other != node && copy.voter)
+        .filter(|(other, replica)| **other != node && replica.voter)
         .collect();
     let needed = match loss {
         Loss::Vote => others.len() / 2 + 1,
@@ -87,27 +88,35 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         // Keeping the files costs only space.
         Loss::Files => others.len().max(1),
     };
-    let complete: Vec<_> = others.iter().filter(|(_, copy)| copy.heard && copy.near).collect();
+    let complete: Vec<_> = others
+        .iter()
+        .filter(|(_, replica)| replica.heard && replica.near)
+        .collect();
     let spare = complete.len().checked_sub(needed).ok_or(Obstacle::Incomplete)?;
     if loss == Loss::Id || loss == Loss::Vote && !own.heard {
         return Ok(());
     }
     // Any damage counts. Only its repair shows that one of the others has the batch.
-    if let Some((other, _)) = others.iter().find(|(_, copy)| copy.has_damaged_records) {
+    if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
     // A folder that does not open could not stand in for another one that fails. Waiting would keep both damaged.
     let can_stand_in = !matches!(loss, Loss::Folder { is_serving: false, .. });
-    let mut unsound = complete.iter().filter_map(|(other, copy)| {
-        if copy.declines {
+    let mut unsound = complete.iter().filter_map(|(other, replica)| {
+        if replica.declines {
             Some(Obstacle::NotWritable(**other))
         } else {
-            (copy.has_damaged_folder && can_stand_in).then_some(Obstacle::Damaged(**other))
+            (replica.has_damaged_folder && can_stand_in).then_some(Obstacle::Damaged(**other))
         }
     });
     match (unsound.nth(spare), loss) {
         (Some(obstacle), _) => Err(obstacle),
-        (None, Loss::Folder { can_copy: false, .. }) => Err(Obstacle::CannotCopy),
+        (
+            None,
+            Loss::Folder {
+                can_replicate: false, ..
+            },
+        ) => Err(Obstacle::CannotReplicate),
         (None, _) => Ok(()),
     }
 }
@@ -151,7 +160,7 @@ pub fn check_range(
     // Without a member's own report, nothing is known of its disk.
     members
         .iter_mut()
-        .for_each(|(member, copy)| copy.heard &= seen.live.contains(member));
+        .for_each(|(member, replica)| replica.heard &= seen.live.contains(member));
     let name = |node| state.member_name(node);
     may_give_up(node, loss, &members).map_err(|obstacle| match obstacle {
         Obstacle::Incomplete if matches!(loss, Loss::Files | Loss::Folder { is_serving: true, .. }) => {
@@ -180,12 +189,14 @@ pub fn check_range(
              for the repair",
             name(other)
         ),
-        Obstacle::CannotCopy if state.moves().is_paused => "moves are paused; run ALTER STORE RESUME MOVES".to_owned(),
-        Obstacle::CannotCopy => format!("the disk of node {node} is full or slow"),
+        Obstacle::CannotReplicate if state.moves().is_paused => {
+            "moves are paused; run ALTER STORE RESUME MOVES".to_owned()
+        }
+        Obstacle::CannotReplicate => format!("the disk of node {node} is full or slow"),
     })
 }
 
-/// The same for every range that a node may hold. A range that was moved may still have its only copy there.
+/// The same for every range that a node may hold. A range that was moved may still have its only replica there.
 pub fn check_node(state: &CatalogState, seen: &ClusterView, node: NodeId, loss: Loss) -> Result<(), String> {
     let in_use = state.ranges().filter(|row| !row.lost && !row.is_empty());
     let held = in_use.filter(|row| row.moved || row.voters.contains(&node));

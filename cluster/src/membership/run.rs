@@ -189,7 +189,7 @@ impl Membership {
         let seen = self.inner.gossip.seen_running();
         let loss = Loss::Folder {
             is_serving: true,
-            can_copy: !state.moves().is_paused && seen.disk(self.me()) == DiskState::Sound,
+            can_replicate: !state.moves().is_paused && seen.disk(self.me()) == DiskState::Sound,
         };
         redundancy::check_node(state, &seen, self.me(), loss)
     }
@@ -405,7 +405,7 @@ impl Membership {
             range.set_shortage(
                 disks::shortage(&seen, id).or_else(|| disks::shortage_without_leader(&seen, id, &voters)),
             );
-            // A former leader learns the outcomes of its last commands only when its copy catches up.
+            // A former leader learns the outcomes of its last commands only when its replica catches up.
             let is_behind = seen.replica(id, me).is_some_and(|own| own.lacks_committed);
             if (is_behind || seen.disk(me) == DiskState::Slow) && range.leadership().borrow().leader != Some(me) {
                 range.abandon_commands();

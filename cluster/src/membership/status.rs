@@ -11,7 +11,7 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 /// The status of all members as `me` knows it. During the start (`starting`), members without a report count as alive.
-/// `voters`: those of the catalog, as this node's copy has them.
+/// `voters`: those of the catalog, as this node's replica has them.
 pub(super) fn status(
     state: &CatalogState,
     me: NodeId,
@@ -73,8 +73,8 @@ pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silen
     }
 }
 
-/// Hides the members whose process has ended, without waiting for a timeout. While such a member is listed, consumers of
-/// its rack are sent to it, and Java's share consumer does not turn to the new leader.
+/// Hides the members whose process has ended, without waiting for a timeout. While such a member is listed, consumers
+/// of its rack are sent to it, and Java's share consumer does not turn to the new leader.
 pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
         in_sync.retain(|node| !ended.contains(node));

@@ -23,7 +23,7 @@ pub(super) const NEAR_BYTES: u64 = 16 << 20;
 pub struct Goal {
     /// The voters; never empty.
     pub voters: BTreeSet<NodeId>,
-    /// Members with a copy but no vote.
+    /// Members with a replica but no vote.
     pub learners: BTreeSet<NodeId>,
     /// The preferred leader; one of the voters.
     pub leader: Option<NodeId>,

@@ -15,7 +15,7 @@ use storage::ids::{NodeId, RangeId};
 /// Leadership is not transferred to a follower that lacks more entries than this.
 const MAX_TRANSFER_LAG: u64 = 4096;
 
-/// A new copy gets a snapshot instead of a log of more bytes than this. Only snapshots are fetched at the move rate.
+/// A new replica gets a snapshot instead of a log of more bytes than this. Only snapshots are fetched at the move rate.
 const MAX_UNPACED_BYTES: u64 = 1 << 20;
 
 /// Why a membership change or leader transfer failed. Each variant names its outcome class.
@@ -75,8 +75,8 @@ pub struct RangeProgress {
 /// Replication progress of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberProgress {
-    /// Whether it votes; a learner only holds a copy. During a change of voters: whether it is a voter both before and
-    /// after.
+    /// Whether it votes; a learner only holds a replica. During a change of voters: whether it is a voter both before
+    /// and after.
     pub voter: bool,
     /// Index up to which it is known to hold the log durably.
     pub matched: Option<u64>,
@@ -87,9 +87,9 @@ pub struct MemberProgress {
 }
 
 impl RangeHost {
-    /// Adds a node as a learner to a range that this node leads: it gets a copy but no vote. The node must have started
-    /// the range ([`Start::Join`](super::Start)) or do so soon. Does nothing if the node is already a member. Returns
-    /// once the change is committed, long before the copy is complete.
+    /// Adds a node as a learner to a range that this node leads: it gets a replica but no vote. The node must have
+    /// started the range ([`Start::Join`](super::Start)) or do so soon. Does nothing if the node is already a member.
+    /// Returns once the change is committed, long before the replica is complete.
     pub async fn add_learner(&self, range: RangeId, node: NodeId) -> Result<(), ChangeError> {
         let has_whole_log = self.progress(range).is_some_and(|progress| progress.purged.is_none());
         if let Some(local) = self.range(range)

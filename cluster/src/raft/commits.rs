@@ -38,13 +38,13 @@ impl Range {
         }
     }
 
-    /// Whether this copy has applied the entry at `index`.
+    /// Whether this replica has applied the entry at `index`.
     pub fn has_applied(&self, index: LogIndex) -> bool {
         let applied = self.raft().data_metrics().borrow_watched().last_applied;
         applied.is_some_and(|last| last.index >= index.0)
     }
 
-    /// Resolves once this copy has applied an entry that another member knows to be committed. It does not wait for
+    /// Resolves once this replica has applied an entry that another member knows to be committed. It does not wait for
     /// Raft's own notice of the commit, which may be delayed. `false`: the range has stopped.
     pub async fn apply_up_to(&self, committed: LogId) -> bool {
         let learn = async {
@@ -66,7 +66,7 @@ impl Range {
     }
 
     /// Applies the log up to an entry that was committed in `term` or earlier, even if the range has no leader. Does
-    /// nothing if this copy lacks the entry.
+    /// nothing if this replica lacks the entry.
     ///
     /// A member that installs a snapshot does not vote until it has fetched the records. If the snapshot's sender is
     /// lost, no leader may be left to report the commit to the only member that has them.

@@ -236,12 +236,12 @@ impl RangeHost {
             .find_map(|running| running.bulk.clone())
     }
 
-    /// Sets how many bytes per second new copies fetch. `None`: no limit.
+    /// Sets how many bytes per second new replicas fetch. `None`: no limit.
     pub(crate) fn set_move_rate(&self, rate: Option<u64>) {
         self.inner.fetch_pace.set_move_rate(rate);
     }
 
-    /// Bytes per second that this node has fetched from other copies in the last seconds.
+    /// Bytes per second that this node has fetched from other replicas in the last seconds.
     pub(crate) fn fetch_rate(&self) -> u64 {
         self.inner.fetch_pace.recent_rate()
     }

@@ -237,7 +237,7 @@ impl Range {
         }
     }
 
-    /// The digests of this copy's state at a few recent indexes.
+    /// The digests of this replica's state at a few recent indexes.
     pub(crate) fn digests(&self) -> Vec<StateDigest> {
         self.inner.state.digests.lock().iter().flatten().copied().collect()
     }
@@ -301,14 +301,14 @@ impl Range {
         Ok(self.submit(command).await?.await?.response)
     }
 
-    /// Asks for a checkpoint of this copy, and does not wait for it. Does nothing while one is being written.
+    /// Asks for a checkpoint of this replica, and does not wait for it. Does nothing while one is being written.
     pub async fn request_checkpoint(&self) {
         // It fails only if the range has stopped.
         let _ = self.raft().trigger().snapshot().await;
     }
 
-    /// Purges the first entries of this copy's log, if a checkpoint covers them. When this node leads, new copies then
-    /// begin with a snapshot.
+    /// Purges the first entries of this replica's log, if a checkpoint covers them. When this node leads, new replicas
+    /// then begin with a snapshot.
     pub async fn purge_first_entries(&self) {
         // It fails only if the range has stopped.
         let _ = self.raft().trigger().purge_log(1).await;
@@ -338,7 +338,7 @@ impl Range {
             .any(|voter| voter == *self.inner.raft.node_id())
     }
 
-    /// Whether this copy is installing a snapshot.
+    /// Whether this replica is installing a snapshot.
     pub(crate) fn is_installing(&self) -> bool {
         self.inner.state.is_installing.load(Relaxed)
     }
@@ -384,13 +384,13 @@ impl Range {
         self.read_index().await.map(drop)
     }
 
-    /// Whether this copy is current without a read index. A sole voter can't be replaced, and it sends no response
+    /// Whether this replica is current without a read index. A sole voter can't be replaced, and it sends no response
     /// before the command is applied.
     pub(crate) fn leads_alone(&self) -> bool {
         self.inner.check_leads().is_ok_and(|now| now.serves_here) && self.inner.is_sole_voter()
     }
 
-    /// Resolves once this copy has applied the entry at `index`. `false`: the range has stopped.
+    /// Resolves once this replica has applied the entry at `index`. `false`: the range has stopped.
     pub(crate) async fn wait_applied(&self, index: LogIndex) -> bool {
         let mut metrics = self.inner.raft.data_metrics();
         while metrics
@@ -405,7 +405,7 @@ impl Range {
         true
     }
 
-    /// Like [`Self::read_barrier`], and returns the index up to which another copy must apply to be as current.
+    /// Like [`Self::read_barrier`], and returns the index up to which another replica must apply to be as current.
     pub(crate) async fn read_index(&self) -> Result<LogIndex, ProposeError> {
         let inner = &self.inner;
         inner.check_leads()?;

@@ -1,6 +1,6 @@
 //! What Raft needs for the split of a range. The state machine does the rest.
 //!
-//! The child is a new Raft group. Each copy of the parent gives it the same first checkpoint, so its log counts as
+//! The child is a new Raft group. Each replica of the parent gives it the same first checkpoint, so its log counts as
 //! purged from the start, and every other member begins with a snapshot.
 
 use super::host::RangeHost;
@@ -15,8 +15,8 @@ use std::io;
 use storage::ids::{NodeId, RangeId};
 use storage::wal::{self, GroupLog};
 
-/// Terms that a child skips. Terms are leader epochs, which must not fall when a partition changes its range. The parent
-/// may hold elections until all members know of the change.
+/// Terms that a child skips. Terms are leader epochs, which must not fall when a partition changes its range. The
+/// parent may hold elections until all members know of the change.
 pub(crate) const SKIPPED_TERMS: u64 = 100;
 
 /// The marker of a child's first checkpoint. `term`: that of the parent's entry with the split.
@@ -30,7 +30,7 @@ pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {
     })
 }
 
-/// Gives a copy without a vote the term of its checkpoint, so that its elections are of later terms.
+/// Gives a replica without a vote the term of its checkpoint, so that its elections are of later terms.
 pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) -> io::Result<()> {
     let Some(last) = checkpoint.last_log_id.filter(|_| group.state().vote.is_none()) else {
         return Ok(());
@@ -66,7 +66,7 @@ impl RangeHost {
         }
     }
 
-    /// Whether this node's copy of a range must not be built from the range's log, but from a snapshot. The first
+    /// Whether this node's replica of a range must not be built from the range's log, but from a snapshot. The first
     /// entries are about partitions that other ranges on this node may own by now.
     pub(super) fn needs_snapshot(&self, id: RangeId) -> bool {
         self.split_index(id) > 0 && self.last(id).is_none()

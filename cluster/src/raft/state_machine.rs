@@ -34,7 +34,7 @@ const DISK_WAIT: Duration = Duration::from_secs(1);
 /// Busy copies take their checkpoints at different indexes. So all take a digest at the multiples of this one, too.
 const DIGEST_INTERVAL: u64 = 1 << 16;
 
-/// A hash of a copy's state. All copies of a range have the same at the same index.
+/// A hash of a replica's state. All replicas of a range have the same at the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateDigest {
     /// The last applied entry.
@@ -72,7 +72,7 @@ pub(super) fn decode_marker(bytes: &[u8]) -> io::Result<SnapshotMeta> {
     })
 }
 
-/// The least number of copies that commit an entry which follows this configuration in the log. An entry of the joint
+/// The least number of replicas that commit an entry which follows this configuration in the log. An entry of the joint
 /// phase may be committed after that phase, by either set of voters alone.
 pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
     let voters = configuration.iter().map(BTreeSet::len).min().unwrap_or(0);

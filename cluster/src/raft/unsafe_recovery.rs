@@ -86,16 +86,16 @@ impl RangeHost {
     ) -> Result<(), HostError> {
         let checkpoint = marker.map(decode_marker).transpose()?;
         let checkpoint = checkpoint.unwrap_or_default();
-        let mut copies = quorum(checkpoint.last_membership.get_joint_config());
+        let mut replicas = quorum(checkpoint.last_membership.get_joint_config());
         each(&self.group(range), checkpoint.last_log_id.map(from_raft), |entry| {
             let at = EntryPosition {
                 term: entry.id.term,
                 index: LogIndex(entry.id.index),
-                quorum: copies,
+                quorum: replicas,
             };
             match decode(entry)?.payload {
                 EntryPayload::Normal(command) => visit(at, command)?,
-                EntryPayload::Membership(membership) => copies = quorum(membership.get_joint_config()),
+                EntryPayload::Membership(membership) => replicas = quorum(membership.get_joint_config()),
                 EntryPayload::Blank => {}
             }
             Ok(())

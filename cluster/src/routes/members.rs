@@ -7,8 +7,8 @@ use storage::ids::{NodeId, RangeId};
 /// The status of the members as this node knows it. The default is for a node without peers: all are alive and in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Members that neither this node nor the leader of any range can reach, that are cut off from the majority, or whose
-    /// process has ended.
+    /// Members that neither this node nor the leader of any range can reach, that are cut off from the majority, or
+    /// whose process has ended.
     pub unreachable: BTreeSet<NodeId>,
     /// Members that this node can't call now, not even through others. It learns this some seconds earlier.
     pub cut_off: BTreeSet<NodeId>,
@@ -20,7 +20,7 @@ pub struct MemberStatus {
     pub no_majority: Option<NoMajority>,
     /// Whether this node's disk is full or slow, while those of most members are sound.
     pub steps_back: bool,
-    /// The copies whose state differs from that of the other copies at the same index.
+    /// The replicas whose state differs from that of the other replicas at the same index.
     pub diverged: BTreeSet<(NodeId, RangeId)>,
     /// The members that this node has found at another address than the declared one.
     pub moved: BTreeMap<NodeId, String>,
@@ -56,9 +56,9 @@ pub enum Operation {
     Repair(String),
     /// A declared member gets the catalog.
     Join(String),
-    /// A member gives up its copies or its leaderships.
+    /// A member gives up its replicas or its leaderships.
     Drain(String),
-    /// A member gets what its copies lack, from logs or from snapshots.
+    /// A member gets what its replicas lack, from logs or from snapshots.
     CatchUp(String),
     /// A range gives partitions to its child.
     Split(RangeId),
@@ -73,7 +73,7 @@ pub struct Move {
     pub adding: Vec<NodeId>,
     /// Members that vote until those do.
     pub removing: Vec<NodeId>,
-    /// The bytes of all new copies.
+    /// The bytes of all new replicas.
     pub bytes: u64,
     /// The part of them that is not copied yet.
     pub bytes_left: u64,
@@ -96,7 +96,7 @@ impl MemberStatus {
         alive.count() * 2 > voters.len()
     }
 
-    /// The declared `voters` of a range, and then the members that keep their copies until a move is complete.
+    /// The declared `voters` of a range, and then the members that keep their replicas until a move is complete.
     pub fn replicas(&self, range: RangeId, voters: &[NodeId]) -> Vec<NodeId> {
         let removing = self.moves.get(&range).into_iter().flat_map(|moving| &moving.removing);
         let leaving = removing.filter(|node| !voters.contains(node));
@@ -112,7 +112,7 @@ impl MemberStatus {
         actual
     }
 
-    /// Whether fewer copies of a range are in sync than it has declared `voters`. A move alone does not cause that.
+    /// Whether fewer replicas of a range are in sync than it has declared `voters`. A move alone does not cause that.
     pub fn is_under_replicated(&self, range: RangeId, voters: &[NodeId]) -> bool {
         let replicas = self.replicas(range, voters).into_iter();
         replicas.filter(|node| self.is_in_sync(range, *node)).count() < voters.len()

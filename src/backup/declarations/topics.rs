@@ -19,14 +19,14 @@ pub(super) fn decode_namespace(stored: proto::Namespace) -> Result<Namespace> {
     Ok(Namespace {
         id: NamespaceId(stored.id),
         name: stored.name,
-        replication: stored.replication.map(decode_copies).transpose()?,
+        replication: stored.replication.map(decode_replica_count).transpose()?,
         acknowledge: Acknowledge::from_stored_name(&stored.acknowledge)?,
         default_retain_ms: stored.default_retain_ms,
         coordinator: RangeId::default(),
     })
 }
 
-fn decode_copies(count: u32) -> Result<u8> {
+fn decode_replica_count(count: u32) -> Result<u8> {
     u8::try_from(count).map_err(|_| unknown("number of copies", count))
 }
 
@@ -90,7 +90,7 @@ pub(super) fn decode_topic(stored: proto::Topic) -> Result<Topic> {
         log_append_time: stored.log_append_time,
         max_ahead_ms: stored.max_ahead_ms,
         max_behind_ms: stored.max_behind_ms,
-        min_in_sync: stored.min_in_sync.map(decode_copies).transpose()?,
+        min_in_sync: stored.min_in_sync.map(decode_replica_count).transpose()?,
         cleanup: stored.cleanup.map(decode_cleanup).unwrap_or_default(),
         kafka_configs: stored.kafka_configs,
         created_ms: stored.created_ms,

@@ -121,7 +121,8 @@ impl OffsetStore {
         Ok(self.read_database(database, find).await?.unwrap_or_default())
     }
 
-    /// Up to `most` readers of a database from a name on, with what `select` takes from each. Reads this node's copy.
+    /// Up to `most` readers of a database from a name on, with what `select` takes from each. Reads this node's
+    /// replica.
     pub fn local_page<T>(
         &self,
         database: DatabaseId,
@@ -142,7 +143,7 @@ impl OffsetStore {
         self.read_database(database, |_| ()).await
     }
 
-    /// The names of a database's readers that match, in this node's copy of the coordinator range.
+    /// The names of a database's readers that match, in this node's replica of the coordinator range.
     pub fn local_readers(&self, database: DatabaseId, matches: impl Fn(&ConsumerOffsets) -> bool) -> Vec<String> {
         let names = self.read_local(database, |committed_offsets| {
             let readers = committed_offsets
@@ -153,7 +154,7 @@ impl OffsetStore {
         names.unwrap_or_default()
     }
 
-    /// What `select` takes from a reader, in this node's copy of the coordinator range. `None` if it has no such
+    /// What `select` takes from a reader, in this node's replica of the coordinator range. `None` if it has no such
     /// reader.
     pub fn local_reader<T>(
         &self,
@@ -166,7 +167,7 @@ impl OffsetStore {
         })
     }
 
-    /// Reads this node's copy of a database's coordinator range, without a barrier. `None` if it has none.
+    /// Reads this node's replica of a database's coordinator range, without a barrier. `None` if it has none.
     fn read_local<T>(&self, database: DatabaseId, read: impl FnOnce(&OffsetTable) -> Option<T>) -> Option<T> {
         let held = self.ranges.get(self.coordinator_range(database).ok()?)?;
         read(&held.view.committed_offsets.lock())

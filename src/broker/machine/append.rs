@@ -40,7 +40,7 @@ impl PartitionMachine {
                 return BatchVerdict::Unreadable;
             };
             // Only the log tells which voters commit an entry: they may change while the command is on its way.
-            if at.quorum < item.min_copies {
+            if at.quorum < item.min_in_sync {
                 return BatchVerdict::NotEnoughReplicas;
             }
             match self.verdict_without_storing(&batch, &context) {
@@ -139,9 +139,9 @@ impl PartitionMachine {
         }
     }
 
-    /// Evicts producers until at most `most` remain. In the namespace with the most producers, and there in the database
-    /// with the most, the large partitions lose their least recent half. So a flood of producers evicts its own entries,
-    /// and evictions are rare enough to cost little per append.
+    /// Evicts producers until at most `most` remain. In the namespace with the most producers, and there in the
+    /// database with the most, the large partitions lose their least recent half. So a flood of producers evicts its
+    /// own entries, and evictions are rare enough to cost little per append.
     fn bound_producers(&mut self, most: usize) {
         while self.producers > most {
             let partitions = self.partitions.iter_mut();

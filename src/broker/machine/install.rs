@@ -1,4 +1,4 @@
-//! Replaces a copy's state by another member's snapshot.
+//! Replaces a replica's state by another member's snapshot.
 
 use super::{LogEnds, MachineParts, PartitionMachine};
 use crate::checkpoint::CheckpointRows;

@@ -7,8 +7,8 @@
 //!   ReleaseChild  a majority of the child has them, so the parent forgets the snapshot
 //! ```
 //!
-//! A copy that gets the parent's snapshot before the release takes the child's first state from it. One that gets it
-//! afterwards deletes the partitions, and joins the child as a new copy.
+//! A replica that gets the parent's snapshot before the release takes the child's first state from it. One that gets it
+//! afterwards deletes the partitions, and joins the child as a new replica.
 
 use super::install::WantedLogs;
 use super::{LogEnds, Partition, PartitionMachine, RangeView};
@@ -33,7 +33,7 @@ pub(super) struct Splits {
     row: SplitRow,
     /// Whether the last checkpoint lacks a change of the row.
     pub(super) is_changed: bool,
-    /// The index of the last split, as the catalog had it when this copy was started.
+    /// The index of the last split, as the catalog had it when this replica was started.
     known_index: LogIndex,
     /// Children that may be in no checkpoint yet. A replay can pass several.
     unsaved: Vec<Child>,
@@ -77,7 +77,7 @@ impl Splits {
 }
 
 impl PartitionMachine {
-    /// Tells a copy the [split index](storage::machine::Machine::split_index) that it may not have reached.
+    /// Tells a replica the [split index](storage::machine::Machine::split_index) that it may not have reached.
     pub(crate) fn expect_split(&mut self, index: LogIndex) {
         self.splits.known_index = index;
     }
@@ -208,8 +208,8 @@ impl PartitionMachine {
         }
     }
 
-    /// The first state of the child in a snapshot that was just restored, unless the child is released, or this copy had
-    /// `passed` its split before. Adds it to `children`.
+    /// The first state of the child in a snapshot that was just restored, unless the child is released, or this replica
+    /// had `passed` its split before. Adds it to `children`.
     pub(super) fn unreleased_child(
         &self,
         passed: RangeId,

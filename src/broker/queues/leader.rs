@@ -54,10 +54,10 @@ impl QueueLeader {
 
     /// Returns a response for each target.
     pub async fn serve(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {
-        let (targets, has_copy) = (request.targets.clone(), request.has_copy.clone());
+        let (targets, has_replica) = (request.targets.clone(), request.has_replica.clone());
         let mut responses = self.execute(request).await;
         for (place, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
-            if has_copy.get(place) == Some(&true) {
+            if has_replica.get(place) == Some(&true) {
                 response.omit_batches();
             } else if let Some(records) = response.records() {
                 self.local.count_sent(target.partition(), records.bytes());

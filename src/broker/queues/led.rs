@@ -79,7 +79,7 @@ impl LedWindow {
         led.check_lead().map(|()| led)
     }
 
-    /// A partition that has left this copy looks empty. So believe what was read only if this holds afterwards.
+    /// A partition that has left this replica looks empty. So believe what was read only if this holds afterwards.
     fn check_lead(&self) -> Result<(), QueueError> {
         let now = self.held.leadership();
         let has_moved = self.held.view.moved.load().contains(&self.command.target.partition());
@@ -217,7 +217,7 @@ impl LedWindow {
     }
 }
 
-/// Submits a command to this node's copy. It is never forwarded, because it rests on what this leader has seen.
+/// Submits a command to this node's replica. It is never forwarded, because it rests on what this leader has seen.
 pub(super) async fn submit(
     held: &LocalRange,
     command: WindowCommand,

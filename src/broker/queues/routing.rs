@@ -71,7 +71,7 @@ impl Queues {
         let request = QueueRequest {
             targets: part.targets,
             operation: Some(request.into_operation()),
-            has_copy: Vec::new(),
+            has_replica: Vec::new(),
         };
         let responses = match part.node {
             None => Ok(Box::pin(self.leader.serve(request)).await),

@@ -62,11 +62,12 @@ impl BatchRun {
 }
 
 impl LocalReader {
-    /// Runs reads on partitions that this node leads, or follows in the ranges `copies`. Blocks: it may read from disk.
+    /// Runs reads on partitions that this node leads, or follows in the ranges `replicas`. Blocks: it may read from
+    /// disk.
     pub(crate) fn read_batch_runs(
         &self,
         queries: Vec<Result<BatchQuery, AccessError>>,
-        copies: &BTreeSet<RangeId>,
+        replicas: &BTreeSet<RangeId>,
     ) -> Vec<Result<BatchRun, AccessError>> {
         let wanted = queries.iter().flatten().map(|query| query.max_bytes);
         let mut left = wanted.fold(1, usize::saturating_add);
@@ -77,7 +78,7 @@ impl LocalReader {
                     // The log of a range that has left this node meanwhile looks empty.
                     self.led_partition(&query.topic, query.index).and(run)?
                 }
-                Err(error) => self.read_followed_run(&query, copies, left).ok_or(error)?,
+                Err(error) => self.read_followed_run(&query, replicas, left).ok_or(error)?,
             };
             left = left.saturating_sub(run.bytes());
             Ok(run)
@@ -97,9 +98,9 @@ impl LocalReader {
     }
 
     /// `None`: the leader must answer.
-    fn read_followed_run(&self, query: &BatchQuery, copies: &BTreeSet<RangeId>, left: usize) -> Option<BatchRun> {
+    fn read_followed_run(&self, query: &BatchQuery, replicas: &BTreeSet<RangeId>, left: usize) -> Option<BatchRun> {
         let id = query.id();
-        if !copies.contains(&self.ranges.current(id)?) {
+        if !replicas.contains(&self.ranges.current(id)?) {
             return None;
         }
         let run = self.read_run(&self.followed_partition(id)?, query, left).ok()?;

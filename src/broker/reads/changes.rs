@@ -69,7 +69,7 @@ impl ChangeTrackers {
     }
 }
 
-/// Collects the changes of partitions in this node's copies, until it is dropped.
+/// Collects the changes of partitions in this node's replicas, until it is dropped.
 pub struct ChangeTracker {
     local: Arc<LocalReader>,
     number: u64,

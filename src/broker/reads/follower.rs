@@ -1,7 +1,8 @@
-//! Fetches that a follower serves from its copy. [`Copies`](crate::Copies) says when their results may be sent.
+//! Fetches that a follower serves from its replica. [`FollowerReads`](crate::FollowerReads) says when their results may
+//! be sent.
 //!
-//! A copy has only committed records, so whatever it returns is right. But it may be behind, so it never decides that
-//! an offset is out of range or that an epoch diverges: either would reset the consumer. The leader answers those.
+//! A replica has only committed records, so whatever it returns is right. But it may be behind, so it never decides
+//! that an offset is out of range or that an epoch diverges: either would reset the consumer. The leader answers those.
 
 use crate::reads::fetch::check_epochs;
 use crate::reads::local::ServedPartition;
@@ -9,7 +10,7 @@ use crate::{AccessError, DiskAccess, FetchFrom, Fetched, LocalReader, ReadLimit}
 use storage::ids::PartitionId;
 
 impl LocalReader {
-    /// This node's copy of a partition that another member leads, unless it lags, is damaged or is moving.
+    /// This node's replica of a partition that another member leads, unless it lags, is damaged or is moving.
     pub(crate) fn followed_partition(&self, id: PartitionId) -> Option<ServedPartition> {
         let held = self.ranges.followed(id)?;
         (!self.logs.is_damaged(id)).then(|| ServedPartition::new(self.logs.get(id), held.leadership().term))
@@ -27,13 +28,13 @@ impl LocalReader {
         self.followed(id, from).is_some()
     }
 
-    /// Whether this node follows the partition's leader, but its copy ends before the offset of this fetch.
-    pub fn is_copy_behind(&self, id: PartitionId, from: &FetchFrom) -> bool {
+    /// Whether this node follows the partition's leader, but its replica ends before the offset of this fetch.
+    pub fn is_replica_behind(&self, id: PartitionId, from: &FetchFrom) -> bool {
         self.followed_partition(id)
             .is_some_and(|partition| partition.offsets().log_end < from.offset)
     }
 
-    /// Like [`Self::fetch`], from a follower's copy.
+    /// Like [`Self::fetch`], from a follower's replica.
     ///
     /// # Errors
     /// Only [`AccessError::NotLeader`]: the leader must answer.

@@ -2,7 +2,7 @@
 
 use crate::entry_ids::{EntryId, first_from};
 use crate::{
-    AccessError, BatchQuery, BatchRun, Copies, LocalReader, OffsetMatch, OffsetQuery, OffsetQueryResult,
+    AccessError, BatchQuery, BatchRun, FollowerReads, LocalReader, OffsetMatch, OffsetQuery, OffsetQueryResult,
     PartitionQuery, RemoteReader,
 };
 use cluster::catalog::Topic;
@@ -16,7 +16,7 @@ use storage::ids::{PartitionId, RangeId};
 #[derive(Clone)]
 pub struct Queries {
     pub(crate) local: Arc<LocalReader>,
-    pub(crate) copies: Arc<Copies>,
+    pub(crate) follower_reads: Arc<FollowerReads>,
     pub(crate) remote: RemoteReader,
 }
 
@@ -61,7 +61,7 @@ impl Queries {
         query: OffsetQuery,
     ) -> Result<OffsetQueryResult, AccessError> {
         if let OffsetQuery::UnconfirmedFromId(id) = query
-            && let Some(found) = self.find_in_copy(PartitionId { topic: topic.id, index }, id).await
+            && let Some(found) = self.find_in_replica(PartitionId { topic: topic.id, index }, id).await
         {
             return Ok(found);
         }
@@ -70,9 +70,9 @@ impl Queries {
     }
 
     /// The first offset whose id is at least `id`, if this node follows the partition and has such a record.
-    async fn find_in_copy(&self, partition: PartitionId, id: EntryId) -> Option<OffsetQueryResult> {
-        let copy = self.local.followed_partition(partition)?;
-        let (offsets, log) = (copy.offsets(), copy.log?);
+    async fn find_in_replica(&self, partition: PartitionId, id: EntryId) -> Option<OffsetQueryResult> {
+        let replica = self.local.followed_partition(partition)?;
+        let (offsets, log) = (replica.offsets(), replica.log?);
         let offset = storage::threads::blocking(move || first_from(&log, id))
             .await
             .ok()?
@@ -86,7 +86,7 @@ impl Queries {
         (is_served && offset < offsets.log_end).then_some(OffsetQueryResult { offsets, found })
     }
 
-    /// Runs reads on this node's copies, and the rest on the leaders, with one request to each of them. Returns the
+    /// Runs reads on this node's replicas, and the rest on the leaders, with one request to each of them. Returns the
     /// results in order. Once a member has read more bytes than the reads ask for, the rest of them returns no batches,
     /// though there are some.
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
@@ -95,19 +95,19 @@ impl Queries {
         self.remote.read_batch_runs(&queries, responses).await
     }
 
-    /// Reads the partitions that this node leads, and those whose copies are current enough.
+    /// Reads the partitions that this node leads, and those whose replicas are current enough.
     async fn read_current(&self, queries: &[BatchQuery]) -> Vec<Result<BatchRun, AccessError>> {
         let followed: BTreeSet<RangeId> = queries
             .iter()
             .filter_map(|query| Some(self.local.ranges.followed(query.id())?.range.id()))
             .collect();
-        if followed.iter().all(|range| self.copies.has_lease(*range)) {
+        if followed.iter().all(|range| self.follower_reads.has_lease(*range)) {
             let responses = self.read_here(queries, followed.clone()).await;
             if followed.is_empty() || self.use_leases(queries, &responses) {
                 return responses;
             }
         }
-        let current = Box::pin(self.copies.catch_up(&followed)).await;
+        let current = Box::pin(self.follower_reads.catch_up(&followed)).await;
         let responses = self.read_here(queries, current).await;
         // The next reads of a backlog need no round trip then.
         self.use_leases(queries, &responses);
@@ -121,15 +121,19 @@ impl Queries {
             let Ok(run) = response else { continue };
             let led = self.local.offsets(&query.topic, query.index);
             if !led.is_ok_and(|led| led.leader_epoch == run.offsets.leader_epoch) {
-                is_covered &= self.copies.covers(query.id(), &run.offsets, run.end(query));
+                is_covered &= self.follower_reads.covers(query.id(), &run.offsets, run.end(query));
             }
         }
         is_covered
     }
 
-    async fn read_here(&self, queries: &[BatchQuery], copies: BTreeSet<RangeId>) -> Vec<Result<BatchRun, AccessError>> {
+    async fn read_here(
+        &self,
+        queries: &[BatchQuery],
+        follower_reads: BTreeSet<RangeId>,
+    ) -> Vec<Result<BatchRun, AccessError>> {
         let (local, all) = (self.local.clone(), queries.iter().cloned().map(Ok).collect());
-        let responses = storage::threads::blocking(move || local.read_batch_runs(all, &copies)).await;
+        let responses = storage::threads::blocking(move || local.read_batch_runs(all, &follower_reads)).await;
         responses.unwrap_or_else(|error| all_failed(queries.len(), &error))
     }
 

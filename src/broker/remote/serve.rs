@@ -9,7 +9,7 @@ use crate::reads::batch_run::BatchQuery;
 use crate::reads::fetch::Fetched;
 use crate::reads::offset_query::PartitionQuery;
 use crate::upkeep::compaction::expired_end;
-use crate::{AccessError, Copies, Declarations, LocalReader, OffsetStore, ReadPass, read_chunk};
+use crate::{AccessError, Declarations, FollowerReads, LocalReader, OffsetStore, ReadPass, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError, ResponseSender};
@@ -40,7 +40,7 @@ pub(crate) struct MemberServer {
     pub sessions: LeaderSessions,
     pub catalog: Catalog,
     pub local: Arc<LocalReader>,
-    pub copies: Arc<Copies>,
+    pub follower_reads: Arc<FollowerReads>,
     pub committed_offsets: Arc<OffsetStore>,
     pub declarations: Arc<Declarations>,
     pub stop: CancellationToken,
@@ -66,11 +66,11 @@ impl MemberServer {
         let part = match request {
             Request::Fetch(fetch) => return self.serve_fetch(fetch, response).await,
             Request::Commits(query) => {
-                self.copies.respond(&query, response).await;
+                self.follower_reads.respond(&query, response).await;
                 return Ok(());
             }
             Request::Deletion(notice) => {
-                self.copies.note_deletion(notice);
+                self.follower_reads.note_deletion(notice);
                 Part::Known(true)
             }
             Request::Offsets(offsets) => {
@@ -137,7 +137,7 @@ impl MemberServer {
             Request::Chunk(query) => {
                 let logs = self.local.logs.clone();
                 let read = storage::threads::blocking(move || read_chunk(&logs, query)).await;
-                // No bytes mean that this copy can't be read. An error would look like a fault of the network.
+                // No bytes mean that this replica can't be read. An error would look like a fault of the network.
                 Part::Chunk(read.map_err(failed)?.unwrap_or_default())
             }
             Request::Kafka(_)

@@ -1,4 +1,4 @@
-//! Fetch sessions between members. A member without a copy names the idle partitions of a client's session once. The
+//! Fetch sessions between members. A member without a replica names the idle partitions of a client's session once. The
 //! leader then adds those that have changed to each of its fetches.
 //!
 //! A changed partition is added until the member removes it from the session, so a cancelled fetch loses nothing.

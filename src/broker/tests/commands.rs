@@ -61,7 +61,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             index: partition.index,
             has_separate_header,
             resumes,
-            min_copies: 0,
+            min_in_sync: 0,
             owner: None,
         });
     prop_oneof![

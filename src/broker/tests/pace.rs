@@ -6,10 +6,10 @@ use partition_log::{Offset, RewriteError};
 use storage::fs::FileSystem;
 use storage::ids::{NodeId, PartitionId};
 
-/// Regression test: compaction replaced an index whose damage was known already. The copy lost its append times, and a
-/// Redis group stopped there for ever.
+/// Regression test: compaction replaced an index whose damage was known already. The replica lost its append times, and
+/// a Redis group stopped there for ever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rewrite_waits_for_known_damage_that_another_copy_can_repair() {
+async fn a_rewrite_waits_for_known_damage_that_another_replica_can_repair() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
     let id = PartitionId::new(topic.id.0, 0);

@@ -1,13 +1,13 @@
 //! Schedules the compaction of this node's partitions, one at a time.
 //!
-//! Every member compacts its own copy, so copies may have different gaps. Only tombstones need coordination. A member
-//! that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the
-//! deleted key for ever. So a tombstone stays until every copy is compacted past it. That includes the copy of a member
-//! that has left the range and not yet deleted it, because that member may return. Consumers change between copies, so
-//! the tombstone must also have expired in each of them.
+//! Every member compacts its own replica, so copies may have different gaps. Only tombstones need coordination. A
+//! member that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the
+//! deleted key for ever. So a tombstone stays until every replica is compacted past it. That includes the replica of a
+//! member that has left the range and not yet deleted it, because that member may return. Consumers change between
+//! copies, so the tombstone must also have expired in each of them.
 //!
-//! Raft logs have old records, too. A copy that replays a key, and then continues with a snapshot, would lack its
-//! tombstone. So a member that may still replay counts as a copy, and new copies begin with a snapshot.
+//! Raft logs have old records, too. A replica that replays a key, and then continues with a snapshot, would lack its
+//! tombstone. So a member that may still replay counts as a replica, and new replicas begin with a snapshot.
 //!
 //! A member's catalog may be far behind. So records are compacted only if the topic was compacted at some time after
 //! they were written, which a read barrier on the catalog proves.
@@ -40,10 +40,10 @@ const BACKOFF: Duration = Duration::from_secs(30);
 /// Keys in one pass. Their table takes 25 MiB, and 38 MiB while it grows.
 const MAX_KEYS: usize = 900_000;
 
-/// The response for [`PartitionLog::compacted_end`] of a member without a copy.
-const NO_COPY: Offset = Offset(-1);
+/// The response for [`PartitionLog::compacted_end`] of a member without a replica.
+const NO_REPLICA: Offset = Offset(-1);
 
-/// Compacts the copies on this member.
+/// Compacts the replicas on this member.
 pub(crate) struct Compactor {
     pub catalog: Catalog,
     pub ranges: Arc<Ranges>,
@@ -142,7 +142,7 @@ impl Compactor {
         }
     }
 
-    /// Finds how far a copy's tombstones have expired, for the other members to ask.
+    /// Finds how far a replica's tombstones have expired, for the other members to ask.
     async fn find_expired(&self, log: &Arc<PartitionLog>, held: &LocalRange) {
         let (id, now_ms) = (log.id(), self.clock.surely_passed_ms());
         if !log.may_have_expired(now_ms) || self.ranges.other_replicas(held).is_empty() {
@@ -221,7 +221,7 @@ impl Compactor {
         }
     }
 
-    /// The offsets up to which all copies of these partitions are compacted, and the other copies' tombstones have
+    /// The offsets up to which all replicas of these partitions are compacted, and the other replicas' tombstones have
     /// expired. Empty if a member does not answer.
     async fn compacted_everywhere(
         &self,
@@ -240,8 +240,8 @@ impl Compactor {
                 return HashMap::new();
             };
             for (least, end) in least.iter_mut().zip(ends) {
-                // A replica without a copy is about to fetch one.
-                if end != NO_COPY || replicas.contains(&node) {
+                // A replica without a replica is about to fetch one.
+                if end != NO_REPLICA || replicas.contains(&node) {
                     *least = end.min(*least);
                 }
             }
@@ -253,12 +253,12 @@ impl Compactor {
     }
 }
 
-/// See [`PartitionLog::compacted_end`]. [`NO_COPY`] if this member can get the records only from a snapshot.
+/// See [`PartitionLog::compacted_end`]. [`NO_REPLICA`] if this member can get the records only from a snapshot.
 pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
     match logs.get(id) {
         Some(log) => log.compacted_end(),
         None if may_replay(ranges, id) => Offset(0),
-        None => NO_COPY,
+        None => NO_REPLICA,
     }
 }
 

@@ -21,8 +21,8 @@ pub(crate) struct Pace {
 impl Pace {
     /// Like [`Self::steady`], but also fails when new damage is found, so that its repair need not wait.
     ///
-    /// It fails as long as `partition` is damaged and another copy can repair it, too. A rewrite would replace a damaged
-    /// index by an intact one without the append times, and no repair would bring those back.
+    /// It fails as long as `partition` is damaged and another replica can repair it, too. A rewrite would replace a
+    /// damaged index by an intact one without the append times, and no repair would bring those back.
     pub fn yielding(
         &self,
         held: &LocalRange,
@@ -30,17 +30,17 @@ impl Pace {
     ) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
         let (pace, logs) = (self.steady(held), self.logs.clone());
         let known = logs.damage_found();
-        let has_other_copies = held.range.members().len() > 1;
+        let has_other_replicas = held.range.members().len() > 1;
         move |bytes| {
-            if logs.damage_found() != known || (has_other_copies && logs.is_damaged(partition)) {
+            if logs.damage_found() != known || (has_other_replicas && logs.is_damaged(partition)) {
                 return Err(RewriteError::Interrupted);
             }
             pace(bytes)
         }
     }
 
-    /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when the
-    /// node stops or disk space runs out.
+    /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when
+    /// the node stops or disk space runs out.
     pub fn steady(&self, held: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
         let (stop, logs) = (self.stop.clone(), self.logs.clone());
         // The headroom is there to make room. Commands that free space need its last quarter.

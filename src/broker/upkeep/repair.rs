@@ -1,9 +1,9 @@
-//! Repairs the damaged segments of this member from the other copies, and serves batches for their repairs.
+//! Repairs the damaged segments of this member from the other replicas, and serves batches for their repairs.
 //!
 //! `Compactor::run` calls [`Repairer::run`] before each of its rounds, because both replace segments.
 //!
 //! ```text
-//!   a read or the scrubber notes damage --> Repairer::run --> begin --> own sound batches --> chunks of another copy --> commit
+//!   a read or the scrubber notes damage --> Repairer::run --> begin --> own sound batches --> chunks of another replica --> commit
 //! ```
 
 use crate::ranges::{LocalRange, Ranges};
@@ -31,7 +31,7 @@ const BACKOFF: Duration = Duration::from_secs(15);
 /// How long another member may take to send a chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Repairs the copies on this member.
+/// Repairs the replicas on this member.
 pub(crate) struct Repairer {
     pub catalog: Catalog,
     pub ranges: Arc<Ranges>,
@@ -49,7 +49,8 @@ enum Attempt {
     Replaced,
     /// A checkpoint was requested. The next run tries again.
     NeedsCheckpoint,
-    /// Nothing has changed. The other copy is compacted further, so its batches must not join this copy's earlier ones.
+    /// Nothing has changed. The other replica is compacted further, so its batches must not join this replica's earlier
+    /// ones.
     Overtaken,
 }
 
@@ -96,8 +97,8 @@ impl Repairer {
         Ok(())
     }
 
-    /// Replaces all segments up to the one with `offset` by the batches of other copies. The oldest goes first, so that
-    /// the damage is still there if this is interrupted.
+    /// Replaces all segments up to the one with `offset` by the batches of other replicas. The oldest goes first, so
+    /// that the damage is still there if this is interrupted.
     async fn replace_up_to(
         &self,
         log: &Arc<PartitionLog>,
@@ -115,7 +116,7 @@ impl Repairer {
         Ok(Attempt::Replaced)
     }
 
-    /// Fills the new segment with this copy's sound batches and with those of other copies, and puts it in place.
+    /// Fills the new segment with this replica's sound batches and with those of other replicas, and puts it in place.
     async fn complete(
         &self,
         mut repair: Box<Repair>,
@@ -146,8 +147,8 @@ impl Repairer {
         }
     }
 
-    /// The members that may have a copy: those of the range first. Any other member may still have one from before a
-    /// move. Compaction keeps tombstones for such a copy, so its batches revive no deleted key.
+    /// The members that may have a replica: those of the range first. Any other member may still have one from before a
+    /// move. Compaction keeps tombstones for such a replica, so its batches revive no deleted key.
     fn sources(&self, held: &LocalRange) -> Vec<NodeId> {
         let replicas = self.ranges.other_replicas(held);
         let others = &self.ranges.other_members() - &replicas;
@@ -198,7 +199,7 @@ async fn begin(log: &Arc<PartitionLog>, held: &LocalRange, offset: Offset) -> Re
         held.range.request_checkpoint().await;
         return Ok(None);
     };
-    if planted::has(Bug::RepairsWithoutCopy) {
+    if planted::has(Bug::RepairsWithoutReplica) {
         return Ok(Some(step(repair, Repair::skip_damaged).await?.0));
     }
     Ok(Some(repair))
@@ -219,7 +220,7 @@ async fn step<T: Send + 'static>(
 pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
     let log = logs.get(PartitionId::new(query.topic, query.index));
     let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
-    // A copy that is behind may still have the first batches.
+    // A replica that is behind may still have the first batches.
     let to = Offset(query.to)
         .min(log.log_end())
         .max(Offset(query.from.saturating_add(1)));

@@ -1,5 +1,5 @@
-//! The scrubber reads all records of this member at a low rate, followers' too. It finds damage while the other copies
-//! can still repair it.
+//! The scrubber reads all records of this member at a low rate, followers' too. It finds damage while the other
+//! replicas can still repair it.
 
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, PartitionLog, RewriteResult};

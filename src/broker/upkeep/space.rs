@@ -1,6 +1,6 @@
 //! Frees space on a full disk at once.
 //!
-//! Deletions reach a copy through its range's log, and its files go after the next checkpoint. But a follower with a
+//! Deletions reach a replica through its range's log, and its files go after the next checkpoint. But a follower with a
 //! full disk takes no records, so it never gets to the deletions behind them. It therefore deletes what is known to be
 //! deleted for good: the topics that its catalog lists as dropped, and the records below its leaders' log starts.
 //! It also gives up the deleted records and dropped topics that wait for the backup.

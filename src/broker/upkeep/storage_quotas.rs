@@ -32,7 +32,7 @@ pub struct StorageUse {
 }
 
 impl StorageUse {
-    /// The bytes of records in one copy of each partition; `None` if the scope was not measured.
+    /// The bytes of records in one replica of each partition; `None` if the scope was not measured.
     pub fn bytes(&self, scope: Scope) -> Option<u64> {
         self.bytes.get(&scope).copied()
     }

@@ -51,10 +51,10 @@ struct FetchPass {
     available: usize,
     /// A partition has an error, a redirect or a diverging epoch, so the client must not wait.
     needs_reaction: bool,
-    /// Another member must serve a partition, or confirm that this member's copy is current.
+    /// Another member must serve a partition, or confirm that this member's replica is current.
     needs_leader: bool,
-    /// The followed ranges whose copies could not serve a partition.
-    failed_copies: BTreeSet<RangeId>,
+    /// The followed ranges whose replicas could not serve a partition.
+    failed_replicas: BTreeSet<RangeId>,
 }
 
 impl FetchPass {

@@ -198,7 +198,7 @@ fn the_dirty_ratio_and_the_lags_decide_when_a_pass_is_due() {
 }
 
 #[test]
-fn a_tombstone_stays_until_its_horizon_and_until_every_copy_is_compacted() {
+fn a_tombstone_stays_until_its_horizon_and_until_every_replica_is_compacted() {
     let (memory, mut store) = Store::in_memory(1, 4096);
     append(&store, &[(1, Some(9)), (2, Some(9)), (1, None), (3, None)]);
     close(&mut store);
@@ -252,9 +252,9 @@ fn the_expired_end_stops_at_the_first_tombstone_before_its_horizon() {
 }
 
 #[test]
-fn a_copy_continues_from_its_own_end_across_gaps() {
+fn a_replica_continues_from_its_own_end_across_gaps() {
     let (mut random, (_, mut store)) = (StdRng::seed_from_u64(1), Store::in_memory(1, 4096));
-    let (source, copy) = (store.log(0), store.log(1));
+    let (source, replica) = (store.log(0), store.log(1));
     let mut written = Vec::new();
     for _ in 0..5 {
         written.extend(append_random(&store, 10, &mut random));
@@ -263,17 +263,18 @@ fn a_copy_continues_from_its_own_end_across_gaps() {
         close(&mut store);
         compact(&store, &rules());
         for to in [to, source.log_end()] {
-            while copy.log_end() < to {
-                let from = copy.log_end();
+            while replica.log_end() < to {
+                let from = replica.log_end();
                 assert!(
-                    copy.append_chunk(source.read_chunk(from, to, 700).unwrap(), to)
+                    replica
+                        .append_chunk(source.read_chunk(from, to, 700).unwrap(), to)
                         .unwrap()
                         > from
                 );
             }
         }
         store.checkpoint();
-        assert_eq!(newest(&rows(&copy)), newest(&written));
+        assert_eq!(newest(&rows(&replica)), newest(&written));
     }
 }
 
@@ -334,7 +335,7 @@ fn merges_do_not_keep_old_records_from_expiring() {
 }
 
 #[test]
-fn a_repair_from_a_less_compacted_copy_does_not_bring_a_deleted_key_back_for_good() {
+fn a_repair_from_a_less_compacted_replica_does_not_bring_a_deleted_key_back_for_good() {
     let [(memory, compacted), (_, source)] = [1, 2].map(|seed| {
         let (memory, mut store) = Store::in_memory(seed, 16 << 20);
         for records in [[(1, Some(10)), (2, Some(10))], [(1, None), (3, Some(10))]] {
@@ -379,7 +380,7 @@ fn a_repair_from_a_less_compacted_copy_does_not_bring_a_deleted_key_back_for_goo
 }
 
 #[test]
-fn a_tombstone_from_another_copy_gets_a_new_horizon_when_its_value_is_removed() {
+fn a_tombstone_from_another_replica_gets_a_new_horizon_when_its_value_is_removed() {
     let [(_, mut ahead), (_, mut behind)] = [1, 2].map(|seed| Store::in_memory(seed, 4096));
     append(&ahead, &[(1, Some(10))]);
     append(&behind, &[(1, Some(10))]);

@@ -1,4 +1,4 @@
-//! The scrubber finds damage, and a repair fills it from another copy.
+//! The scrubber finds damage, and a repair fills it from another replica.
 
 use super::*;
 use format::FILE_HEADER;
@@ -8,7 +8,7 @@ use storage::fs::MemoryFs;
 const DIR: &str = "/logs";
 const BATCHES: i64 = 40;
 
-/// A copy of one partition: batches of 300 bytes and two offsets, over several segments.
+/// A replica of one partition: batches of 300 bytes and two offsets, over several segments.
 struct Replica {
     memory: MemoryFs,
     logs: Arc<Logs>,
@@ -98,33 +98,33 @@ fn a_flipped_bit_anywhere_is_found_and_repaired() {
     for file in source.files("") {
         let len = source.memory.open(&file).unwrap().len().unwrap();
         for byte in (0..len).step_by(97) {
-            let copy = Replica::new();
-            copy.memory.flip_bit(&file, byte * 8 + byte % 8).unwrap();
-            assert_eq!(copy.scrub().len(), 1, "{} at {byte}", file.display());
-            copy.repair_from(&source).unwrap();
-            copy.assert_whole();
-            copy.restart().assert_whole();
+            let replica = Replica::new();
+            replica.memory.flip_bit(&file, byte * 8 + byte % 8).unwrap();
+            assert_eq!(replica.scrub().len(), 1, "{} at {byte}", file.display());
+            replica.repair_from(&source).unwrap();
+            replica.assert_whole();
+            replica.restart().assert_whole();
         }
     }
 }
 
 #[test]
 fn a_file_that_is_cut_while_it_is_open_is_damaged_from_the_cut_on() {
-    let copy = Replica::new();
-    let segment = copy.memory.open(&copy.files(".log")[0]).unwrap();
+    let replica = Replica::new();
+    let segment = replica.memory.open(&replica.files(".log")[0]).unwrap();
     segment.set_len(FILE_HEADER + 12 * 300 + 100).unwrap();
-    assert_eq!(copy.scrub(), [Offset(24)]);
-    assert!(copy.log().is_still_damaged(Offset(24)));
+    assert_eq!(replica.scrub(), [Offset(24)]);
+    assert!(replica.log().is_still_damaged(Offset(24)));
 }
 
 #[test]
 fn giving_up_keeps_the_sound_batches_between_damaged_ones() {
-    let copy = Replica::new();
+    let replica = Replica::new();
     for batch in [0, 1, 3, 7] {
         let byte = FILE_HEADER + batch * 300 + 200;
-        copy.memory.flip_bit(&copy.files(".log")[0], byte * 8).unwrap();
+        replica.memory.flip_bit(&replica.files(".log")[0], byte * 8).unwrap();
     }
-    let RepairStart::Begun(mut repair) = copy.log().begin_repair(Offset(0)).unwrap() else {
+    let RepairStart::Begun(mut repair) = replica.log().begin_repair(Offset(0)).unwrap() else {
         panic!("a checkpoint covers everything");
     };
     assert_eq!(
@@ -144,81 +144,83 @@ fn lost_segments_are_fetched_again() {
         &segments[1..],
         &segments[..],
     ] {
-        let copy = Replica::new();
-        lost.iter().for_each(|file| copy.memory.remove(file).unwrap());
-        copy.memory.sync_dir(Path::new(DIR)).unwrap();
-        let copy = copy.restart();
-        assert!(copy.repair_from(&source).unwrap() > 0);
-        copy.assert_whole();
-        copy.restart().assert_whole();
+        let replica = Replica::new();
+        lost.iter().for_each(|file| replica.memory.remove(file).unwrap());
+        replica.memory.sync_dir(Path::new(DIR)).unwrap();
+        let replica = replica.restart();
+        assert!(replica.repair_from(&source).unwrap() > 0);
+        replica.assert_whole();
+        replica.restart().assert_whole();
     }
 }
 
 #[test]
-fn copies_that_are_damaged_in_different_places_heal_each_other() {
-    let copies = [Replica::new(), Replica::new()];
-    for (copy, batch) in copies.iter().zip([1, 7]) {
+fn replicas_that_are_damaged_in_different_places_heal_each_other() {
+    let replicas = [Replica::new(), Replica::new()];
+    for (replica, batch) in replicas.iter().zip([1, 7]) {
         let byte = FILE_HEADER + batch * 300 + 200;
-        copy.memory.flip_bit(&copy.files(".log")[0], byte * 8).unwrap();
+        replica.memory.flip_bit(&replica.files(".log")[0], byte * 8).unwrap();
     }
     assert_eq!(
-        copies[0].repair_from(&copies[1]).unwrap(),
+        replicas[0].repair_from(&replicas[1]).unwrap(),
         1,
         "only the damaged batch is fetched"
     );
-    copies[1].repair_from(&copies[0]).unwrap();
-    copies.iter().for_each(Replica::assert_whole);
+    replicas[1].repair_from(&replicas[0]).unwrap();
+    replicas.iter().for_each(Replica::assert_whole);
 }
 
 #[test]
-fn a_repair_without_a_sound_copy_changes_nothing() {
-    let copies = [Replica::new(), Replica::new()];
-    for copy in &copies {
-        copy.memory
-            .flip_bit(&copy.files(".log")[0], (FILE_HEADER + 500) * 8)
+fn a_repair_without_a_sound_replica_changes_nothing() {
+    let replicas = [Replica::new(), Replica::new()];
+    for replica in &replicas {
+        replica
+            .memory
+            .flip_bit(&replica.files(".log")[0], (FILE_HEADER + 500) * 8)
             .unwrap();
     }
-    let before = copies[0].files("");
-    copies[0].repair_from(&copies[1]).unwrap_err();
-    assert_eq!((copies[0].files(""), copies[0].scrub()), (before, vec![Offset(2)]));
+    let before = replicas[0].files("");
+    replicas[0].repair_from(&replicas[1]).unwrap_err();
+    assert_eq!((replicas[0].files(""), replicas[0].scrub()), (before, vec![Offset(2)]));
 }
 
 #[test]
 fn a_power_cut_during_a_repair_leaves_the_old_segment_or_the_new_one() {
     let source = Replica::new();
     for sync in 0..4 {
-        let copy = Replica::new();
-        copy.memory
-            .flip_bit(&copy.files(".log")[0], (FILE_HEADER + 500) * 8)
+        let replica = Replica::new();
+        replica
+            .memory
+            .flip_bit(&replica.files(".log")[0], (FILE_HEADER + 500) * 8)
             .unwrap();
-        copy.memory.power_off_at_sync(sync);
-        let _ = copy.repair_from(&source);
-        let copy = copy.restart();
-        assert!(copy.repair_from(&source).unwrap() <= 1, "sync {sync}");
-        copy.assert_whole();
+        replica.memory.power_off_at_sync(sync);
+        let _ = replica.repair_from(&source);
+        let replica = replica.restart();
+        assert!(replica.repair_from(&source).unwrap() <= 1, "sync {sync}");
+        replica.assert_whole();
     }
 }
 
 #[test]
 fn records_do_not_expire_early_because_files_are_lost_or_cut() {
     let source = Replica::new();
-    let expired = |copy: &Replica, now_ms| copy.log().retention_point(now_ms, Some(0), None);
+    let expired = |replica: &Replica, now_ms| replica.log().retention_point(now_ms, Some(0), None);
     let cuts = source
         .files(".index")
         .into_iter()
         .map(|index| (index, Some(FILE_HEADER + 40)));
     for (file, cut_to) in cuts.chain([(source.files(".log").remove(1), None)]) {
-        let copy = Replica::new();
+        let replica = Replica::new();
         match cut_to {
-            Some(len) => copy.memory.open(&file).unwrap().set_len(len).unwrap(),
-            None => copy.memory.remove(&file).unwrap(),
+            Some(len) => replica.memory.open(&file).unwrap().set_len(len).unwrap(),
+            None => replica.memory.remove(&file).unwrap(),
         }
-        let fs: Arc<dyn FileSystem> = Arc::new(copy.memory.clone());
-        let logs = open(&fs, &config(DIR), &copy.durable);
-        let copy = Replica { logs, ..copy };
+        let fs: Arc<dyn FileSystem> = Arc::new(replica.memory.clone());
+        let logs = open(&fs, &config(DIR), &replica.durable);
+        let replica = Replica { logs, ..replica };
         for now_ms in 0..BATCHES / 3 + 2 {
             assert!(
-                expired(&copy, now_ms) <= expired(&source, now_ms),
+                expired(&replica, now_ms) <= expired(&source, now_ms),
                 "{} at {now_ms}",
                 file.display()
             );
@@ -228,37 +230,38 @@ fn records_do_not_expire_early_because_files_are_lost_or_cut() {
 
 #[test]
 fn files_that_were_missing_at_a_checkpoint_count_when_they_are_back() {
-    let copy = Replica::new();
+    let replica = Replica::new();
     let away = |file: &PathBuf| Path::new("/").join(file.file_name().unwrap());
-    let files = copy.files("");
+    let files = replica.files("");
     files
         .iter()
-        .for_each(|file| copy.memory.rename(file, &away(file)).unwrap());
+        .for_each(|file| replica.memory.rename(file, &away(file)).unwrap());
     ["/", DIR]
         .iter()
-        .for_each(|dir| copy.memory.sync_dir(Path::new(dir)).unwrap());
-    let mut copy = copy.restart();
-    copy.durable = checkpoint(&copy.logs, &[id(0)]).unwrap();
+        .for_each(|dir| replica.memory.sync_dir(Path::new(dir)).unwrap());
+    let mut replica = replica.restart();
+    replica.durable = checkpoint(&replica.logs, &[id(0)]).unwrap();
     files
         .iter()
-        .for_each(|file| copy.memory.rename(&away(file), file).unwrap());
+        .for_each(|file| replica.memory.rename(&away(file), file).unwrap());
     ["/", DIR]
         .iter()
-        .for_each(|dir| copy.memory.sync_dir(Path::new(dir)).unwrap());
-    let copy = copy.restart();
+        .for_each(|dir| replica.memory.sync_dir(Path::new(dir)).unwrap());
+    let replica = replica.restart();
     let all: Vec<u8> = written().iter().flat_map(content).collect();
-    assert!(fetched(&copy.log().read(Offset(0), 1 << 20).unwrap()) == all);
+    assert!(fetched(&replica.log().read(Offset(0), 1 << 20).unwrap()) == all);
 }
 
 #[test]
 fn giving_up_removes_only_the_damaged_batches() {
-    let copy = Replica::new();
+    let replica = Replica::new();
     for batch in [1, 7] {
-        copy.memory
-            .flip_bit(&copy.files(".log")[0], (FILE_HEADER + batch * 300 + 200) * 8)
+        replica
+            .memory
+            .flip_bit(&replica.files(".log")[0], (FILE_HEADER + batch * 300 + 200) * 8)
             .unwrap();
     }
-    let RepairStart::Begun(mut repair) = copy.log().begin_repair(Offset(2)).unwrap() else {
+    let RepairStart::Begun(mut repair) = replica.log().begin_repair(Offset(2)).unwrap() else {
         panic!("a checkpoint covers everything");
     };
     assert_eq!(
@@ -266,28 +269,28 @@ fn giving_up_removes_only_the_damaged_batches() {
         [Offset(2)..Offset(4), Offset(14)..Offset(16)]
     );
     repair.commit().unwrap();
-    let copy = copy.restart();
-    assert_eq!(copy.scrub(), [Offset(0); 0]);
+    let replica = replica.restart();
+    assert_eq!(replica.scrub(), [Offset(0); 0]);
     let kept = written()
         .into_iter()
         .filter(|batch| ![2, 14].contains(&batch.base_offset.0));
     let kept: Vec<u8> = kept.flat_map(|batch| content(&batch)).collect();
-    assert!(fetched(&copy.log().read(Offset(0), usize::MAX).unwrap()) == kept);
+    assert!(fetched(&replica.log().read(Offset(0), usize::MAX).unwrap()) == kept);
 }
 
 #[test]
 fn a_wrong_epoch_in_a_salvaged_folder_does_not_spread() {
-    let (copy, broken) = (Replica::new(), Replica::new());
+    let (repaired, broken) = (Replica::new(), Replica::new());
     let flip = |replica: &Replica, at| {
         let (file, mut byte) = (replica.memory.open(&replica.files(".log")[0]).unwrap(), [0]);
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 1], at).unwrap();
     };
     // The records of the first batch here, and its epoch there.
-    flip(&copy, 64 + 100);
+    flip(&repaired, 64 + 100);
     flip(&broken, 64 + 12);
     broken.logs.close();
     let logs = Logs::salvage(Arc::new(broken.memory.clone()), config(DIR)).unwrap();
-    assert_eq!(copy.repair_from(&Replica { logs, ..broken }).unwrap(), 1);
-    assert_eq!(copy.scrub(), []);
+    assert_eq!(repaired.repair_from(&Replica { logs, ..broken }).unwrap(), 1);
+    assert_eq!(repaired.scrub(), []);
 }

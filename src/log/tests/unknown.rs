@@ -59,7 +59,7 @@ fn assert_times(store: &Store, known: u64) {
 }
 
 #[test]
-fn lost_append_times_stay_unknown_in_every_copy() {
+fn lost_append_times_stay_unknown_in_every_replica() {
     for entries in 0..=END.0 as u64 {
         let compacted = with_index_entries(entries);
         compacted.log(0).compact(&rules(), &|_| Ok(())).unwrap();

@@ -1,5 +1,5 @@
-//! `tessaridb check`: verifies the folder of a stopped node. It runs the node's own recovery on a copy-on-write view, so
-//! nothing is changed.
+//! `tessaridb check`: verifies the folder of a stopped node. It runs the node's own recovery on a replica-on-write
+//! view, so nothing is changed.
 
 use crate::config::Config;
 use crate::node::folder::adoption;

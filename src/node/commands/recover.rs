@@ -8,8 +8,8 @@
 //! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
 //! continued alone, there would be two stores.
 //!
-//! The operator may be wrong, and the folder may be a copy beside a running store. So forced ranges never meet the lost
-//! members:
+//! The operator may be wrong, and the folder may be a replica beside a running store. So forced ranges never meet the
+//! lost members:
 //!
 //! * If the catalog continues alone, the store begins a new incarnation, which members of the old one refuse.
 //! * Otherwise the catalog's majority must ban the lost members first. The next start does that: see [`pending`].
@@ -216,8 +216,8 @@ impl Recovery<'_> {
             return Ok(report + &self.begin_incarnation(lost, &alone).await?);
         }
         if !lost.is_empty() && !alone.is_empty() {
-            if request.incarnation.is_none() && !request.give_up_only_copies {
-                self.check_other_copies(lost, &alone)?;
+            if request.incarnation.is_none() && !request.give_up_only_replicas {
+                self.check_other_replicas(lost, &alone)?;
             }
             pending::set(self.meta, lost)?;
             writeln!(
@@ -228,8 +228,8 @@ impl Recovery<'_> {
         Ok(report)
     }
 
-    /// Refuses to ban the members that have the only copies of a range: their folders could never return.
-    fn check_other_copies(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
+    /// Refuses to ban the members that have the only replicas of a range: their folders could never return.
+    fn check_other_replicas(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
         let state = self.catalog.state();
         let at_risk: Vec<String> = state
             .ranges()
@@ -240,14 +240,15 @@ impl Recovery<'_> {
         ensure!(
             at_risk.is_empty(),
             "only the lost members have a replica of {}, and the store would refuse their data directories \
-             permanently. If these data directories can't be recovered, add --give-up-only-copies. Nothing was \
+             permanently. If these data directories can't be recovered, add --give-up-only-replicas. Nothing was \
              changed",
             at_risk.join(", ")
         );
         Ok(())
     }
 
-    /// Continues `ranges` and the catalog with this node alone, in a new incarnation. Returns the operator's next steps.
+    /// Continues `ranges` and the catalog with this node alone, in a new incarnation. Returns the operator's next
+    /// steps.
     async fn begin_incarnation(&self, lost: &BTreeSet<NodeId>, ranges: &BTreeSet<RangeId>) -> anyhow::Result<String> {
         let state = self.catalog.state();
         if planted::has(Bug::KeepsIncarnation) {

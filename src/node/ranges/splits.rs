@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   catalog   BeginSplit     the controller: names the child and its partitions. Both ranges keep their voters
-//!   parent    SplitOff       each copy writes the child's first checkpoint, and starts the child
+//!   parent    SplitOff       each replica writes the child's first checkpoint, and starts the child
 //!   child                    elects a leader, which commits an entry
 //!   parent    ReleaseChild
 //!   catalog   FinishSplit    clients are sent to the child
@@ -85,12 +85,12 @@ pub(super) fn may_start(
     if has_log || broker.hosting.stored_ranges()?.contains(&row.id) {
         return Ok(true);
     }
-    // A new copy must know the last split of its range, if the child is here. An outdated catalog does not tell it.
+    // A new replica must know the last split of its range, if the child is here. An outdated catalog does not tell it.
     let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
     if local_ranges(host, broker)?.iter().any(is_unknown) {
         return Ok(false);
     }
-    // The copy of an ancestor may still have the partitions. The oldest first, because it may create the next one.
+    // The replica of an ancestor may still have the partitions. The oldest first, because it may create the next one.
     let children = row.ancestors.iter().skip(1).chain([&row.id]);
     for (parent, child) in row.ancestors.iter().zip(children) {
         if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_passed(*parent, *child) {

@@ -389,7 +389,7 @@ mod tests {
                 lag: 0,
                 leading: 0,
                 led_partitions: 0,
-                copies: 0,
+                replicas: 0,
                 bytes: None,
                 load: None,
             };

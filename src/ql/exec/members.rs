@@ -118,7 +118,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         ("bytes", observed.and_then(|observed| observed.bytes).into()),
         ("bytes_left", bytes_left.into()),
         ("clients_at", clients_at.into()),
-        ("copies", observed.map(|observed| observed.copies as u64).into()),
+        ("copies", observed.map(|observed| observed.replicas as u64).into()),
         ("http_at", member.http_at.as_deref().into()),
         ("kafka_at", kafka),
         ("kafka_listeners", named_listeners(member)),
@@ -209,7 +209,7 @@ mod tests {
             lag: 0,
             leading: 0,
             led_partitions: 0,
-            copies: 0,
+            replicas: 0,
             bytes: None,
             load: None,
         };

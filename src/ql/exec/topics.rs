@@ -17,14 +17,14 @@ use cluster::routes::Table;
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};
 
-/// The copies of a range.
+/// The replicas of a range.
 pub(super) struct RangeReplicas {
     /// `None`: no member is known to lead it, or its leader is unreachable. Kafka clients are shown the same.
     pub(super) leader: Option<NodeId>,
     pub(super) all: Vec<NodeId>,
     /// Those that have everything.
     in_sync: Vec<NodeId>,
-    /// The number of copies that it should have. `all` has more during a move.
+    /// The number of replicas that it should have. `all` has more during a move.
     wanted: usize,
 }
 
@@ -42,7 +42,7 @@ impl RangeReplicas {
         }
     }
 
-    /// Whether a copy is missing or behind, though there is a leader.
+    /// Whether a replica is missing or behind, though there is a leader.
     pub(super) fn is_under_replicated(&self) -> bool {
         self.leader.is_some() && self.in_sync.len() < self.wanted
     }
@@ -72,7 +72,7 @@ pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<
             bytes += offsets.size;
             written = written.map(|written| written + offsets.high_watermark.0);
         }
-        let copies = replicas.iter().map(|range| range.wanted as u64).max();
+        let replication = replicas.iter().map(|range| range.wanted as u64).max();
         Value::object([
             ("bytes", bytes.into()),
             ("compact", describe(&topic.cleanup)),
@@ -82,7 +82,7 @@ pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<
             ("name", topic.name.as_str().into()),
             ("namespace", topic.namespace_name.as_str().into()),
             ("partitions", (replicas.len() as u64).into()),
-            ("replication", copies.into()),
+            ("replication", replication.into()),
             ("retain", duration(retention(topic).0)),
             ("retain_bytes", retention(topic).1.into()),
             ("under_replicated", count(RangeReplicas::is_under_replicated).into()),

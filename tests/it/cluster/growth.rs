@@ -32,7 +32,7 @@ pub(super) fn of_members(reported: &str, field: &str) -> Vec<i64> {
     node.field("members").items().iter().map(number).collect()
 }
 
-/// Whether the store has `count` members with all their copies, and each is within 25 % of an even share.
+/// Whether the store has `count` members with all their replicas, and each is within 25 % of an even share.
 pub(super) fn is_even(reported: &str, count: usize) -> bool {
     let is_even = |field, slack| {
         let loads = of_members(reported, field);

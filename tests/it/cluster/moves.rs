@@ -34,8 +34,8 @@ fn fill(wire: &mut Wire, topic: &str, partition: i32) {
     }
 }
 
-/// A store where [`TOPIC`] has one copy, and two members have begun to fetch further ones.
-fn with_incomplete_copies() -> (Cluster, Wire) {
+/// A store where [`TOPIC`] has one replica, and two members have begun to fetch further ones.
+fn with_incomplete_replicas() -> (Cluster, Wire) {
     let (cluster, mut wire) = with_slow_moves();
     define_database(&cluster, "shop", "REPLICATION NONE");
     create(&mut wire, "events", 1, &[("min.insync.replicas", "2")]);
@@ -52,8 +52,8 @@ fn holders(cluster: &Cluster) -> usize {
 
 #[test]
 #[ignore = "slow"]
-fn no_write_is_acknowledged_with_fewer_copies_than_min_insync_replicas() {
-    let (cluster, mut wire) = with_incomplete_copies();
+fn no_write_is_acknowledged_with_fewer_replicas_than_min_insync_replicas() {
+    let (cluster, mut wire) = with_incomplete_replicas();
     let before = list_offset(&mut wire, TOPIC, -1);
     for member in ALL {
         let mut wire = Wire::connect(cluster.nodes[member].kafka);
@@ -73,7 +73,7 @@ fn no_write_is_acknowledged_with_fewer_copies_than_min_insync_replicas() {
 fn a_new_topic_avoids_ranges_that_lack_voters() {
     const OLD: &str = "old.orders.events";
     let (mut cluster, mut wire) = with_slow_moves();
-    // The groups of the store keep three copies, so they get a range of another pool.
+    // The groups of the store keep three replicas, so they get a range of another pool.
     define_database(&cluster, "first", "REPLICATION FACTOR 3");
     define_database(&cluster, "old", "");
     // One partition in each range of the pool.
@@ -100,7 +100,7 @@ fn a_new_topic_avoids_ranges_that_lack_voters() {
 #[test]
 #[ignore = "slow"]
 fn a_move_does_not_wait_for_the_records_of_a_dropped_topic() {
-    let (cluster, _) = with_incomplete_copies();
+    let (cluster, _) = with_incomplete_replicas();
     let is_settled = |reported: &str| reported.matches("state: 'voting'").count() == 3;
     cluster.wait("members catch up", &[0], |reported| !is_settled(reported));
     // The first namespace's coordinator range also has the first partition, so the range keeps its goal.
@@ -110,8 +110,8 @@ fn a_move_does_not_wait_for_the_records_of_a_dropped_topic() {
 
 #[test]
 #[ignore = "slow"]
-fn a_cancelled_move_deletes_its_copy_and_can_begin_again() {
-    let (cluster, mut wire) = with_incomplete_copies();
+fn a_cancelled_move_deletes_its_replica_and_can_begin_again() {
+    let (cluster, mut wire) = with_incomplete_replicas();
     cluster.anywhere(&[0], "ALTER NAMESPACE shop REPLICATION NONE");
     until("the incomplete copies are deleted", || holders(&cluster) == 1);
     cluster.anywhere(

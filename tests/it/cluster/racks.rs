@@ -64,7 +64,7 @@ fn consumers_read_in_their_rack_and_the_store_survives_the_loss_of_one() {
         killed.elapsed()
     );
 
-    // The other two racks get three copies of everything.
+    // The other two racks get three replicas of everything.
     cluster.anywhere(&[2], "ALTER STORE REPLACE AFTER 10s");
     cluster.wait("the copies are made again", &[2], |reported| {
         of_members(reported, "copies")[..2] == [0, 0] && reported.contains("ranges: 0")

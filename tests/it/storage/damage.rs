@@ -175,7 +175,7 @@ fn a_damaged_segment_of_the_leader_is_never_served_and_is_repaired() {
 }
 
 #[test]
-fn the_last_copy_reports_its_damage_and_stays_as_it_is_until_it_is_given_up() {
+fn the_last_replica_reports_its_damage_and_stays_as_it_is_until_it_is_given_up() {
     let mut store = Store::with_records(1).stopped(0);
     let (segment, folder) = (store.segment(0), store.nodes()[0].data());
     flip(&segment, 64 + 61 + 9);
@@ -370,7 +370,7 @@ fn a_member_compacts_nothing_by_a_catalog_that_may_be_outdated() {
 
 #[test]
 #[ignore = "slow"]
-fn a_tombstone_waits_for_a_member_that_left_the_range_with_its_copy() {
+fn a_tombstone_waits_for_a_member_that_left_the_range_with_its_replica() {
     let mut store = Store::with_records(3);
     create_table(&store.nodes()[0], "0");
     put(&store.nodes()[0], "deleted", Some("value"));

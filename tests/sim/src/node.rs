@@ -168,7 +168,7 @@ impl Beginning {
     async fn recover(&self, survivor: usize) -> anyhow::Result<String> {
         let others = (0..self.plan.nodes).filter(|member| *member != survivor);
         let request = UnsafeRecover {
-            give_up_only_copies: false,
+            give_up_only_replicas: false,
             path: DATA.into(),
             lost: others.map(|member| format!("member{member}")).collect(),
             accept_files: false,

@@ -30,7 +30,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::AckBeforeSync | Bug::RepeatsStored => "acknowledged",
         Bug::SplitForgetsProducers | Bug::SplitKeepsAppending => "answers",
         Bug::ForgottenVote | Bug::LeadsUnelected => "leaders",
-        Bug::SkippedAppend | Bug::SweptExtent | Bug::TrustsDisk | Bug::RepairsWithoutCopy => "replicas",
+        Bug::SkippedAppend | Bug::SweptExtent | Bug::TrustsDisk | Bug::RepairsWithoutReplica => "replicas",
         Bug::KeepsOldest | Bug::DeletesAlone => "compaction",
         Bug::UnevenStamp => "offsets",
         Bug::AppliesUncommitted => "offsets:differs",
@@ -45,7 +45,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::NeverReady => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
         Bug::KeepsIncarnation | Bug::AdoptsAnyFolder => "identity",
-        Bug::IgnoresRemainingCopies => "majority",
+        Bug::IgnoresRemainingReplicas => "majority",
         Bug::NeverRelays => crate::run::links::NAME,
         Bug::IdleScrubber => "scrubbed",
         Bug::SkipsFence => "fence",
@@ -91,7 +91,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         }),
         Bug::AdoptsAnyFolder => slips(Slip::ForeignFolder),
         Bug::StartsOutdated => slips(Slip::OldFolder) && !plan.moves_ranges(),
-        Bug::IgnoresRemainingCopies => match &plan.episodes[..] {
+        Bug::IgnoresRemainingReplicas => match &plan.episodes[..] {
             [first, second] if second.at == first.at + pairs::LATE => matches!(
                 (&first.fault, &second.fault),
                 (Fault::Kill { node: down, .. }, Fault::Roles { node, .. } | Fault::Replace { node }) if node != down
@@ -108,7 +108,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             plan.promised_tombstone_ms() > 0 && plan.compacted_records.is_none() && plan.absent.is_some()
         }
         _ if plan.is_pair || plan.backup.lasting.is_some() || plan.absent.is_some() => false,
-        Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
+        Bug::TrustsDisk | Bug::RepairsWithoutReplica => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
         Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && stops_for_damage && !plan.moves_ranges(),
         Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })) && !plan.moves_ranges(),

@@ -7,11 +7,11 @@ mod restored;
 
 use crate::balancer::Balancer;
 use crate::client::coverage::Coverage;
-use crate::copies;
 use crate::history::{History, Violation};
 use crate::invariants::{FORMING, HEALING, LIVENESS, compaction, scrubbed};
 use crate::node::id_of;
 use crate::plan::{Fault, Plan, Weather};
+use crate::replicas;
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::{
@@ -71,7 +71,7 @@ pub fn run(seed: u64, nodes: usize, trace: Trace, only: Option<String>) -> Outco
         records,
         pause,
         coverage,
-        splits: copies::splits(&world),
+        splits: replicas::splits(&world),
         trace: trace.sum(),
     };
     // What is left has no meaning any more, and need not be taken down.
@@ -162,12 +162,12 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     work(world, "a waiting consumer gets no records", &|_| waiters.is_finished())?;
     stage.send_replace(Stage::Produced);
     work(world, "readers have not come to the end", &|_| working.have_read())?;
-    let is_settled = |world: &World| world.now.is_multiple_of(SOUND) && copies::unsettled(world, plan).is_none();
+    let is_settled = |world: &World| world.now.is_multiple_of(SOUND) && replicas::unsettled(world, plan).is_none();
     let explain = |world: &World, violation: Violation| Violation {
         what: format!(
             "{}: {}",
             violation.what,
-            copies::unsettled(world, plan).unwrap_or_default()
+            replicas::unsettled(world, plan).unwrap_or_default()
         ),
         ..violation
     };
@@ -399,7 +399,7 @@ fn compare(world: &World, topic: &Topic) {
             while offset < log.log_end() {
                 // A node that is being crashed or fills up from a snapshot reads nothing now.
                 let Ok(slice) = log.read(offset, 1) else {
-                    let may_exist = copies::may_be_sound_somewhere(world, partition, offset);
+                    let may_exist = replicas::may_be_sound_somewhere(world, partition, offset);
                     world
                         .history
                         .report(|i| i.replicas.unreadable(index, offset, may_exist));
@@ -427,7 +427,7 @@ fn sum(slice: &Slice) -> std::io::Result<u64> {
 fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(), Violation> {
     compare(world, topic);
     for partition in 0..plan.partitions {
-        let ends = copies::ends(
+        let ends = replicas::ends(
             world,
             PartitionId {
                 topic: topic.id,
@@ -440,9 +440,9 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         }
     }
     for node in (0..plan.nodes).filter_map(|node| world.open(node)) {
-        let is_held = |log: &Arc<PartitionLog>| copies::holds(node, log.id());
+        let is_held = |log: &Arc<PartitionLog>| replicas::holds(node, log.id());
         for log in node.logs.all().into_iter().filter(is_held) {
-            world.history.report(|_| scrubbed::copy(&log, node.id.0));
+            world.history.report(|_| scrubbed::replica(&log, node.id.0));
         }
         let repaired = node.broker.metrics().repaired_segments.get();
         world
@@ -453,13 +453,13 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         for log in (0..plan.partitions).filter_map(|index| log(topic, index)) {
             world.history.report(|i| i.replicas.readable(&log, node.id.0));
         }
-        restored::check_copies(node, clients);
+        restored::check_replicas(node, clients);
         if let Some(log) = log(&clients.table, 0) {
             let (compacted, end) = (log.compacted_end(), log.log_end());
             world.history.note(format_args!("compacted to {compacted} of {end}"));
             world
                 .history
-                .report(|_| compaction::copy(&log, *clients.shared.kept_from.lock(), node.id.0));
+                .report(|_| compaction::replica(&log, *clients.shared.kept_from.lock(), node.id.0));
         }
     }
     let sent = clients.shared.sent.lock().clone();

@@ -25,9 +25,11 @@ impl CatalogState {
         self.ranges().find(|row| row.coordinates_store).map(|row| row.id)
     }
 
-    /// Gives the store's groups a coordinator range while there are namespaces. They keep it unless all its copies are lost.
+    /// Gives the store's groups a coordinator range while there are namespaces. They keep it unless all its replicas
+    /// are lost.
     ///
-    /// They share the range of a namespace that has at least the default number of copies. Otherwise they get a new one.
+    /// They share the range of a namespace that has at least the default number of replicas. Otherwise they get a new
+    /// one.
     pub(super) fn place_store_groups(&mut self) {
         let is_intact = |state: &Self, id| state.range(id).is_some_and(|row| !row.lost);
         if let Some(current) = self.store_coordinator() {

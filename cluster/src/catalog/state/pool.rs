@@ -62,9 +62,9 @@ impl CatalogState {
             .max(1)
     }
 
-    /// The number of copies that must have a topic's record before it is acknowledged: its `min.insync.replicas`, up to
-    /// a majority of the replicas that it should have. `None` if the topic does not ask for several.
-    pub fn min_copies(&self, topic: &Topic) -> Option<u32> {
+    /// The number of replicas that must have a topic's record before it is acknowledged: its `min.insync.replicas`, up
+    /// to a majority of the replicas that it should have. `None` if the topic does not ask for several.
+    pub fn min_in_sync(&self, topic: &Topic) -> Option<u32> {
         let requested = topic.min_in_sync.filter(|count| *count > 1)?;
         let replicas = self.replicas(self.namespace(&topic.namespace_name)?.replication);
         Some(u32::from(requested).min(replicas as u32 / 2 + 1))

@@ -118,7 +118,7 @@ fn a_silent_member_is_replaced_by_an_empty_node_with_another_id_only() {
 }
 
 #[test]
-fn a_member_with_the_only_copy_of_data_is_not_replaced() {
+fn a_member_with_the_only_replica_of_data_is_not_replaced() {
     let mut state = state(Some(2));
     let joined = MemberCommand::Joined { node: NodeId(2) };
     state.apply(CatalogCommand::Member(joined)).unwrap();

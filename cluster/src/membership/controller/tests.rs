@@ -240,7 +240,7 @@ fn a_dropped_member_is_emptied_and_then_goes() {
     }
 }
 
-/// Regression test: a dropped member that led a range lost its copy of the catalog before it had transferred the
+/// Regression test: a dropped member that led a range lost its replica of the catalog before it had transferred the
 /// leadership. It then did not know the range's new leader, and never left.
 #[test]
 fn a_leaving_member_keeps_the_catalog_until_no_range_reports_it() {

@@ -55,7 +55,7 @@ fn after_start(state: &CatalogState, seen: &ClusterView) -> SyncWatch {
 }
 
 #[test]
-fn a_member_waits_only_for_its_own_copies_that_a_range_needs() {
+fn a_member_waits_only_for_its_own_replicas_that_a_range_needs() {
     let all @ [me, two, three, four] = [1, 2, 3, 4].map(NodeId);
     let (state, range) = store(&[me, two, three]);
     let verdict = |running: &[_], voters: &[_]| after_start(&state, &seen(running, range, voters)).verdict;
@@ -67,7 +67,7 @@ fn a_member_waits_only_for_its_own_copies_that_a_range_needs() {
 }
 
 #[test]
-fn elections_and_new_copies_leave_a_member_in_sync() {
+fn elections_and_new_replicas_leave_a_member_in_sync() {
     let all = [1, 2, 3].map(NodeId);
     let (state, range) = store(&all);
     let mut watch = after_start(&state, &seen(&all, range, &all));
@@ -78,7 +78,7 @@ fn elections_and_new_copies_leave_a_member_in_sync() {
 }
 
 #[test]
-fn a_member_with_a_new_disk_also_waits_for_copies_that_others_make() {
+fn a_member_with_a_new_disk_also_waits_for_replicas_that_others_make() {
     let all = [1, 2, 3, 4].map(NodeId);
     let (state, range) = store(&all[1..]);
     let mut watch = after_start(&state, &seen(&all, range, &all[2..]));
@@ -88,15 +88,15 @@ fn a_member_with_a_new_disk_also_waits_for_copies_that_others_make() {
 }
 
 #[test]
-fn a_stalled_copy_counts_unless_other_members_have_one_too() {
+fn a_stalled_replica_counts_unless_other_members_have_one_too() {
     let all = [1, 2, 3].map(NodeId);
     let (state, range) = store(&all);
     let mut seen = seen(&all, range, &all);
     let mut watch = after_start(&state, &seen);
     for (stalled, verdict) in [(ME, Err(NotInSync::Behind(range))), (all[1], Ok(()))] {
         let status = Arc::make_mut(seen.reports.get_mut(&NodeId(4)).unwrap());
-        let copies = &mut status.led.get_mut(&range).unwrap().members;
-        copies.get_mut(&stalled).unwrap().is_stalled = true;
+        let replicas = &mut status.led.get_mut(&range).unwrap().members;
+        replicas.get_mut(&stalled).unwrap().is_stalled = true;
         watch.update(&state, ME, &seen);
         assert_eq!(watch.verdict, verdict);
     }

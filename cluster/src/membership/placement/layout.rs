@@ -23,7 +23,7 @@ struct Site<'s> {
     row: &'s Member,
     is_live: bool,
     is_absent: bool,
-    /// The bytes that it can take on top of what it was given. `None`: it takes no new copies.
+    /// The bytes that it can take on top of what it was given. `None`: it takes no new replicas.
     room: Option<u64>,
 }
 
@@ -135,10 +135,10 @@ impl<'s> Layout<'s> {
         (voters, range.leader.map(|site| self.sites[site].node))
     }
 
-    /// The average number of copies on a member.
-    pub fn copies_per_member(&self) -> usize {
-        let copies: usize = self.ranges.iter().map(|range| range.voters.len()).sum();
-        copies / self.state.holders().count().max(1)
+    /// The average number of replicas on a member.
+    pub fn replicas_per_member(&self) -> usize {
+        let replicas: usize = self.ranges.iter().map(|range| range.voters.len()).sum();
+        replicas / self.state.holders().count().max(1)
     }
 
     /// Even shares for the members that count. What the others have is left out.
@@ -169,7 +169,7 @@ impl<'s> Layout<'s> {
     }
 
     /// Dimensions: bytes, partitions, ranges.
-    fn copies(&self) -> Spread<3> {
+    fn replicas(&self) -> Spread<3> {
         self.spread(
             |range| range.voters.clone(),
             |range| [range.usage.bytes, range.partitions, 1],
@@ -213,7 +213,7 @@ impl<'s> Layout<'s> {
         )
     }
 
-    /// Whether a member has room for a copy, besides those that `now` has added since `before`.
+    /// Whether a member has room for a replica, besides those that `now` has added since `before`.
     fn has_room(&self, site: usize, range: usize, before: &Spread<3>, now: &Spread<3>) -> bool {
         let added = now.loads[site][0].saturating_sub(before.loads[site][0]);
         self.sites[site]
@@ -221,7 +221,7 @@ impl<'s> Layout<'s> {
             .is_some_and(|room| room >= added + now.weights[range][0])
     }
 
-    fn set_copies(&mut self, before: &Spread<3>, now: Spread<3>) {
+    fn set_replicas(&mut self, before: &Spread<3>, now: Spread<3>) {
         for (site, (before, now)) in self.sites.iter_mut().zip(before.loads.iter().zip(&now.loads)) {
             site.room = site
                 .room
@@ -234,8 +234,8 @@ impl<'s> Layout<'s> {
     }
 
     /// Gives each range as many voters as it should have, in different racks. Voters stay where they may.
-    pub fn fill_copies(&mut self, seen: &ClusterView) {
-        let (wanted, before) = (self.state.replicas_wanted(), self.copies());
+    pub fn fill_replicas(&mut self, seen: &ClusterView) {
+        let (wanted, before) = (self.state.replicas_wanted(), self.replicas());
         let mut now = before.clone();
         for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_move) {
             placed.voters.iter().for_each(|site| now.remove(range, *site));
@@ -266,23 +266,23 @@ impl<'s> Layout<'s> {
                 .filter(keeps)
                 .for_each(|site| now.add(range, site));
         }
-        self.set_copies(&before, now);
+        self.set_replicas(&before, now);
     }
 
     /// Moves copies to even out the members.
-    pub fn balance_copies(&mut self) {
-        self.move_copies(self.copies());
+    pub fn balance_replicas(&mut self) {
+        self.move_replicas(self.replicas());
     }
 
     /// The same, until all members hold equally many partitions.
     pub fn level_partitions(&mut self) {
-        let mut copies = self.copies();
-        copies.tighten(1);
-        self.move_copies(copies);
+        let mut replicas = self.replicas();
+        replicas.tighten(1);
+        self.move_replicas(replicas);
     }
 
-    /// No move crowds a rack, or begins while a copy of its range is away.
-    fn move_copies(&mut self, before: Spread<3>) {
+    /// No move crowds a rack, or begins while a replica of its range is away.
+    fn move_replicas(&mut self, before: Spread<3>) {
         let targets = |now: &Spread<3>, range: usize, from: usize| {
             let voters = &now.members[range];
             if !self.ranges[range].may_move || !voters.iter().all(|site| self.sites[*site].is_live) {
@@ -303,7 +303,7 @@ impl<'s> Layout<'s> {
         };
         let mut now = before.clone();
         now.balance(&targets, 1);
-        self.set_copies(&before, now);
+        self.set_replicas(&before, now);
     }
 
     /// The voters of a range that may lead it.
@@ -347,20 +347,20 @@ impl<'s> Layout<'s> {
     /// How far the members are from an even share, in the order of [`Measure`].
     pub fn imbalance(&self) -> [u128; 3] {
         let leaders = self.leaders().cost();
-        [self.copies().cost()[0], leaders[1], leaders[3]]
+        [self.replicas().cost()[0], leaders[1], leaders[3]]
     }
 
     /// The load of each member that has a share of it.
     fn loads(&self, measure: Measure) -> Vec<Option<u64>> {
         match measure {
-            Measure::Bytes => self.copies().shared_loads(0),
+            Measure::Bytes => self.replicas().shared_loads(0),
             Measure::Partitions => self.leaders().shared_loads(1),
             Measure::Traffic => self.leaders().shared_loads(3),
         }
     }
 
     /// The ranges whose splits are most likely to help: the `count` largest of the busiest members, and as many of
-    /// those that the least busy members have a copy of. Each has more than `percent` of a member's share.
+    /// those that the least busy members have a replica of. Each has more than `percent` of a member's share.
     pub fn split_candidates(
         &self,
         measure: Measure,

@@ -1,11 +1,16 @@
-//! Checks the decision on all states of three members. The first member gives up its copy.
+//! Checks the decision on all states of three members. The first member gives up its replica.
 
 use super::*;
 
 const FIRST: NodeId = NodeId(0);
 
 fn losses() -> Vec<Loss> {
-    let folders = [true, false].map(|is_serving| [true, false].map(|can_copy| Loss::Folder { is_serving, can_copy }));
+    let folders = [true, false].map(|is_serving| {
+        [true, false].map(|can_replicate| Loss::Folder {
+            is_serving,
+            can_replicate,
+        })
+    });
     [&[Loss::Id, Loss::Vote, Loss::Files], folders.as_flattened()].concat()
 }
 
@@ -13,7 +18,7 @@ fn losses() -> Vec<Loss> {
 fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
     let losses = losses();
     for state in 0..1_u32 << 18 {
-        let copies = [0, 6, 12].map(|first| {
+        let replicas = [0, 6, 12].map(|first| {
             let bit = |number: u32| state >> (first + number) & 1 == 1;
             Replica {
                 voter: bit(0),
@@ -26,12 +31,12 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
                 gone: false,
             }
         });
-        let members = (0..).map(NodeId).zip(copies).collect();
+        let members = (0..).map(NodeId).zip(replicas).collect();
         for loss in &losses {
             let decision = may_give_up(FIRST, *loss, &members);
             assert!(
-                check(copies, *loss, decision.is_ok()),
-                "{loss:?} of {copies:?}: {decision:?}"
+                check(replicas, *loss, decision.is_ok()),
+                "{loss:?} of {replicas:?}: {decision:?}"
             );
         }
     }
@@ -39,28 +44,29 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
 
 /// Whether most voters are well. `None` stands for a voter that is gone.
 fn has_majority(voters: &[Option<Replica>], is_well: fn(&Replica) -> bool) -> bool {
-    voters.iter().flatten().filter(|copy| is_well(copy)).count() * 2 > voters.len()
+    voters.iter().flatten().filter(|replica| is_well(replica)).count() * 2 > voters.len()
 }
 
 #[test]
-fn a_copy_is_given_up_exactly_if_the_range_stays_safe_without_it() {
+fn a_replica_is_given_up_exactly_if_the_range_stays_safe_without_it() {
     for_all_states(|[own, others @ ..], loss, is_allowed| {
-        let mut voters: Vec<_> = others.into_iter().filter(|copy| copy.voter).map(Some).collect();
+        let mut voters: Vec<_> = others.into_iter().filter(|replica| replica.voter).map(Some).collect();
         if own.voter && matches!(loss, Loss::Id | Loss::Folder { .. }) {
             voters.push(None);
         }
-        let elects = has_majority(&voters, |copy| copy.heard && copy.near);
+        let elects = has_majority(&voters, |replica| replica.heard && replica.near);
         let takes_writes = has_majority(&voters, Replica::ready);
-        let survives_restarts = has_majority(&voters, |copy| copy.ready() && !copy.has_damaged_folder);
-        let has_all_records = voters.iter().flatten().all(|copy| !copy.has_damaged_records);
+        let survives_restarts = has_majority(&voters, |replica| replica.ready() && !replica.has_damaged_folder);
+        let has_all_records = voters.iter().flatten().all(|replica| !replica.has_damaged_records);
         let is_safe = match loss {
             // Waiting could save nothing.
             Loss::Id => elects,
             Loss::Vote if !own.heard => elects,
             Loss::Vote | Loss::Files => survives_restarts && has_all_records,
-            Loss::Folder { is_serving, can_copy } => {
-                can_copy && has_all_records && takes_writes && (survives_restarts || !is_serving)
-            }
+            Loss::Folder {
+                is_serving,
+                can_replicate,
+            } => can_replicate && has_all_records && takes_writes && (survives_restarts || !is_serving),
         };
         is_allowed == is_safe
     });
@@ -68,7 +74,7 @@ fn a_copy_is_given_up_exactly_if_the_range_stays_safe_without_it() {
 
 #[test]
 fn one_silent_member_of_five_holds_back_only_the_deletion_of_files() {
-    let copy = |number| {
+    let member = |number| {
         let replica = Replica {
             voter: true,
             near: true,
@@ -77,11 +83,13 @@ fn one_silent_member_of_five_holds_back_only_the_deletion_of_files() {
         };
         (NodeId(number), replica)
     };
-    let members = (0..5).map(copy).collect();
+    let members = (0..5).map(member).collect();
     for loss in losses() {
         let expected = match loss {
             Loss::Files => Err(Obstacle::Incomplete),
-            Loss::Folder { can_copy: false, .. } => Err(Obstacle::CannotCopy),
+            Loss::Folder {
+                can_replicate: false, ..
+            } => Err(Obstacle::CannotReplicate),
             _ => Ok(()),
         };
         assert_eq!(may_give_up(FIRST, loss, &members), expected, "{loss:?}");

@@ -75,7 +75,7 @@ impl Fetcher {
     /// A fetcher for a snapshot. It tries the snapshot's members first. Use it on a thread that may block.
     ///
     /// Only the first snapshot of a learner is a move. Later ones bring what was written meanwhile: at the pace of a
-    /// move, a copy of a busy range would never catch up.
+    /// move, a replica of a busy range would never catch up.
     pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
         let me = self.peers.as_ref().map(Peers::node);
@@ -107,7 +107,7 @@ impl Fetcher {
             committed: convert::log_id_to(self.committed),
             leader: self.leader.as_ref().map(convert::vote_to),
         };
-        // A member that is down gets a request only after all others have failed: it may have the only copy.
+        // A member that is down gets a request only after all others have failed: it may have the only replica.
         let has_alternative = self.failures + 1 < self.members.len();
         let response = tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! The rate at which a node fetches records from other copies, all ranges together.
+//! The rate at which a node fetches records from other replicas, all ranges together.
 
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub(in crate::raft) struct FetchPace(Mutex<Fetches>);
 struct Fetches {
     /// The limit on all fetches, in bytes per second.
     rate: Option<u64>,
-    /// The limit on the fetches for new copies. 0 while moves are paused.
+    /// The limit on the fetches for new replicas. 0 while moves are paused.
     move_rate: Option<u64>,
     /// Bytes that were fetched ahead of each limit.
     debt: f64,
@@ -54,7 +54,7 @@ impl FetchPace {
         self.0.lock().update().move_rate = rate;
     }
 
-    /// Counts fetched bytes. `is_move`: they are for a new copy.
+    /// Counts fetched bytes. `is_move`: they are for a new replica.
     pub fn count(&self, bytes: usize, is_move: bool) {
         let mut fetches = self.0.lock();
         let (fetches, bytes) = (fetches.update(), bytes as f64);

@@ -56,7 +56,7 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
             index: id.index,
             has_separate_header: true,
             resumes: false,
-            min_copies: 0,
+            min_in_sync: 0,
             owner: None,
         }],
     });

@@ -162,30 +162,30 @@ fn a_checkpoint_writes_only_the_producer_tables_that_changed() {
 /// Regression: a restart discarded what a member had fetched, so one that restarted now and then never caught up.
 #[test]
 fn an_interrupted_transfer_goes_on_where_it_was() {
-    let (mut source, mut copy, id) = (node(), node(), partition(1, 0));
+    let (mut source, mut replica, id) = (node(), node(), partition(1, 0));
     let appends: Vec<_> = (0..100)
         .map(|sequence| vec![(id, batch(Some((7, 0, sequence)), 1))])
         .collect();
     appends
         .iter()
         .for_each(|batches| drop(source.append(1, batches.clone())));
-    copy.append(1, appends[0].clone());
-    copy.checkpoint(b"first").unwrap();
-    copy.files.power_off_at_sync(20);
-    copy.install_from(&mut source, b"all").unwrap_err();
-    let mut copy = copy.crash();
-    assert_eq!(copy.machine.recovered().unwrap(), b"first");
-    let fetched = copy.logs.partition(id).log_end();
+    replica.append(1, appends[0].clone());
+    replica.checkpoint(b"first").unwrap();
+    replica.files.power_off_at_sync(20);
+    replica.install_from(&mut source, b"all").unwrap_err();
+    let mut replica = replica.crash();
+    assert_eq!(replica.machine.recovered().unwrap(), b"first");
+    let fetched = replica.logs.partition(id).log_end();
     assert!((2..100).contains(&fetched.0), "{fetched}");
 
     // Another leader sends the entries instead of a snapshot. What the log has already is not appended again.
     for (offset, batches) in (0..).zip(&appends).skip(1) {
-        assert_eq!(stored(copy.append(1, batches.clone())[0]), (offset, false));
+        assert_eq!(stored(replica.append(1, batches.clone())[0]), (offset, false));
         if offset % 7 == 2 {
-            copy.checkpoint(b"later").unwrap();
-            copy = copy.crash();
+            replica.checkpoint(b"later").unwrap();
+            replica = replica.crash();
         }
     }
-    assert!(copy.content(id) == source.content(id));
-    assert_eq!(copy.machine.digest(), source.machine.digest());
+    assert!(replica.content(id) == source.content(id));
+    assert_eq!(replica.machine.digest(), source.machine.digest());
 }

@@ -18,9 +18,9 @@ impl BulkFetcher for RotatingFetcher {
     }
 }
 
-/// Regression test: one damaged index cost the append times in each copy that fetched from its member.
+/// Regression test: one damaged index cost the append times in each replica that fetched from its member.
 #[test]
-fn a_new_copy_gets_the_append_times_if_any_sender_has_them() {
+fn a_new_replica_gets_the_append_times_if_any_sender_has_them() {
     let id = partition(1, 0);
     let [damaged, mut intact] = [node(), node()].map(|mut node| {
         node.append(1, vec![(id, batch(None, 1)); 100]);
@@ -37,12 +37,13 @@ fn a_new_copy_gets_the_append_times_if_any_sender_has_them() {
             chunk_bytes: 700,
         });
         let fetcher = Box::new(RotatingFetcher(sources.collect()));
-        let mut copy = node();
-        copy.machine
+        let mut replica = node();
+        replica
+            .machine
             .install(snapshot.clone(), b"marker".to_vec(), fetcher)
             .unwrap()()
         .unwrap();
-        copy.logs.partition(id).append_ms(Offset(0))
+        replica.logs.partition(id).append_ms(Offset(0))
     };
     assert_eq!(first_time(&[&damaged]), Some(UNKNOWN_TIME));
     assert_eq!(first_time(&[&damaged, &intact]), Some(5));

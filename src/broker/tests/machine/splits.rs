@@ -1,4 +1,4 @@
-//! A split, as each copy of the parent goes through it.
+//! A split, as each replica of the parent goes through it.
 
 use super::*;
 use partition_log::Offset;
@@ -25,7 +25,7 @@ fn split_off(child: RangeId, partitions: &[PartitionId]) -> RangeCommand {
     }
 }
 
-/// A copy with three records of producer 9 in two partitions.
+/// A replica with three records of producer 9 in two partitions.
 fn filled() -> Node {
     let mut node = node();
     node.append(1, [STAYS, LEAVES].map(|id| (id, batch(Some((9, 0, 0)), 3))).into());

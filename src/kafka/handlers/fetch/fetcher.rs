@@ -1,4 +1,4 @@
-//! Decides which copy serves each partition of a fetch, and reads this member's copies.
+//! Decides which copy serves each partition of a fetch, and reads this member's replicas.
 
 use super::racks::ClientRack;
 use super::{FetchLimits, FetchPass, SCARCE_MEMORY_LIMIT};
@@ -29,10 +29,10 @@ pub(super) struct Fetcher<'c> {
     pub topics: Vec<Result<Arc<Topic>, ResponseError>>,
     /// `None`: the partition gets an error.
     pub routes: Vec<Option<ReadRoute>>,
-    /// The followed ranges whose copies have all that was acknowledged before this fetch.
+    /// The followed ranges whose replicas have all that was acknowledged before this fetch.
     pub caught_up: BTreeSet<RangeId>,
-    /// The followed ranges whose copies have failed this fetch. Their leaders serve it.
-    pub failed_copies: BTreeSet<RangeId>,
+    /// The followed ranges whose replicas have failed this fetch. Their leaders serve it.
+    pub failed_replicas: BTreeSet<RangeId>,
 }
 
 impl<'c> Fetcher<'c> {
@@ -46,7 +46,7 @@ impl<'c> Fetcher<'c> {
             topics: Vec::new(),
             routes: Vec::new(),
             caught_up: BTreeSet::new(),
-            failed_copies: BTreeSet::new(),
+            failed_replicas: BTreeSet::new(),
         }
     }
 
@@ -91,8 +91,8 @@ impl<'c> Fetcher<'c> {
         let leader = self.call.remote_leader(topic, index);
         let may_serve = leader.is_some() || matches!(self.rack, ClientRack::Near);
         let id = PartitionId { topic: topic.id, index };
-        let has_copy = broker.local.follows(id, from) || self.must_catch_up(range, id, from);
-        let source = if may_serve && !self.failed_copies.contains(&range) && has_copy {
+        let has_replica = broker.local.follows(id, from) || self.must_catch_up(range, id, from);
+        let source = if may_serve && !self.failed_replicas.contains(&range) && has_replica {
             ReadSource::Follower
         } else {
             ReadSource::Remote(leader?)
@@ -100,11 +100,11 @@ impl<'c> Fetcher<'c> {
         Some(ReadRoute { range, epoch, source })
     }
 
-    /// Whether the client is ahead of a copy that has not caught up yet. A follower learns of commits after its leader.
-    /// If the leader served such a fetch, a consumer at the end of the log would stay ahead, and never return to the
-    /// copy.
+    /// Whether the client is ahead of a replica that has not caught up yet. A follower learns of commits after its
+    /// leader. If the leader served such a fetch, a consumer at the end of the log would stay ahead, and never return
+    /// to the copy.
     fn must_catch_up(&self, range: RangeId, id: PartitionId, from: &FetchFrom) -> bool {
-        !self.caught_up.contains(&range) && self.call.broker().local.is_copy_behind(id, from)
+        !self.caught_up.contains(&range) && self.call.broker().local.is_replica_behind(id, from)
     }
 
     /// The ranges that this member serves as a follower, with those of idle partitions.
@@ -154,7 +154,7 @@ impl<'c> Fetcher<'c> {
         self.call.broker().local.subscribe(&ids)
     }
 
-    /// Reads this member's copies and leaves the remote places empty. The first batch is returned whatever its size;
+    /// Reads this member's replicas and leaves the remote places empty. The first batch is returned whatever its size;
     /// the rest stays within the limits. Waits for the disk on another thread.
     pub async fn read(&mut self, bounds: &FetchLimits) -> FetchPass {
         let limit = ReadLimit {
@@ -195,7 +195,7 @@ impl<'c> Fetcher<'c> {
             let response = self.read_partition(wanted, *route, reads, &mut pass);
             pass.add(response);
         }
-        self.failed_copies.extend(&pass.failed_copies);
+        self.failed_replicas.extend(&pass.failed_replicas);
         pass
     }
 
@@ -220,7 +220,7 @@ impl<'c> Fetcher<'c> {
             .filter(|route| route.source == ReadSource::Follower)
             .map(|route| route.range);
         if let Some(range) = followed
-            && !self.failed_copies.contains(&range)
+            && !self.failed_replicas.contains(&range)
             && self.must_catch_up(range, partition, &wanted.from)
         {
             pass.needs_leader = true;
@@ -236,7 +236,7 @@ impl<'c> Fetcher<'c> {
                 return broker.local.fetch(topic, index, &wanted.from, limit, disk);
             };
             // A split may have moved the partition to a range that has not caught up.
-            if self.failed_copies.contains(&range) || topic.partitions[index as usize] != range {
+            if self.failed_replicas.contains(&range) || topic.partitions[index as usize] != range {
                 return Err(AccessError::NotLeader);
             }
             broker.local.fetch_followed(partition, &wanted.from, limit, disk)
@@ -244,7 +244,7 @@ impl<'c> Fetcher<'c> {
         match reads.read(partition, &wanted.from, fetch) {
             Ok(Some(fetched)) => {
                 if followed.is_some_and(|range| !self.caught_up.contains(&range)) {
-                    pass.needs_leader |= !broker.copies.is_backlog(partition, &fetched);
+                    pass.needs_leader |= !broker.follower_reads.is_backlog(partition, &fetched);
                 }
                 pass.available += fetched.available(wanted.from.max_bytes);
                 FetchPartitionResponse {
@@ -255,7 +255,7 @@ impl<'c> Fetcher<'c> {
             }
             Ok(None) => FetchPartitionResponse::default(),
             Err(error) => {
-                pass.failed_copies.extend(followed);
+                pass.failed_replicas.extend(followed);
                 pass.needs_leader |= followed.is_some();
                 refusal(wanted, failed(topic, index, &error))
             }

@@ -1,4 +1,4 @@
-//! Fetches of consumers with a rack (KIP-392). The leader names a copy in their rack, and that copy serves them.
+//! Fetches of consumers with a rack (KIP-392). The leader names a replica in their rack, and that replica serves them.
 
 use crate::call::KafkaCall;
 use crate::partitions::LeaderLookup;
@@ -19,7 +19,7 @@ pub(super) enum ClientRack {
     Unknown,
     /// This member is in the client's rack.
     Near,
-    /// The brokers with a copy in the client's rack, for the ranges that this member leads.
+    /// The brokers with a replica in the client's rack, for the ranges that this member leads.
     Far(BTreeMap<RangeId, i32>),
 }
 
@@ -43,8 +43,8 @@ impl ClientRack {
         )
     }
 
-    /// Like [`Self::new`], after a pause that ends by `deadline`. The client's follower may have just died, and the pause
-    /// lets this member learn that. librdkafka would wait for seconds if it were sent back there.
+    /// Like [`Self::new`], after a pause that ends by `deadline`. The client's follower may have just died, and the
+    /// pause lets this member learn that. librdkafka would wait for seconds if it were sent back there.
     pub async fn after_pause(call: &KafkaCall, rack: &str, deadline: Instant) -> Self {
         sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER)).await;
         Self::new(call, rack)

@@ -1,5 +1,5 @@
-//! Waits until a fetch has enough bytes. A partition is read from this member's copy if that is current, and otherwise
-//! at its leader. All leaders get their requests in parallel.
+//! Waits until a fetch has enough bytes. A partition is read from this member's replica if that is current, and
+//! otherwise at its leader. All leaders get their requests in parallel.
 //!
 //! ```text
 //!   read local partitions      --+
@@ -16,7 +16,7 @@ use super::fetcher::{Fetcher, failed, partition_response, refusal};
 use super::leader::{RemoteLeader, next_of_any};
 use super::{FetchLimits, FetchPass};
 use crate::fetch_sessions::ReadSource;
-use broker::{AccessError, CopyWatch, Fetched, RemoteFetchRequest, Subscription};
+use broker::{AccessError, Fetched, FollowerWatch, RemoteFetchRequest, Subscription};
 use connections::BytePermit;
 use futures::future::{OptionFuture, join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,7 @@ struct Round {
     /// The ranges that are read here as a follower.
     followed: BTreeSet<RangeId>,
     /// Makes their leaders report each commit at once.
-    _commits: Option<CopyWatch>,
+    _commits: Option<FollowerWatch>,
     /// A partition needs a request that this round has not sent.
     must_reroute: bool,
     routes: watch::Receiver<u64>,
@@ -63,7 +63,7 @@ enum WaitEnd {
     Respond,
     /// The leaders have enough bytes together, or their records were released during the wait.
     ReadAgain,
-    /// A copy has failed, or an idle partition has woken with another route. Each does so at most once in a fetch.
+    /// A replica has failed, or an idle partition has woken with another route. Each does so at most once in a fetch.
     Reroute,
 }
 
@@ -83,7 +83,7 @@ impl Round {
         let may_wait = Instant::now() < bounds.deadline;
         let appends = may_wait.then(|| fetcher.subscribe());
         let followed = fetcher.followed_ranges();
-        let commits = (may_wait && !followed.is_empty()).then(|| call.broker().copies.watch(&followed));
+        let commits = (may_wait && !followed.is_empty()).then(|| call.broker().follower_reads.watch(&followed));
         let behind = &followed - &fetcher.caught_up;
         // Copies that must catch up are read afterwards. A read before that only sizes the leaders' requests.
         let local = if behind.is_empty() || !leaders.is_empty() {
@@ -113,7 +113,7 @@ impl Round {
             };
             leader.request_now(call, request, session)
         });
-        let catch_up = OptionFuture::from((!behind.is_empty()).then(|| call.broker().copies.catch_up(&behind)));
+        let catch_up = OptionFuture::from((!behind.is_empty()).then(|| call.broker().follower_reads.catch_up(&behind)));
         let (leaders, caught_up) = join(join_all(fetches), catch_up).await;
         let mut round = Self {
             leaders,
@@ -121,7 +121,7 @@ impl Round {
             idle_changes,
             followed,
             _commits: commits,
-            must_reroute: !local.failed_copies.is_empty(),
+            must_reroute: !local.failed_replicas.is_empty(),
             local,
             bounds,
             routes,
@@ -129,14 +129,14 @@ impl Round {
         };
         round.wake_remote(fetcher);
         if let Some(caught_up) = caught_up {
-            fetcher.failed_copies.extend(behind.difference(&caught_up));
+            fetcher.failed_replicas.extend(behind.difference(&caught_up));
             fetcher.caught_up.extend(caught_up);
             round.read_local(fetcher).await;
         }
         round
     }
 
-    /// Reads this member's copies again, with the idle partitions that have changed.
+    /// Reads this member's replicas again, with the idle partitions that have changed.
     async fn read_local(&mut self, fetcher: &mut Fetcher<'_>) {
         let known = fetcher.routes.len();
         fetcher.plan();
@@ -153,7 +153,7 @@ impl Round {
             self.appends = Some(fetcher.subscribe());
         }
         self.local = fetcher.read(&self.bounds).await;
-        self.must_reroute = !self.local.failed_copies.is_empty();
+        self.must_reroute = !self.local.failed_replicas.is_empty();
     }
 
     /// Wakes the idle partitions that leaders have answered for, and all those of a lost leader.

@@ -5,7 +5,7 @@
 //!   the next start   gets the catalog --> no lost node answers --> the catalog bans them --> the ranges continue alone
 //! ```
 //!
-//! The catalog's leader sends its entries only to the member's address, so a copy of the folder never gets that far.
+//! The catalog's leader sends its entries only to the member's address, so a replica of the folder never gets that far.
 
 use super::{alone, force_data_ranges};
 use broker::range_marker;

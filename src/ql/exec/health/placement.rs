@@ -1,4 +1,4 @@
-//! Problems with the placement of copies: racks that the store depends on, and moves that are paused.
+//! Problems with the placement of replicas: racks that the store depends on, and moves that are paused.
 
 use super::{Problem, WARNING, counted};
 use cluster::catalog::CatalogState;

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Maximum number of operations in the response. One cause can stop the moves of all ranges; those come last.
 const MAX_OPERATIONS: usize = 10;
 
-const COPY_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the \
+const REPLICATION_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the \
                            replica. If no member can read some records, delete them or drop their topic.";
 const REPAIR_ADVICE: &str = "Start all members. The member's log says what it waits for.";
 const JOIN_ADVICE: &str = "INFO FOR NODE shows the reason. If the member is not needed, run DROP REPLICA.";
@@ -24,9 +24,9 @@ fn problem((operation, time): (&Operation, &Duration)) -> Problem {
         Operation::Repair(name) => ("repair", format!("member {name}"), REPAIR_ADVICE),
         Operation::Join(name) => ("join", format!("member {name}"), JOIN_ADVICE),
         Operation::Drain(name) => ("drain", format!("member {name}"), DRAIN_ADVICE),
-        Operation::CatchUp(name) => ("catch-up", format!("member {name}"), COPY_ADVICE),
+        Operation::CatchUp(name) => ("catch-up", format!("member {name}"), REPLICATION_ADVICE),
         Operation::Split(range) => ("split", format!("range {range}"), SPLIT_ADVICE),
-        Operation::Move(range) => ("move", format!("range {range}"), COPY_ADVICE),
+        Operation::Move(range) => ("move", format!("range {range}"), REPLICATION_ADVICE),
     };
     let minutes = time.as_secs() / 60;
     let what = format!("the {noun} of {subject} has made no progress for {minutes} minutes");

@@ -235,7 +235,7 @@ fn a_drop_notices_that_the_full_manifest_is_lost() {
 
 #[test]
 #[ignore = "slow"]
-fn a_topic_whose_only_copies_are_down_is_restored_on_the_other_members() {
+fn a_topic_whose_only_replicas_are_down_is_restored_on_the_other_members() {
     let bucket = Folder::new();
     let mut cluster = Cluster::form_with_arguments(3, &["--bucket", &bucket.url()]);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");

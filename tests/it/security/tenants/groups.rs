@@ -56,7 +56,7 @@ fn a_group_keeps_its_settings_when_the_database_of_its_first_topic_is_dropped() 
 
 #[test]
 #[ignore = "slow"]
-fn a_group_outlives_the_only_copy_of_its_first_topic() {
+fn a_group_outlives_the_only_replica_of_its_first_topic() {
     const LONE: &str = "shop.orders.lone";
     const SAFE: &str = "safe.orders.t";
     let mut cluster = Cluster::form(3);

@@ -181,7 +181,7 @@ fn with_topic(cluster: &Cluster, replication: &str) -> impl Fn(&Cluster, usize) 
 
 #[test]
 #[ignore = "slow"]
-fn one_of_two_copies_continues_alone_only_if_the_other_is_lost() {
+fn one_of_two_replicas_continues_alone_only_if_the_other_is_lost() {
     let mut cluster = Cluster::form(3);
     let assert_records = with_topic(&cluster, "FACTOR 2");
     let recover_both = |cluster: &mut Cluster| {
@@ -251,7 +251,7 @@ fn a_recovered_store_founds_no_range_on_its_lost_members() {
 
 #[test]
 #[ignore = "slow"]
-fn a_member_with_the_only_copy_of_a_range_is_not_declared_lost_by_accident() {
+fn a_member_with_the_only_replica_of_a_range_is_not_declared_lost_by_accident() {
     let mut cluster = Cluster::form(3);
     let _ = with_topic(&cluster, "FACTOR 2");
     cluster.anywhere(
@@ -266,5 +266,5 @@ fn a_member_with_the_only_copy_of_a_range_is_not_declared_lost_by_accident() {
         error.contains("only the lost members have a replica of range"),
         "{error}"
     );
-    recover(node, &["--lost", "m2", "--give-up-only-copies"]);
+    recover(node, &["--lost", "m2", "--give-up-only-replicas"]);
 }

@@ -1,5 +1,5 @@
-//! Every copy of a compacted partition gives the same table as all of its records would: no key is lost, and no deleted
-//! key is back. One producer writes the partition, so each record follows from its offset.
+//! Every replica of a compacted partition gives the same table as all of its records would: no key is lost, and no
+//! deleted key is back. One producer writes the partition, so each record follows from its offset.
 
 use super::{Checked, check};
 use partition_log::Offset;
@@ -20,8 +20,9 @@ pub fn record(offset: i64) -> (String, Option<String>) {
     (key(offset).to_string(), value)
 }
 
-/// Checks a copy that has all records so far. From `kept_from` on, they were written after compaction was switched off.
-pub fn copy(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
+/// Checks a replica that has all records so far. From `kept_from` on, they were written after compaction was switched
+/// off.
+pub fn replica(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
     if let (Some(from), Ok(offsets)) = (kept_from, offsets(log)) {
         let missing = (from..log.log_end().0).find(|offset| offsets.binary_search(offset).is_err());
         check(NAME, missing.is_none(), || {

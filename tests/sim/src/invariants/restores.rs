@@ -50,7 +50,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// Checks a copy of a partition. `original`: the node's copy of the saved partition, if it has one.
+    /// Checks a replica of a partition. `original`: the node's replica of the saved partition, if it has one.
     pub fn partition(
         &self,
         invariants: &mut Invariants,
@@ -109,7 +109,7 @@ impl Restored {
         Ok(())
     }
 
-    /// Checks a copy of the compacted topic.
+    /// Checks a replica of the compacted topic.
     pub fn table(&self, log: Option<&PartitionLog>, node: u128) -> Checked {
         let end = log.map_or(0, |log| log.log_end().0);
         check(NAME, end >= self.before.table_end, || {
@@ -119,7 +119,7 @@ impl Restored {
         if self.lacks.iter().any(|lack| lack.topic == self.table.full_name()) {
             return Ok(());
         }
-        log.map_or(Ok(()), |log| compaction::copy(log, None, node))
+        log.map_or(Ok(()), |log| compaction::replica(log, None, node))
     }
 }
 
@@ -131,7 +131,7 @@ pub fn is_named(lacks: &[LackingOffsets], topic: &str, partition: u32, offset: i
     })
 }
 
-/// Checks a copy of a [sequence](crate::workload::sequence): each record up to `acknowledged` is there, or is named.
+/// Checks a replica of a [sequence](crate::workload::sequence): each record up to `acknowledged` is there, or is named.
 pub fn sequence(topic: &str, log: Option<&PartitionLog>, acknowledged: i64, lacks: &[LackingOffsets]) -> Checked {
     let (start, end) = log.map(PartitionLog::bounds).unwrap_or_default();
     let found = match log.map(intact_offsets).transpose() {

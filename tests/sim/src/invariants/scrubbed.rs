@@ -5,8 +5,8 @@ use partition_log::PartitionLog;
 
 const NAME: &str = "scrubbed";
 
-/// Checks a copy in which its node knows no damage.
-pub fn copy(log: &PartitionLog, node: u128) -> Checked {
+/// Checks a replica in which its node knows no damage.
+pub fn replica(log: &PartitionLog, node: u128) -> Checked {
     let (mut from, end) = log.bounds();
     while from < end {
         let step = log.scrub(from);

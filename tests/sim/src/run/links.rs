@@ -1,6 +1,6 @@
 //! Breaks a pattern of links, and checks the promise for broken networks. Within ten seconds:
 //!
-//! * each member of a connected majority takes records for each partition that has most of its copies there;
+//! * each member of a connected majority takes records for each partition that has most of its replicas there;
 //! * no other member serves these partitions, and each knows that it must send its clients away;
 //! * the leaders of these partitions have settled. A leadership only returns to its preferred member, after the
 //!   hold-down.

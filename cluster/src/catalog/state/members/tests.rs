@@ -343,7 +343,7 @@ fn a_range_has_what_its_most_demanding_namespace_wants() {
 }
 
 #[test]
-fn the_groups_of_the_store_keep_their_range_and_three_copies_whatever_a_namespace_does() {
+fn the_groups_of_the_store_keep_their_range_and_three_replicas_whatever_a_namespace_does() {
     for factor in [None, Some(1), Some(2)] {
         let mut s = three();
         s.apply(namespace("first", factor)).unwrap();

@@ -218,7 +218,7 @@ fn a_store_that_grows_by_one_member_at_a_time_stays_even() {
 }
 
 #[test]
-fn copies_that_are_nearly_even_move_if_the_leaders_need_it() {
+fn replicas_that_are_nearly_even_move_if_the_leaders_need_it() {
     for (partitions, sizes) in [(12, &[3, 6][..]), (24, &[3, 4, 6])] {
         let mut store = Store::new(partitions);
         for &size in sizes {
@@ -239,7 +239,7 @@ fn thirty_members_share_a_topic_of_one() {
         store
             .loads(false, |_| 1)
             .into_iter()
-            .all(|copies| copies <= MAX_COPIES_PER_MEMBER as u64)
+            .all(|replicas| replicas <= MAX_REPLICAS_PER_MEMBER as u64)
     );
 }
 
@@ -303,7 +303,7 @@ fn nothing_is_placed_on_a_member_that_is_down_or_full() {
 }
 
 #[test]
-fn the_copies_of_an_absent_member_are_made_again_if_there_is_room() {
+fn the_replicas_of_an_absent_member_are_made_again_if_there_is_room() {
     let mut store = Store::new(24);
     store.add(2..=4).settle();
     (store.live, store.absent, store.free) = (nodes(1..=3), nodes([4]), (1..=3).map(|node| (node, 1)).collect());
@@ -319,7 +319,7 @@ fn the_copies_of_an_absent_member_are_made_again_if_there_is_room() {
 }
 
 #[test]
-fn copies_lie_in_different_racks() {
+fn replicas_lie_in_different_racks() {
     let mut store = Store::new(24);
     store.add(2..=6).settle();
     for racks in ["aabbcc", "abcabc", "aaaabc"] {

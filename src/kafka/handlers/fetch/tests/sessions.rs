@@ -1,4 +1,5 @@
-//! Every change reaches the idle partitions of a session: at the leader, at a follower, and at a member without a copy.
+//! Every change reaches the idle partitions of a session: at the leader, at a follower, and at a member without a
+//! replica.
 
 use super::*;
 use crate::handlers::groups::tests::forwarded::KafkaCluster;

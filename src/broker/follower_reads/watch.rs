@@ -1,8 +1,8 @@
-//! Lets the leader push its commits while readers wait at a copy.
+//! Lets the leader push its commits while readers wait at a replica.
 //!
-//! Raft delays its own notices in a busy range, and a copy that gets no entries would not notice that it lags.
+//! Raft delays its own notices in a busy range, and a replica that gets no entries would not notice that it lags.
 
-use super::Copies;
+use super::FollowerReads;
 use crate::ranges::LocalRange;
 use cluster::forward::ForwardError;
 use cluster::peer::proto::commit_query::Purpose;
@@ -29,20 +29,21 @@ pub(super) struct Watchers {
     has_new: AtomicBool,
 }
 
-/// See [`Copies::watch`].
+/// See [`FollowerReads::watch`].
 #[derive(Default)]
-pub struct CopyWatch(Vec<Arc<Watchers>>);
+pub struct FollowerWatch(Vec<Arc<Watchers>>);
 
-impl Copies {
-    /// While the result is kept, the copies of these ranges learn of each commit at once. If one falls behind or loses
-    /// its leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one stream.
-    pub fn watch(self: &Arc<Self>, ranges: &BTreeSet<RangeId>) -> CopyWatch {
-        let mut watch = CopyWatch::default();
+impl FollowerReads {
+    /// While the result is kept, the replicas of these ranges learn of each commit at once. If one falls behind or
+    /// loses its leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one
+    /// stream.
+    pub fn watch(self: &Arc<Self>, ranges: &BTreeSet<RangeId>) -> FollowerWatch {
+        let mut watch = FollowerWatch::default();
         for (leader, held) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
-            let mut copy = held.copy.lock();
-            let watchers = copy.watchers.upgrade().unwrap_or_else(|| {
+            let mut follower = held.follower.lock();
+            let watchers = follower.watchers.upgrade().unwrap_or_else(|| {
                 let watchers = Arc::<Watchers>::default();
-                copy.watchers = Arc::downgrade(&watchers);
+                follower.watchers = Arc::downgrade(&watchers);
                 let task = self.clone().run_watch(leader, held.clone(), watchers.clone());
                 tasks::spawn("commit-watch", self.stop.clone().run_until_cancelled_owned(task));
                 watchers
@@ -67,7 +68,7 @@ impl Copies {
         if expiry.is_cancelled() {
             self.remote.note_silent(leader);
         }
-        held.copy.lock().watchers = Weak::new();
+        held.follower.lock().watchers = Weak::new();
         self.note_lag(&held, LogIndex(0));
     }
 
@@ -85,9 +86,9 @@ impl Copies {
 async fn until_unused(held: &LocalRange, watchers: &Arc<Watchers>) {
     loop {
         sleep(LINGER).await;
-        let mut copy = held.copy.lock();
+        let mut follower = held.follower.lock();
         if !watchers.has_new.swap(false, Relaxed) && Arc::strong_count(watchers) == 1 {
-            copy.watchers = Weak::new();
+            follower.watchers = Weak::new();
             return;
         }
     }

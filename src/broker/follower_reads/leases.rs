@@ -1,9 +1,9 @@
-//! Read leases: they let a copy serve a backlog without a round trip for each read.
+//! Read leases: they let a replica serve a backlog without a round trip for each read.
 //!
-//! A read that a size limit ends would return the same records at the leader, unless they were deleted. So a deletion is
-//! acknowledged only once each member with a lease knows of it, or its lease has expired.
+//! A read that a size limit ends would return the same records at the leader, unless they were deleted. So a deletion
+//! is acknowledged only once each member with a lease knows of it, or its lease has expired.
 
-use super::Copies;
+use super::FollowerReads;
 use crate::ranges::LocalRange;
 use crate::{Fetched, LeaderLocation, PartitionOffsets};
 use cluster::peer::proto::DeletionNotice;
@@ -29,16 +29,17 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(125);
 /// A follower's lease on one range.
 #[derive(Default)]
 pub(super) struct ReadLease {
-    /// When the last granted request was sent, also by the system clock. The monotonic one stops with a suspended machine.
+    /// When the last granted request was sent, also by the system clock. The monotonic one stops with a suspended
+    /// machine.
     began: Option<(Instant, i64)>,
     requested: Option<Instant>,
 }
 
-/// The log starts that deletions have announced to this node, and when. An entry is needed until the leases from before it
-/// have expired, and a later notice removes it.
+/// The log starts that deletions have announced to this node, and when. An entry is needed until the leases from before
+/// it have expired, and a later notice removes it.
 pub(super) type Deletions = BTreeMap<PartitionId, (Offset, Instant)>;
 
-impl Copies {
+impl FollowerReads {
     /// Whether a result of [`LocalReader::fetch_followed`](crate::LocalReader::fetch_followed) may be sent without
     /// [`Self::catch_up`]. It gets and renews the lease for that in the background.
     pub fn is_backlog(self: &Arc<Self>, id: PartitionId, fetched: &Fetched) -> bool {
@@ -55,7 +56,7 @@ impl Copies {
         };
         self.renew_if_due(range);
         let announced = self.deletions.lock().get(&id).map(|(log_start, _)| *log_start);
-        // The lease may be newer than the read, so the copy is checked again after it.
+        // The lease may be newer than the read, so the replica is checked again after it.
         self.has_lease(range)
             && announced <= Some(offsets.log_start)
             && self.ranges.followed(id).is_some()
@@ -66,7 +67,7 @@ impl Copies {
     }
 
     pub(crate) fn has_lease(&self, range: RangeId) -> bool {
-        let began = self.ranges.get(range).and_then(|held| held.copy.lock().lease.began);
+        let began = self.ranges.get(range).and_then(|held| held.follower.lock().lease.began);
         began.is_some_and(|(at, at_ms)| at.elapsed().max(Duration::from_millis(own_ms().abs_diff(at_ms))) < READ_LEASE)
     }
 
@@ -74,7 +75,7 @@ impl Copies {
         let Some((leader, held)) = self.ranges.followed_range(range) else {
             return;
         };
-        let lease = &mut held.copy.lock().lease;
+        let lease = &mut held.follower.lock().lease;
         if lease.requested.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL) {
             lease.requested = Some(Instant::now());
             let renewal = self.clone().renew(leader, held.clone());
@@ -88,13 +89,13 @@ impl Copies {
         if let Some(commit) = commits.first()
             && self.apply(&held, commit, READ_LEASE).await
         {
-            let lease = &mut held.copy.lock().lease;
+            let lease = &mut held.follower.lock().lease;
             lease.began = lease.began.max(Some(sent));
         }
     }
 
-    /// Resolves once no copy serves the records below `log_start`, after [`READ_LEASE`] at the latest. The deletion must be
-    /// committed in `range`, at `index`.
+    /// Resolves once no replica serves the records below `log_start`, after [`READ_LEASE`] at the latest. The deletion
+    /// must be committed in `range`, at `index`.
     pub(crate) async fn announce_deletion(&self, range: RangeId, index: LogIndex, id: PartitionId, log_start: Offset) {
         if planted::has(Bug::TrustsOwnStart) {
             return;
@@ -137,7 +138,7 @@ impl Copies {
         self.forward.request(holder, request, READ_LEASE).await.is_ok()
     }
 
-    /// From now on, no lease covers the partition until its copy has applied the deletion.
+    /// From now on, no lease covers the partition until its replica has applied the deletion.
     pub(crate) fn note_deletion(&self, notice: DeletionNotice) {
         let id = PartitionId::new(notice.topic, notice.index);
         let (mut deletions, now) = (self.deletions.lock(), Instant::now());

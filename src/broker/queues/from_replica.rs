@@ -1,6 +1,6 @@
-//! Takes the batches of a queue's records from this member's copy. The leader then sends only their offsets.
+//! Takes the batches of a queue's records from this member's replica. The leader then sends only their offsets.
 //!
-//! The leader has chosen the records after the request arrived, so the copy needs no proof that it is current.
+//! The leader has chosen the records after the request arrived, so the replica needs no proof that it is current.
 
 use super::proto::queue_partition_response::Outcome;
 use super::proto::queue_request::Operation;
@@ -8,7 +8,7 @@ use super::proto::{QueuePartitionResponse, QueueRequest, ReadRequest};
 use super::selection::Selection;
 use super::{AcquireLimits, Acquired, FoundRecords, QueueError, QueuePartition, QueueResult, Queues, Records};
 use crate::StoredBatch;
-use crate::copies::MAX_LAG;
+use crate::follower_reads::MAX_LAG;
 use futures::future::join_all;
 use storage::ids::{NodeId, PartitionId};
 use storage::threads;
@@ -54,8 +54,8 @@ impl Queues {
             return self.ask_member(node, &request).await;
         }
         for target in &request.targets {
-            let copy = self.leader.local.followed_partition(target.partition());
-            request.has_copy.push(copy.is_some());
+            let replica = self.leader.local.followed_partition(target.partition());
+            request.has_replica.push(replica.is_some());
         }
         let responses = self.ask_member(node, &request).await?;
         let mut completed = Vec::new();
@@ -74,7 +74,7 @@ impl Queues {
         let (Some(bytes), Some(records)) = (response.omitted_bytes, response.records()) else {
             return response;
         };
-        if let Some(batches) = self.read_copy(target.partition(), records, bytes).await {
+        if let Some(batches) = self.read_replica(target.partition(), records, bytes).await {
             records.batches = batches;
             self.leader.local.count_sent(target.partition(), records.bytes());
             return response;
@@ -88,15 +88,15 @@ impl Queues {
         response
     }
 
-    /// The batches of these records. `None` if the copy lags, is damaged, or is compacted differently: it may lack a
+    /// The batches of these records. `None` if the replica lags, is damaged, or is compacted differently: it may lack a
     /// record, or exceed the `max_bytes` of the leader's batches.
-    async fn read_copy(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
+    async fn read_replica(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
         let local = &self.leader.local;
         let (end, deadline) = (records.spans.last()?.end, Instant::now() + MAX_LAG);
         let mut appends = local.subscribe(&[id]);
         while local.followed_partition(id)?.offsets().log_end.0 < end {
             if timeout_at(deadline, appends.changed()).await.is_err() {
-                self.copies.note_lag_of(id);
+                self.follower_reads.note_lag_of(id);
                 return None;
             }
         }
@@ -122,7 +122,7 @@ impl Queues {
         let request = QueueRequest {
             targets: vec![target],
             operation: Some(Operation::Read(read)),
-            has_copy: Vec::new(),
+            has_replica: Vec::new(),
         };
         let mut response = self.ask_member(node, &request).await.ok()?.pop()?;
         response.records().map(std::mem::take)

@@ -1,12 +1,13 @@
-//! Decides when a follower's copy may serve a read, so that records cross the link between members only once.
+//! Decides when a follower's replica may serve a read, so that records cross the link between members only once.
 //!
-//! A copy has only committed records. It can't know whether there are newer ones, or whether some were deleted since.
+//! A replica has only committed records. It can't know whether there are newer ones, or whether some were deleted
+//! since.
 //!
 //! ```text
-//!   the read ends before the copy does, under a read lease  --> serve it                             leases.rs
+//!   the read ends before the replica does, under a read lease  --> serve it                             leases.rs
 //!   any other read --> get the leader's commit --> apply it --> serve it                             catch_up
-//!   the read waits --> the leader pushes its commits        --> the copy wakes the reader            watch.rs
-//!   the copy does not apply a commit in time                --> the leader sends the records
+//!   the read waits --> the leader pushes its commits        --> the replica wakes the reader            watch.rs
+//!   the replica does not apply a commit in time                --> the leader sends the records
 //! ```
 
 mod leader;
@@ -15,7 +16,7 @@ mod watch;
 
 pub(crate) use leader::GrantedReadLeases;
 pub(crate) use leases::READ_LEASE;
-pub use watch::CopyWatch;
+pub use watch::FollowerWatch;
 
 use crate::RemoteReader;
 use crate::machine::MachineParts;
@@ -41,17 +42,17 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use watch::Watchers;
 
-/// How long a reader waits for a copy to apply what the leader has committed.
+/// How long a reader waits for a replica to apply what the leader has committed.
 pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
-/// A copy that has lagged serves no reads for at least this long, so that a slow disk delays few of them.
+/// A replica that has lagged serves no reads for at least this long, so that a slow disk delays few of them.
 const LAG_PAUSE: Duration = Duration::from_millis(250);
 /// A leader that does not name its commits within this time counts as lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a follower knows about its copy of a range. It ends with the copy.
+/// What a follower knows about its replica of a range. It ends with the replica.
 #[derive(Default)]
-pub(crate) struct CopyState {
-    /// The last commit that the copy did not apply in time, and when that was noticed.
+pub(crate) struct FollowerState {
+    /// The last commit that the replica did not apply in time, and when that was noticed.
     missed: Option<(LogIndex, Instant)>,
     lease: ReadLease,
     /// Set while the leader pushes its commits.
@@ -59,16 +60,16 @@ pub(crate) struct CopyState {
 }
 
 impl LocalRange {
-    /// Whether readers must use the leader, because this copy has not kept up with it.
+    /// Whether readers must use the leader, because this replica has not kept up with it.
     pub(crate) fn lags(&self) -> bool {
-        let missed = &mut self.copy.lock().missed;
+        let missed = &mut self.follower.lock().missed;
         missed.take_if(|(index, at)| at.elapsed() >= LAG_PAUSE && self.range.has_applied(*index));
         missed.is_some()
     }
 }
 
-/// Keeps the copies that this node follows current enough for their readers.
-pub struct Copies {
+/// Keeps the replicas that this node follows current enough for their readers.
+pub struct FollowerReads {
     ranges: Arc<Ranges>,
     logs: Arc<Logs>,
     wakeups: Arc<Wakeups>,
@@ -78,7 +79,7 @@ pub struct Copies {
     stop: CancellationToken,
 }
 
-impl Copies {
+impl FollowerReads {
     pub(crate) fn new(remote: RemoteReader, forward: Forward, machines: &MachineParts) -> Self {
         Self {
             ranges: remote.ranges.clone(),
@@ -91,8 +92,8 @@ impl Copies {
         }
     }
 
-    /// Returns those of the ranges whose copies now have all that their leaders had committed at this call. The catalog
-    /// is as new as that of these leaders, too. The other ranges must be read at their leaders.
+    /// Returns those of the ranges whose replicas now have all that their leaders had committed at this call. The
+    /// catalog is as new as that of these leaders, too. The other ranges must be read at their leaders.
     ///
     /// It takes one round trip. Calls share no request: one that is under way may miss an acknowledged record.
     pub async fn catch_up(&self, ranges: &BTreeSet<RangeId>) -> BTreeSet<RangeId> {
@@ -101,20 +102,20 @@ impl Copies {
             leaders.entry(leader).or_default().push(held);
         }
         let mut calls = Vec::new();
-        for (leader, copies) in leaders {
-            calls.push(self.catch_up_with(leader, copies));
+        for (leader, replicas) in leaders {
+            calls.push(self.catch_up_with(leader, replicas));
         }
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    async fn catch_up_with(&self, leader: NodeId, copies: Vec<Arc<LocalRange>>) -> Vec<RangeId> {
-        let ranges: Vec<RangeId> = copies.iter().map(|held| held.range.id()).collect();
+    async fn catch_up_with(&self, leader: NodeId, replicas: Vec<Arc<LocalRange>>) -> Vec<RangeId> {
+        let ranges: Vec<RangeId> = replicas.iter().map(|held| held.range.id()).collect();
         if planted::has(Bug::TrustsOwnEnd) {
             return ranges;
         }
         let commits = self.commits_at(leader, &ranges, Purpose::Read).await;
         let mut waits = Vec::new();
-        for held in copies {
+        for held in replicas {
             let range = held.range.id();
             let commit = commits.iter().find(|commit| commit.range == range.0);
             waits.push(async move { self.keeps_up(&held, commit).await.then_some(range) });
@@ -152,7 +153,8 @@ impl Copies {
         }
     }
 
-    /// Whether a copy applies its leader's commit in time. If not, or without a commit, its readers turn to the leader.
+    /// Whether a replica applies its leader's commit in time. If not, or without a commit, its readers turn to the
+    /// leader.
     async fn keeps_up(&self, held: &LocalRange, commit: Option<&RangeCommit>) -> bool {
         if let Some(commit) = commit
             && self.apply(held, commit, MAX_LAG).await
@@ -163,7 +165,7 @@ impl Copies {
         false
     }
 
-    /// Reports that the copy of a partition has lacked committed records for [`MAX_LAG`].
+    /// Reports that the replica of a partition has lacked committed records for [`MAX_LAG`].
     pub(crate) fn note_lag_of(&self, id: PartitionId) {
         if let Some(held) = self.ranges.followed(id) {
             self.note_lag(&held, LogIndex(0));
@@ -171,14 +173,14 @@ impl Copies {
     }
 
     fn note_lag(&self, held: &LocalRange, missed: LogIndex) {
-        let before = held.copy.lock().missed.replace((missed, Instant::now()));
+        let before = held.follower.lock().missed.replace((missed, Instant::now()));
         if before.is_none() {
             tracing::debug!(range = %held.range.id(), "this replica lags, so its readers use the leader");
             self.wakeups.wake_for_routes();
         }
     }
 
-    /// Whether the copy and the catalog get as far as those of the leader `within` this time.
+    /// Whether the replica and the catalog get as far as those of the leader `within` this time.
     async fn apply(&self, held: &LocalRange, commit: &RangeCommit, within: Duration) -> bool {
         let (term, index) = (commit.term, commit.index);
         let applied = async {

@@ -1,4 +1,4 @@
-//! A member that follows serves records from its own copy, with the guarantees of the leader.
+//! A member that follows serves records from its own replica, with the guarantees of the leader.
 //!
 //! On a busy machine leaders move, copies lag and connections close. So each step is repeated until it is answered.
 
@@ -82,7 +82,7 @@ fn redis(node: &Process, command: &[&str]) -> Option<String> {
 }
 
 /// Repeats `read` at a follower until that returns a record, and the leader sends none. It gets a new record's offset.
-fn until_served_by_copy(cluster: &Cluster, what: &str, read: impl Fn(&Process, i64) -> Option<usize>) {
+fn until_served_by_replica(cluster: &Cluster, what: &str, read: impl Fn(&Process, i64) -> Option<usize>) {
     eventually(&format!("the copy serves {what}"), || {
         let offset = produce(cluster);
         let (leader, follower) = roles(cluster);
@@ -100,12 +100,12 @@ fn until_served_by_copy(cluster: &Cluster, what: &str, read: impl Fn(&Process, i
 
 #[test]
 #[ignore = "slow"]
-fn a_follower_serves_every_port_from_its_copy() {
+fn a_follower_serves_every_port_from_its_replica() {
     let cluster = form();
-    until_served_by_copy(&cluster, "a fetch", |node, offset| {
+    until_served_by_replica(&cluster, "a fetch", |node, offset| {
         Some(records(&send_fetch(node, offset, 0)()?).len())
     });
-    until_served_by_copy(&cluster, "a fetch that waits", |node, offset| {
+    until_served_by_replica(&cluster, "a fetch that waits", |node, offset| {
         let response = send_fetch(node, offset + 1, 600_000);
         produce(&cluster);
         Some(records(&response()?).len())
@@ -116,12 +116,12 @@ fn a_follower_serves_every_port_from_its_copy() {
         &["XREAD", "COUNT", "1", "STREAMS", TOPIC, "0"],
         &["XREADGROUP", "GROUP", "g", "w", "COUNT", "1", "STREAMS", TOPIC, ">"],
     ] {
-        until_served_by_copy(&cluster, command[0], |node, _| {
+        until_served_by_replica(&cluster, command[0], |node, _| {
             redis(node, &["XGROUP", "CREATE", TOPIC, "g", "0"])?;
             Some(redis(node, command)?.len())
         });
     }
-    until_served_by_copy(&cluster, "TessariQL", |node, _| {
+    until_served_by_replica(&cluster, "TessariQL", |node, _| {
         Some(node.ask(&format!("{USE}; READ FROM t LIMIT 1"))?.1.len())
     });
 }
@@ -144,7 +144,7 @@ fn a_fetch_at_a_follower_sees_each_acknowledged_record() {
 fn records_stay_deleted_at_a_follower_that_was_paused() {
     let cluster = form();
     produce(&cluster);
-    until_served_by_copy(&cluster, "a backlog", |node, _| {
+    until_served_by_replica(&cluster, "a backlog", |node, _| {
         Some(records(&send_fetch(node, 0, 0)()?).len())
     });
     let (leader, follower) = roles(&cluster);

@@ -1,4 +1,4 @@
-//! Which members hold a partition, and whether their copies have settled.
+//! Which members hold a partition, and whether their replicas have settled.
 
 use crate::node::Node;
 use crate::plan::{FIRST_MEMBERS, Plan};
@@ -11,7 +11,7 @@ fn open_nodes(world: &World) -> impl Iterator<Item = &Node> {
     (0..world.endpoints.count()).filter_map(|node| world.open(node))
 }
 
-/// Whether a node should have a copy of a partition, as far as it knows.
+/// Whether a node should have a replica of a partition, as far as it knows.
 pub fn holds(node: &Node, id: PartitionId) -> bool {
     let view = node.broker.catalog().view();
     let range = view
@@ -20,7 +20,7 @@ pub fn holds(node: &Node, id: PartitionId) -> bool {
     range.is_some_and(|row| row.voters.contains(&node.id))
 }
 
-/// Where the copies of a partition begin and end.
+/// Where the replicas of a partition begin and end.
 pub fn ends(world: &World, id: PartitionId) -> BTreeMap<u128, (i64, i64)> {
     let bounds = |node: &Node| {
         node.logs
@@ -33,7 +33,7 @@ pub fn ends(world: &World, id: PartitionId) -> BTreeMap<u128, (i64, i64)> {
         .collect()
 }
 
-/// `false` if all nodes are open, and every copy has damage at this offset.
+/// `false` if all nodes are open, and every replica has damage at this offset.
 pub fn may_be_sound_somewhere(world: &World, id: PartitionId, offset: Offset) -> bool {
     let may_have = |node: &Node| match node.logs.get(id) {
         Some(log) => !matches!(log.read(offset, 1), Err(ReadError::Storage { .. })),
@@ -52,7 +52,7 @@ pub fn splits(world: &World) -> usize {
     view.ranges().filter(|row| !row.ancestors.is_empty()).count()
 }
 
-/// What still changes. `None`: no range splits, moves or is due to retire, and all copies hold as much.
+/// What still changes. `None`: no range splits, moves or is due to retire, and all replicas hold as much.
 pub fn unsettled(world: &World, plan: &Plan) -> Option<String> {
     if open_nodes(world).count() < plan.nodes {
         return Some("a node is not open".into());

@@ -43,15 +43,15 @@ fn is_leased(broker: &Broker, topic: &Topic, offset: i64) -> bool {
     let read = broker
         .local
         .fetch_followed(id, &from, ReadLimit::at_least_one(1), DiskAccess::Wait);
-    matches!(read, Ok(Some(fetched)) if broker.copies.is_backlog(id, &fetched))
+    matches!(read, Ok(Some(fetched)) if broker.follower_reads.is_backlog(id, &fetched))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_covers_neither_the_end_of_a_copy_nor_a_deletion_that_it_lacks() {
+async fn a_lease_covers_neither_the_end_of_a_replica_nor_a_deletion_that_it_lacks() {
     let (many, topic) = cluster().await;
     let follower = &many.member(3).broker;
     assert!(!is_leased(follower, &topic, 2) && !is_leased(follower, &topic, 3));
-    follower.copies.note_deletion(DeletionNotice {
+    follower.follower_reads.note_deletion(DeletionNotice {
         topic: topic.id.0,
         index: 0,
         log_start: 1,
@@ -77,7 +77,7 @@ async fn no_lease_covers_records_whose_deletion_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_that_stands_still_leaves_its_readers_to_the_leader() {
+async fn a_replica_that_stands_still_leaves_its_readers_to_the_leader() {
     let (many, topic) = cluster().await;
     let (follower, id) = (many.member(3), PartitionId::new(topic.id.0, 0));
     let (log, range) = (follower.logs.get(id).unwrap(), topic.partitions[0]);
@@ -88,7 +88,7 @@ async fn a_copy_that_stands_still_leaves_its_readers_to_the_leader() {
         last = append(&many, &topic, 10_000).await;
     }
     until("the pushed commits show the lag", || {
-        let _watch = follower.broker.copies.watch(&[range].into());
+        let _watch = follower.broker.follower_reads.watch(&[range].into());
         !follower.broker.ranges.follows(range)
     })
     .await;
@@ -101,15 +101,15 @@ async fn a_copy_that_stands_still_leaves_its_readers_to_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_that_lags_leaves_the_partitions_of_other_ranges_idle() {
+async fn a_replica_that_lags_leaves_the_partitions_of_other_ranges_idle() {
     let (many, topic) = cluster().await;
     let follower = &many.member(3).broker;
-    // A late notice of a leader wakes all partitions, and the copy may lag already. Then the attempt is repeated.
+    // A late notice of a leader wakes all partitions, and the replica may lag already. Then the attempt is repeated.
     until("a session is signalled, and has no changed partition", || {
         let tracker = ChangeTracker::new(follower.local.clone());
         tracker.track(PartitionId::new(u64::MAX, 0), Offset(0)..Offset(0));
         let signal = tracker.subscribe();
-        follower.copies.note_lag_of(PartitionId::new(topic.id.0, 0));
+        follower.follower_reads.note_lag_of(PartitionId::new(topic.id.0, 0));
         signal.has_changed().unwrap() && tracker.changed().is_empty()
     })
     .await;

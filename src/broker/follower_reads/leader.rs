@@ -1,6 +1,6 @@
 //! The leader's side: it names its commits, pushes new ones, and remembers which members have read leases.
 
-use super::{Copies, READ_LEASE};
+use super::{FollowerReads, READ_LEASE};
 use crate::ranges::LocalRange;
 use cluster::forward::ResponseSender;
 use cluster::peer::proto::commit_query::Purpose;
@@ -31,7 +31,7 @@ impl GrantedReadLeases {
     }
 }
 
-impl Copies {
+impl FollowerReads {
     /// Answers another member's query.
     pub(crate) async fn respond(&self, query: &CommitQuery, response: &ResponseSender) {
         if query.purpose() != Purpose::Watch {
