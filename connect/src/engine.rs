@@ -38,7 +38,7 @@ use tokio::sync::oneshot;
 /// Why the engine ended by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// The cluster refuses the connector's user, or its rights do not suffice.
+    /// The cluster refuses the connector's user, or its permissions do not suffice.
     #[error("the cluster refuses this connector: {0}")]
     Denied(String),
     /// The Kafka client cannot go on.

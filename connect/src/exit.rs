@@ -23,7 +23,7 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// The process's exit status: 1 for work that was not done, 2 for a wrong file, 3 for missing rights, 4 for a
+    /// The process's exit status: 1 for work that was not done, 2 for a wrong file, 3 for missing permissions, 4 for a
     /// client that cannot go on, 130 after a signal.
     pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {

@@ -7,7 +7,7 @@
 //! | editor | all but Administer |
 //! | owner | everything |
 //!
-//! A grant adds one operation on topics, groups or the store, within the user's scope. Rights only add up.
+//! A grant adds one operation on topics, groups or the store, within the user's scope. Permissions only add up.
 //! `access/groups.rs` has the one exception.
 
 mod groups;
@@ -123,20 +123,20 @@ pub enum NotAuthenticated {
     UserChanged,
 }
 
-/// The rights of a caller in one view of the catalog. Valid for one request.
+/// The permissions of a caller in one view of the catalog. Valid for one request.
 #[derive(Clone, Copy, Debug)]
-pub struct AccessRights<'v> {
+pub struct Permissions<'v> {
     view: &'v CatalogState,
     /// `None`: no restrictions.
     user: Option<&'v User>,
 }
 
-/// The rights of `subject` in `view`.
+/// The permissions of `subject` in `view`.
 ///
 /// # Errors
-/// The caller has no rights at all: see [`NotAuthenticated`]. A dropped user is refused even if the store is open
+/// The caller has no permissions at all: see [`NotAuthenticated`]. A dropped user is refused even if the store is open
 /// again.
-pub fn access_rights<'v>(view: &'v CatalogState, subject: &Subject) -> Result<AccessRights<'v>, NotAuthenticated> {
+pub fn permissions_of<'v>(view: &'v CatalogState, subject: &Subject) -> Result<Permissions<'v>, NotAuthenticated> {
     let user = match subject {
         Subject::LocalShell => None,
         Subject::Anonymous if view.is_open() => None,
@@ -147,12 +147,12 @@ pub fn access_rights<'v>(view: &'v CatalogState, subject: &Subject) -> Result<Ac
             Some(same.ok_or(NotAuthenticated::UserChanged)?)
         }
     };
-    Ok(AccessRights { view, user })
+    Ok(Permissions { view, user })
 }
 
-impl<'v> AccessRights<'v> {
-    /// The rights of a user whatever its password is now, for work that continues in its name. `user` is `None` for
-    /// an anonymous client. Returns `None` if the user was dropped, or if the store has users by now.
+impl<'v> Permissions<'v> {
+    /// The permissions of a user whatever its password is now, for work that continues in its name. `user` is `None`
+    /// for an anonymous client. Returns `None` if the user was dropped, or if the store has users by now.
     pub fn of(view: &'v CatalogState, user: Option<UserId>) -> Option<Self> {
         let user = match user {
             Some(id) => Some(&**view.users().find(|user| user.id == id)?),
@@ -162,7 +162,7 @@ impl<'v> AccessRights<'v> {
         Some(Self { view, user })
     }
 
-    /// True if `action` is allowed on `on` itself. The namespace and the database around a user's rights may be
+    /// True if `action` is allowed on `on` itself. The namespace and the database around a user's permissions may be
     /// described, too. That reveals nothing else in them.
     pub fn may(&self, action: Action, on: AccessTarget<'_>) -> bool {
         let Some(user) = self.user else { return true };
@@ -172,10 +172,10 @@ impl<'v> AccessRights<'v> {
         match on {
             AccessTarget::Store => self.covers(on) && self.has_store_grant(action),
             AccessTarget::Namespace(namespace) => {
-                action == Action::Describe && self.has_rights_in(user, Scope::Namespace(namespace.id))
+                action == Action::Describe && self.has_permissions_in(user, Scope::Namespace(namespace.id))
             }
             AccessTarget::Database(database) => {
-                action == Action::Describe && self.has_rights_in(user, Scope::Database(database.id))
+                action == Action::Describe && self.has_permissions_in(user, Scope::Database(database.id))
             }
             AccessTarget::Topic(topic) => self.covers(on) && self.has_topic_grant(action, topic.full_name()),
             AccessTarget::Path(path) => self.covers(on) && self.has_topic_grant(action, path.to_string()),
@@ -199,7 +199,7 @@ impl<'v> AccessRights<'v> {
         self.role() >= action.role() || self.has_store_grant(action)
     }
 
-    fn has_rights_in(&self, user: &User, scope: Scope) -> bool {
+    fn has_permissions_in(&self, user: &User, scope: Scope) -> bool {
         self.common_scope(scope).is_some_and(|common| {
             self.role() > Role::None
                 || self.has_store_grant(Action::Create)

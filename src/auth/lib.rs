@@ -2,12 +2,12 @@
 //!
 //! ```text
 //!   name, password --> Auth::sign_in --> Principal      once per connection (or per request, over HTTP)
-//!   Subject, view  --> access_rights --> AccessRights   per request: rights are those of the view
+//!   Subject, view  --> access_rights --> AccessRights   per request: permissions are those of the view
 //!   AccessRights::may(action, on)    --> bool
 //! ```
 //!
 //! A store without users is open: every client may do everything. The first user closes it for all clients, open
-//! connections included. So no caller keeps [`AccessRights`] from one request to the next.
+//! connections included. So no caller keeps [`Permissions`] from one request to the next.
 
 mod access;
 mod attempts;
@@ -26,7 +26,7 @@ mod throttle;
 pub mod topic_names;
 mod verified;
 
-pub use access::{AccessRights, AccessTarget, Action, NotAuthenticated, access_rights};
+pub use access::{AccessTarget, Action, NotAuthenticated, Permissions, permissions_of};
 pub use audit::{Audit, AuditEntry};
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};

@@ -72,7 +72,7 @@ impl Auth {
         LoginSession { token, expires_ms }
     }
 
-    /// The user of a session; `None` if it is unknown or expired. [`super::access_rights`] checks that the user has not
+    /// The user of a session; `None` if it is unknown or expired. [`super::permissions`] checks that the user has not
     /// changed.
     pub fn session(&self, token: &str) -> Option<Principal> {
         if token.len() != TOKEN_LENGTH {

@@ -119,8 +119,8 @@ const OLD_PASSWORD: &str = "old_password";
 /// Most different hash costs whose time is added to a wrong password.
 const MAX_COSTS: usize = 4;
 
-/// The checks that make a wrong password take the same time for all names, after those of the costs `done`. Each cost in
-/// the store is paid once, or twice if a user has two passwords. Of more than [`MAX_COSTS`], the highest count.
+/// The checks that make a wrong password take the same time for all names, after those of the costs `done`. Each cost
+/// in the store is paid once, or twice if a user has two passwords. Of more than [`MAX_COSTS`], the highest count.
 fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
     let hashes = view
         .users()
@@ -246,21 +246,21 @@ impl Auth {
                 checked.map_err(|guess| guess.filter(|guess| auth.attempts.note_failure(&from, count, *guess)));
             Ok((checked, count))
         };
-        let rights_version = self.view().progress().rights_version;
+        let permissions_version = self.view().progress().permissions_version;
         let (checked, count) = self.hasher.run(class, client, check).await??;
         match checked {
             Ok(_) => self.attempts.record_success(client, count).await,
             Err(Some(guess)) => self.attempts.record_failure(client, count, guess).await,
             Err(None) => {}
         }
-        if checked.is_err() && !self.catalog.confirms_denial(rights_version).await {
+        if checked.is_err() && !self.catalog.confirms_denial(permissions_version).await {
             return Err(SignInError::Unconfirmed);
         }
         checked.map_err(|_| SignInError::Refused)
     }
 
-    /// The user, if the password is right. Occupies the thread for tens of milliseconds, whether or not the user exists,
-    /// unless the same password was verified a moment ago.
+    /// The user, if the password is right. Occupies the thread for tens of milliseconds, whether or not the user
+    /// exists, unless the same password was verified a moment ago.
     ///
     /// Even that quick check must wait for its turn. Otherwise a client could tell a wrong guess by the missing answer,
     /// and disconnect before it is counted.
@@ -294,12 +294,12 @@ impl Auth {
             .is_some_and(|user| user.credential > principal.credential)
     }
 
-    /// Waits until this node knows the current rights. Call it before each request of a client.
+    /// Waits until this node knows the current permissions. Call it before each request of a client.
     ///
     /// # Errors
-    /// Its catalog lags behind, so it might grant rights that were revoked.
-    pub async fn wait_for_rights(&self) -> Result<(), CatalogLags> {
-        self.catalog.wait_for_rights().await
+    /// Its catalog lags behind, so it might grant permissions that were revoked.
+    pub async fn wait_for_permissions(&self) -> Result<(), CatalogLags> {
+        self.catalog.wait_for_permissions().await
     }
 
     /// Hashes a new password. Only the hash goes into the catalog.
@@ -357,7 +357,7 @@ impl Auth {
         Ok(declared?)
     }
 
-    /// The current catalog state, for [`super::access_rights`].
+    /// The current catalog state, for [`super::permissions`].
     pub fn view(&self) -> Arc<CatalogState> {
         self.catalog.view()
     }

@@ -127,7 +127,7 @@ async fn a_user_signs_in_with_its_password_only() {
     assert_eq!(&*ada.name, "ada");
     let subject = Subject::User(ada);
     assert_eq!(
-        access_rights(&store.catalog.view(), &subject).unwrap().name(),
+        permissions_of(&store.catalog.view(), &subject).unwrap().name(),
         Some("ada")
     );
     assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
@@ -420,7 +420,7 @@ async fn a_session_stands_for_its_user_until_it_ends() {
     store.catalog.propose(alter).await.unwrap();
     let subject = Subject::User(store.auth.session(&third.token).unwrap());
     assert_eq!(
-        access_rights(&store.catalog.view(), &subject).unwrap_err(),
+        permissions_of(&store.catalog.view(), &subject).unwrap_err(),
         NotAuthenticated::UserChanged
     );
 }
@@ -547,16 +547,16 @@ async fn a_verified_password_is_recognised_until_it_changes_or_time_passes() {
 }
 
 #[tokio::test]
-async fn requests_wait_for_a_change_of_rights_that_the_leader_has_reported() {
+async fn requests_wait_for_a_change_of_permissions_that_the_leader_has_reported() {
     let store = Store::new().await;
-    assert_eq!(store.auth.wait_for_rights().now_or_never(), Some(Ok(())));
+    assert_eq!(store.auth.wait_for_permissions().now_or_never(), Some(Ok(())));
     let version = store.version() + 1;
     store.catalog.hear(cluster::catalog::CatalogProgress {
         version,
-        rights_version: version,
+        permissions_version: version,
     });
-    assert_eq!(store.auth.wait_for_rights().now_or_never(), None);
+    assert_eq!(store.auth.wait_for_permissions().now_or_never(), None);
     store.auth.declare_first("ada", b"right").await.unwrap();
-    assert_eq!(store.catalog.view().progress().rights_version, version);
-    assert_eq!(store.auth.wait_for_rights().await, Ok(()));
+    assert_eq!(store.catalog.view().progress().permissions_version, version);
+    assert_eq!(store.auth.wait_for_permissions().await, Ok(()));
 }

@@ -9,7 +9,7 @@
 //! Errors don't reveal whether a topic exists to a user who may not describe it: the response is the same in both
 //! cases.
 
-use crate::{AccessRights, AccessTarget, Action};
+use crate::{AccessTarget, Action, Permissions};
 use cluster::catalog::{CatalogState, MAX_NAME, MAX_TOPIC_NAME, ObjectKind, Scope, Topic, check_name};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ enum NameForm {
     /// Any name, in the default database.
     Plain,
     /// A full name if it has three parts and begins with a declared namespace. Otherwise a plain name. Only users with
-    /// rights on the whole store declare namespaces, so no tenant can change what a name means.
+    /// permissions on the whole store declare namespaces, so no tenant can change what a name means.
     PlainOrFull,
 }
 
@@ -193,37 +193,37 @@ impl TopicNames {
             .ok_or(NameError::Unknown)
     }
 
-    /// The topic with this name, if `access_rights` allows the action. Without `access_rights` nothing is allowed.
+    /// The topic with this name, if `permissions` allows the action. Without `permissions` nothing is allowed.
     /// Invalid names are reported first, so that clients learn about configuration errors.
     pub fn resolve<'s>(
         &self,
         state: &'s CatalogState,
-        access_rights: Option<&AccessRights<'_>>,
+        permissions: Option<&Permissions<'_>>,
         action: Action,
         name: &str,
     ) -> Result<&'s Arc<Topic>, TopicAccessError> {
         match self.topic(state, name) {
-            Ok(topic) if access_rights.is_some_and(|s| s.may(action, AccessTarget::Topic(topic))) => Ok(topic),
+            Ok(topic) if permissions.is_some_and(|s| s.may(action, AccessTarget::Topic(topic))) => Ok(topic),
             Err(NameError::Invalid) => Err(NameError::Invalid.into()),
-            Err(NameError::Unknown) if self.may_where(state, access_rights, action, name) => {
+            Err(NameError::Unknown) if self.may_where(state, permissions, action, name) => {
                 Err(NameError::Unknown.into())
             }
             Ok(_) | Err(NameError::Unknown) => Err(TopicAccessError::Forbidden),
         }
     }
 
-    /// Whether `access_rights` would allow the action on a topic of this name, if there were one.
+    /// Whether `permissions` would allow the action on a topic of this name, if there were one.
     pub fn may_where(
         &self,
         state: &CatalogState,
-        access_rights: Option<&AccessRights<'_>>,
+        permissions: Option<&Permissions<'_>>,
         action: Action,
         name: &str,
     ) -> bool {
         let path = self.parse(state, name).ok();
-        access_rights
+        permissions
             .zip(path)
-            .is_some_and(|(rights, path)| rights.may(action, AccessTarget::Path(path)))
+            .is_some_and(|(permissions, path)| permissions.may(action, AccessTarget::Path(path)))
     }
 
     /// The database of short names, if it is configured and declared.

@@ -146,7 +146,7 @@ impl Declarations {
                     Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
                     Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
                 }
-                // A member that is cut off may still serve its replicas, by the rights and topics that it knows.
+                // A member that is cut off may still serve its replicas, by the permissions and topics that it knows.
                 sleep_until(leases_expired).await;
             }
         });

@@ -55,7 +55,7 @@ impl Deleter {
     /// its leader removes them later, also after a crash. Answers once no live member knows the topic any more.
     /// While the backup is on, the data stays until it is saved.
     ///
-    /// `by`: the drop is refused if this user's rights have changed. `None`: no rights are checked.
+    /// `by`: the drop is refused if this user's permissions have changed. `None`: no permissions are checked.
     pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {
         let view = self.catalog.view();
         let homes = view.scopes_around(Scope::Database(topic.database));

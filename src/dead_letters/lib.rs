@@ -4,10 +4,10 @@
 //!   rejected or exhausted --> read the records --> append their letters --> archive them in the window
 //! ```
 //!
-//! A crash between the last two steps doubles a letter, but never loses one. While letters can't be written, their records
-//! stay unfinished, so a queue stops when its window is full of them.
+//! A crash between the last two steps doubles a letter, but never loses one. While letters can't be written, their
+//! records stay unfinished, so a queue stops when its window is full of them.
 //!
-//! The writer acts for no user: rights were checked when the topic was chosen.
+//! The writer acts for no user: permissions were checked when the topic was chosen.
 
 mod letter;
 

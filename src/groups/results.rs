@@ -75,7 +75,7 @@ pub enum GroupError {
     /// Rejected or unknown: the group has no coordinator now, or this node has no memory for it.
     #[error("no coordinator is available")]
     CoordinatorNotAvailable,
-    /// Invalid: the user has no right to the group.
+    /// Invalid: the user has no permission to the group.
     #[error("not authorized for the group")]
     NotAuthorized,
 }

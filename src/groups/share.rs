@@ -9,7 +9,7 @@ use crate::group::Group;
 use crate::placement::GroupAddress;
 use crate::requests::check_size;
 use crate::results::{GroupError, GroupState, GroupType};
-use auth::{AccessRights, AccessTarget, Action};
+use auth::{AccessTarget, Action, Permissions};
 use broker::{GroupMetadata, OffsetQuery, PartitionQuery};
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, GroupSetting, Queue, QueueKind, Scope, Topic};
 use jiff::{Span, SpanRelativeTo};
@@ -78,8 +78,8 @@ impl Coordinator {
             .into_iter()
             .filter(|topic| view.state.share_queue(address.home, &address.group, *topic).is_none());
         let may_read = |topic: &&Arc<Topic>| {
-            let rights = AccessRights::of(&view.state, request.client.user);
-            rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic)))
+            let permissions = Permissions::of(&view.state, request.client.user);
+            permissions.is_some_and(|permissions| permissions.may(Action::Read, AccessTarget::Topic(topic)))
         };
         let missing: Vec<_> = missing
             .filter_map(|topic| view.state.topic_by_id(topic))

@@ -1,7 +1,7 @@
 //! Resolves subscriptions to topics.
 
 use auth::topic_names::TopicNames;
-use auth::{AccessRights, AccessTarget, Action};
+use auth::{AccessTarget, Action, Permissions};
 use cluster::catalog::{CatalogState, Topic};
 use regex::bytes::{Regex, RegexBuilder};
 use std::borrow::Cow;
@@ -53,7 +53,7 @@ pub(crate) type Topics = BTreeMap<TopicId, SubscribedTopic>;
 pub(crate) struct TopicView {
     pub(crate) state: Arc<CatalogState>,
     pub(crate) names: Arc<TopicNames>,
-    /// Grows when topics or rights change.
+    /// Grows when topics or permissions change.
     pub(crate) version: u64,
 }
 
@@ -66,16 +66,16 @@ impl TopicView {
 
     /// The topic names of a member's user.
     pub(crate) fn names_of(&self, user: Option<UserId>) -> Cow<'_, TopicNames> {
-        let scope = AccessRights::of(&self.state, user).map(|rights| rights.scope());
+        let scope = Permissions::of(&self.state, user).map(|permissions| permissions.scope());
         self.names.for_scope(&self.state, scope.unwrap_or_default())
     }
 
     /// With a pattern, this takes time in proportion to the topics of the store.
     pub(crate) fn resolve(&self, subscription: &Subscription) -> Topics {
-        let Some(rights) = AccessRights::of(&self.state, subscription.user) else {
+        let Some(permissions) = Permissions::of(&self.state, subscription.user) else {
             return Topics::new();
         };
-        let names = self.names.for_scope(&self.state, rights.scope());
+        let names = self.names.for_scope(&self.state, permissions.scope());
         let pattern = Some(&subscription.pattern).filter(|pattern| !pattern.is_empty());
         let pattern = pattern.and_then(|pattern| compile(pattern).ok());
         let matched = pattern.iter().flat_map(|pattern| {
@@ -92,7 +92,7 @@ impl TopicView {
         // A name that the member has given replaces the listed one.
         matched
             .chain(named)
-            .filter(|(topic, _)| rights.may(Action::Describe, AccessTarget::Topic(topic)))
+            .filter(|(topic, _)| permissions.may(Action::Describe, AccessTarget::Topic(topic)))
             .map(entry)
             .collect()
     }

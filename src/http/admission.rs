@@ -6,7 +6,7 @@
 
 use super::server::HttpClient;
 use super::{HttpContext, response};
-use auth::{AccessTarget, Action, Caller, Subject, access_rights};
+use auth::{AccessTarget, Action, Caller, Subject, permissions_of};
 use axum::response::Response;
 use connections::{EvictionGuard, PortLimits, SharePermit, SharedLimit};
 use ql::Code;
@@ -31,8 +31,8 @@ impl ScriptSlots {
 pub(super) fn admit(shared: &HttpContext, client: &HttpClient, caller: &Caller) -> Option<ScriptSlot> {
     let is_owner = || {
         matches!(caller.subject, Subject::User(_))
-            && access_rights(&shared.auth.view(), &caller.subject)
-                .is_ok_and(|rights| rights.may(Action::Administer, AccessTarget::Store))
+            && permissions_of(&shared.auth.view(), &caller.subject)
+                .is_ok_and(|permissions| permissions.may(Action::Administer, AccessTarget::Store))
     };
     let permit = shared.script_slots.0.try_take(shared.auth.account(&caller.subject), 1);
     if permit.is_none() && !is_owner() {

@@ -4,7 +4,7 @@ use super::response::invalid;
 use super::server::HttpClient;
 use super::{HttpContext, response, script};
 use auth::topic_names::TopicNames;
-use auth::{AccessTarget, Action, access_rights};
+use auth::{AccessTarget, Action, permissions_of};
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -130,9 +130,11 @@ async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) ->
         return Err(too_large());
     }
     let view = shared.auth.view();
-    let rights = access_rights(&view, &caller.subject).ok();
+    let permissions = permissions_of(&view, &caller.subject).ok();
     let topic = (view.topic(&request.namespace, &request.database, &request.topic))
-        .filter(|topic| rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic))))
+        .filter(|topic| {
+            permissions.is_some_and(|permissions| permissions.may(Action::Read, AccessTarget::Topic(topic)))
+        })
         .ok_or_else(|| {
             response::refusal(
                 Code::Forbidden,

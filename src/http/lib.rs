@@ -34,7 +34,7 @@ mod sign_in;
 mod tests;
 
 use admission::ScriptSlots;
-use auth::{AccessTarget, Action, Auth, access_rights};
+use auth::{AccessTarget, Action, Auth, permissions_of};
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -170,8 +170,8 @@ async fn read_metrics(
     request: Parts,
 ) -> Result<Response, Response> {
     let caller = sign_in::caller(&shared, &request).await?;
-    let sees_names = access_rights(&shared.auth.view(), &caller.subject)
-        .is_ok_and(|rights| rights.may(Action::Read, AccessTarget::Store));
+    let sees_names = permissions_of(&shared.auth.view(), &caller.subject)
+        .is_ok_and(|permissions| permissions.may(Action::Read, AccessTarget::Store));
     // With many partitions, they take some MiB.
     let memory = script::new_reservation(&shared, &client, &caller);
     let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;

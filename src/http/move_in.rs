@@ -2,7 +2,7 @@
 
 use super::server::HttpClient;
 use super::{HttpContext, MAX_BODY, admission, response, script};
-use auth::{AccessTarget, Action, Caller, access_rights};
+use auth::{AccessTarget, Action, Caller, permissions_of};
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -20,8 +20,8 @@ pub type MoveHandler = Arc<dyn Fn(Caller, Bytes) -> PendingResponse + Send + Syn
 type PendingResponse = Pin<Box<dyn Future<Output = Result<Vec<u8>, MoveError>> + Send>>;
 
 fn is_owner(shared: &HttpContext, caller: &Caller) -> bool {
-    access_rights(&shared.auth.view(), &caller.subject)
-        .is_ok_and(|rights| rights.may(Action::Administer, AccessTarget::Store))
+    permissions_of(&shared.auth.view(), &caller.subject)
+        .is_ok_and(|permissions| permissions.may(Action::Administer, AccessTarget::Store))
 }
 
 /// The largest body of a request in bytes. A move must take the largest record that Kafka has.

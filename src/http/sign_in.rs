@@ -4,7 +4,7 @@
 
 use super::server::HttpClient;
 use super::{HttpContext, rebinding, response};
-use auth::{Caller, Origin, Principal, SignInError, Subject, Surface, access_rights};
+use auth::{Caller, Origin, Principal, SignInError, Subject, Surface, permissions_of};
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
@@ -70,7 +70,7 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
         let message = "pages of other sites may not run scripts; a proxy must forward the Host header";
         return Err(response::refusal(Code::Forbidden, message));
     }
-    if let Err(lags) = shared.auth.wait_for_rights().await {
+    if let Err(lags) = shared.auth.wait_for_permissions().await {
         return Err(response::refusal(Code::Unavailable, &lags.to_string()));
     }
     let (origin, view) = (origin(request), shared.auth.view());
@@ -96,7 +96,7 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
         Credentials::None => return Err(unauthenticated("authentication required")),
         Credentials::Unknown => return Err(unauthenticated("use Basic, or Bearer with a token")),
     };
-    match access_rights(&shared.auth.view(), &subject) {
+    match permissions_of(&shared.auth.view(), &subject) {
         Ok(_) => Ok(Caller::new(subject, origin)),
         Err(ended) => Err(unauthenticated(&ended.to_string())),
     }

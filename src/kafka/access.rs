@@ -10,7 +10,7 @@ use super::call::KafkaCall;
 use super::errors;
 use auth::topic_names::TopicNames;
 use auth::topic_names::{NameError, TopicAccessError, TopicPath};
-use auth::{AccessRights, AccessTarget, Action};
+use auth::{AccessTarget, Action, Permissions};
 use cluster::catalog::{Account, Operation, ResourceKind};
 use cluster::catalog::{CatalogState, MAX_TOPIC_NAME, Requester, Scope, Topic};
 use kafka_protocol::ResponseError;
@@ -44,27 +44,27 @@ fn bits(kind: ResourceKind, may: impl Fn(Action) -> bool) -> i32 {
     operations.fold(0, |bits, operation| bits | 1 << operation as i8)
 }
 
-/// The caller's rights in one view of the catalog.
+/// The caller's permissions in one view of the catalog.
 pub(crate) struct Access<'s> {
     call: &'s KafkaCall,
     state: &'s CatalogState,
-    /// `None`: the user has changed since the request was admitted, so the caller has no rights.
-    access_rights: Option<AccessRights<'s>>,
+    /// `None`: the user has changed since the request was admitted, so the caller has no permissions.
+    permissions: Option<Permissions<'s>>,
     /// The topic names of the caller.
     pub names: Cow<'s, TopicNames>,
 }
 
 impl<'s> Access<'s> {
     pub(crate) fn new(call: &'s KafkaCall, state: &'s CatalogState) -> Self {
-        let access_rights = auth::access_rights(state, &call.subject).ok();
-        let names = call
-            .shared
-            .names
-            .for_scope(state, access_rights.map(|rights| rights.scope()).unwrap_or_default());
+        let permissions = auth::permissions_of(state, &call.subject).ok();
+        let names = call.shared.names.for_scope(
+            state,
+            permissions.map(|permissions| permissions.scope()).unwrap_or_default(),
+        );
         Self {
             call,
             state,
-            access_rights,
+            permissions,
             names,
         }
     }
@@ -74,21 +74,22 @@ impl<'s> Access<'s> {
     }
 
     pub(crate) fn may(&self, action: Action, on: AccessTarget<'_>) -> bool {
-        self.access_rights.as_ref().is_some_and(|s| s.may(action, on))
+        self.permissions.as_ref().is_some_and(|s| s.may(action, on))
     }
 
     /// As in Kafka, a grant to describe the cluster lists all of its groups.
     pub(crate) fn may_list_groups(&self, home: Scope) -> bool {
-        self.access_rights.is_some_and(|rights| {
-            rights.has_store_grant(Action::Describe) && self.names.group_home(self.state, rights.scope()) == home
+        self.permissions.is_some_and(|permissions| {
+            permissions.has_store_grant(Action::Describe)
+                && self.names.group_home(self.state, permissions.scope()) == home
         })
     }
 
-    /// Finds a topic by name and checks the right to `action`. An invalid name is reported first,
+    /// Finds a topic by name and checks the permission to `action`. An invalid name is reported first,
     /// to point out a wrong client configuration.
     pub(crate) fn topic(&self, action: Action, name: &str) -> Result<&'s Arc<Topic>, ResponseError> {
         let names = &self.names;
-        let found = names.resolve(self.state, self.access_rights.as_ref(), action, name);
+        let found = names.resolve(self.state, self.permissions.as_ref(), action, name);
         found.map_err(|error| match error {
             TopicAccessError::Name(error) => {
                 if error == NameError::Invalid {
@@ -140,13 +141,13 @@ impl<'s> Access<'s> {
         });
     }
 
-    /// True if the caller would have the right to `action` on a topic of this name.
+    /// True if the caller would have the permission to `action` on a topic of this name.
     pub(crate) fn may_where(&self, action: Action, name: &str) -> bool {
         let names = &self.names;
-        names.may_where(self.state, self.access_rights.as_ref(), action, name)
+        names.may_where(self.state, self.permissions.as_ref(), action, name)
     }
 
-    /// Finds a topic by id and checks the right to `action`. A client that knows the id knows that the topic
+    /// Finds a topic by id and checks the permission to `action`. A client that knows the id knows that the topic
     /// exists, so the error may confirm it, as in Kafka.
     pub(crate) fn topic_by_id(&self, action: Action, id: Uuid) -> Result<&'s Arc<Topic>, ResponseError> {
         let topic = self.state.topic_by_uuid(id);
@@ -173,9 +174,9 @@ impl<'s> Access<'s> {
         }
     }
 
-    /// The caller, for a command that must fail if its rights change meanwhile.
+    /// The caller, for a command that must fail if its permissions change meanwhile.
     pub(crate) fn requester(&self) -> Requester {
-        Requester::from(self.access_rights.as_ref().and_then(AccessRights::user))
+        Requester::from(self.permissions.as_ref().and_then(Permissions::user))
     }
 
     /// Finds a topic of a produce or a fetch. From version 13 on, these name topics by id.
@@ -186,7 +187,7 @@ impl<'s> Access<'s> {
         }
     }
 
-    /// Fails if the caller has no right to `action` on the whole store.
+    /// Fails if the caller has no permission to `action` on the whole store.
     pub(crate) fn store(&self, action: Action) -> Result<(), ResponseError> {
         if !self.may(action, AccessTarget::Store) {
             return Err(self.refused(action, "the store", ResponseError::ClusterAuthorizationFailed));
@@ -194,12 +195,15 @@ impl<'s> Access<'s> {
         Ok(())
     }
 
-    /// True if the caller has the right to `action` on what it sees as its cluster. With plain names, that is the
+    /// True if the caller has the permission to `action` on what it sees as its cluster. With plain names, that is the
     /// database of its user, if it has one.
     fn may_on_cluster(&self, action: Action) -> bool {
         let has_own_cluster = self.names.plain_database().is_some() && self.scope().database().is_some();
         self.may(action, AccessTarget::Store)
-            || has_own_cluster && self.access_rights.is_some_and(|rights| rights.may_on_own_scope(action))
+            || has_own_cluster
+                && self
+                    .permissions
+                    .is_some_and(|permissions| permissions.may_on_own_scope(action))
     }
 
     /// Like [`Self::store`], for responses that show nothing of other tenants.
@@ -211,29 +215,34 @@ impl<'s> Access<'s> {
         }
     }
 
-    /// True if the caller has the right to `action` on the group of this id in `home`.
+    /// True if the caller has the permission to `action` on the group of this id in `home`.
     pub(crate) fn may_group(&self, action: Action, home: Scope, group: &str) -> bool {
-        self.access_rights
-            .is_some_and(|rights| rights.may_group(action, home, group, &self.call.shared.names))
+        self.permissions
+            .is_some_and(|permissions| permissions.may_group(action, home, group, &self.call.shared.names))
     }
 
-    /// True if the caller has the right to `action` on anything.
+    /// True if the caller has the permission to `action` on anything.
     pub(crate) fn may_somewhere(&self, action: Action) -> bool {
-        self.access_rights
-            .is_some_and(|rights| rights.may_on_own_scope(action) || rights.may_within(action, Scope::Store))
+        self.permissions.is_some_and(|permissions| {
+            permissions.may_on_own_scope(action) || permissions.may_within(action, Scope::Store)
+        })
     }
 
     /// The scope of the caller's user.
     pub(crate) fn scope(&self) -> Scope {
-        self.access_rights.map(|rights| rights.scope()).unwrap_or_default()
+        self.permissions
+            .map(|permissions| permissions.scope())
+            .unwrap_or_default()
     }
 
     /// Who pays for what the caller stores.
     pub(crate) fn account(&self) -> Account {
-        self.access_rights.map(|rights| rights.account()).unwrap_or_default()
+        self.permissions
+            .map(|permissions| permissions.account())
+            .unwrap_or_default()
     }
 
-    /// The topics that have a name for the caller, whatever its rights.
+    /// The topics that have a name for the caller, whatever its permissions.
     pub(crate) fn named_topics(&self) -> impl Iterator<Item = &'s Arc<Topic>> {
         self.state.topics().filter(|topic| self.names.reaches(topic))
     }
@@ -264,8 +273,8 @@ impl<'s> Access<'s> {
     /// Writes a denial to the audit log, notes it for the read barrier, and returns `error`.
     pub(crate) fn refused(&self, action: Action, what: &str, error: ResponseError) -> ResponseError {
         let call = self.call;
-        let rights_version = self.state.progress().rights_version;
-        call.peer.denied_by.lock().get_or_insert(rights_version);
+        let permissions_version = self.state.progress().permissions_version;
+        call.peer.denied_by.lock().get_or_insert(permissions_version);
         if call.peer.refusals.is_new((call.api.key as i16, what)) {
             let line = format!("{:?}: {action:?} {what}", call.api.key);
             call.shared

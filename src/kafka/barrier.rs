@@ -22,12 +22,12 @@ pub(crate) async fn before(call: &KafkaCall) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Runs after the handler. It fails if the handler has denied something that the current rights may allow.
+/// Runs after the handler. It fails if the handler has denied something that the current permissions may allow.
 pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
     let denied_by = call.peer.denied_by.lock().take();
-    if let Some(rights_version) = denied_by
+    if let Some(permissions_version) = denied_by
         && call.api.consistency != Consistency::Confirmed
-        && !Box::pin(call.catalog().confirms_denial(rights_version)).await
+        && !Box::pin(call.catalog().confirms_denial(permissions_version)).await
     {
         return Err(Unconfirmed.into());
     }

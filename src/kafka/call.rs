@@ -149,7 +149,7 @@ pub(crate) struct KafkaPeer {
     pub disconnected: CancellationToken,
     /// Denials that were logged already.
     pub refusals: RepeatFilter,
-    /// The version of the rights by which the running request was first denied something.
+    /// The version of the permissions by which the running request was first denied something.
     pub denied_by: Mutex<Option<u64>>,
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
@@ -205,13 +205,13 @@ impl KafkaCall {
 
     /// Decides whether the connection may send this request now, and as which user.
     pub fn admit(&self) -> Result<Admission, RequestError> {
-        let access_rights = auth::access_rights(&self.view(), &self.peer.sign_in.subject()).map(drop);
-        self.peer.sign_in.admit(self.api.key, access_rights, Instant::now())
+        let permissions = auth::permissions_of(&self.view(), &self.peer.sign_in.subject()).map(drop);
+        self.peer.sign_in.admit(self.api.key, permissions, Instant::now())
     }
 
     /// Fails if the signed-in user was dropped or changed meanwhile. For slow requests.
     pub fn check_user(&self) -> Result<(), RequestError> {
-        match auth::access_rights(&self.view(), &self.peer.sign_in.subject()) {
+        match auth::permissions_of(&self.view(), &self.peer.sign_in.subject()) {
             Err(NotAuthenticated::UserChanged) => Err(RequestError::UserChanged),
             _ => Ok(()),
         }

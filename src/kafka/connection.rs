@@ -415,7 +415,7 @@ async fn start(request: Box<Request>) -> Pending {
         bare_token,
         running: _running,
     } = *request;
-    if let Err(lags) = call.shared.auth.wait_for_rights().await {
+    if let Err(lags) = call.shared.auth.wait_for_permissions().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
     }
     // Group requests change the coordinator's memory without a proposal, so the check at each proposal is not enough.

@@ -39,7 +39,7 @@ pub(super) fn has_database(call: &KafkaCall, access: &Access<'_>, path: TopicPat
 
 /// The command that declares a topic, and before it the missing parts of its path. Its last reply is the topic.
 ///
-/// The caller must have checked [`has_database`], and the right to create the topic.
+/// The caller must have checked [`has_database`], and the permission to create the topic.
 pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, if_exists: IfExists) -> CatalogCommand {
     let mut commands = access.state().commands_to_define(path.namespace, path.database);
     commands.push(CatalogCommand::DefineTopic {
@@ -54,7 +54,7 @@ pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, 
     CatalogCommand::Batch(commands).on_behalf_of(Some(access.requester()))
 }
 
-/// Creates those of the topics that are missing, if the node and the caller's rights allow it.
+/// Creates those of the topics that are missing, if the node and the caller's permissions allow it.
 pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicName>) -> NotCreated {
     let (state, config) = (call.view(), &call.shared.config);
     let access = Access::new(call, &state);

@@ -95,15 +95,15 @@ impl SignIn {
         matches!(*self.stage.lock(), Stage::Exchange { in_request: false, .. })
     }
 
-    /// Decides how to handle the next request. `access_rights` is the current result for [`SignIn::subject`].
+    /// Decides how to handle the next request. `permissions` is the current result for [`SignIn::subject`].
     pub(crate) fn admit(
         &self,
         key: ApiKey,
-        access_rights: Result<(), NotAuthenticated>,
+        permissions: Result<(), NotAuthenticated>,
         now: Instant,
     ) -> Result<Admission, RequestError> {
         let mut stage = self.stage.lock();
-        let decided = decide(&mut stage, key, access_rights, self.session.is_some(), now);
+        let decided = decide(&mut stage, key, permissions, self.session.is_some(), now);
         if matches!(decided, Err(_) | Ok(Admission::IllegalStateAndClose)) {
             *stage = Stage::Closed;
         }
@@ -155,15 +155,15 @@ impl SignIn {
 fn decide(
     stage: &mut Stage,
     key: ApiKey,
-    access_rights: Result<(), NotAuthenticated>,
+    permissions: Result<(), NotAuthenticated>,
     sessions_end: bool,
     now: Instant,
 ) -> Result<Admission, RequestError> {
-    let wants_sign_in = access_rights == Err(NotAuthenticated::SignInRequired);
+    let wants_sign_in = permissions == Err(NotAuthenticated::SignInRequired);
     match stage {
         Stage::Closed => Err(RequestError::AfterEnd),
         // The user was dropped or has changed its password.
-        _ if access_rights == Err(NotAuthenticated::UserChanged) => Err(RequestError::UserChanged),
+        _ if permissions == Err(NotAuthenticated::UserChanged) => Err(RequestError::UserChanged),
         Stage::Anonymous { .. } if key == ApiKey::SaslHandshake => Ok(Admission::Handshake),
         Stage::Anonymous { requested } if wants_sign_in => match key {
             ApiKey::ApiVersions if !std::mem::replace(requested, true) => Ok(Admission::Run(Subject::Anonymous)),

@@ -1,4 +1,4 @@
-//! Notifies connections of catalog changes: waiting fetches of changed topics or rights, and
+//! Notifies connections of catalog changes: waiting fetches of changed topics or permissions, and
 //! connections whose user was dropped or changed.
 //!
 //! One task filters the changes. Most of them, such as new producer ids or wrong passwords, don't concern connections.
@@ -43,7 +43,7 @@ impl CatalogWatch {
             signed_in.values().filter_map(Weak::upgrade).collect()
         };
         for peer in peers {
-            if auth::access_rights(view, &peer.sign_in.subject()).err() == Some(NotAuthenticated::UserChanged) {
+            if auth::permissions_of(view, &peer.sign_in.subject()).err() == Some(NotAuthenticated::UserChanged) {
                 peer.ended.cancel();
             }
         }

@@ -20,7 +20,7 @@ const RESOURCE_TYPES: &str = "unknown any topic group cluster transactional-id d
 const OPERATIONS: &str = "Unknown Any All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
     AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
 
-/// Adds the grants to a review, and what it finds about rights.
+/// Adds the grants to a review, and what it finds about permissions.
 pub(crate) fn review(review: &mut Review, state: CatalogState, names: &TopicNames, database: DatabaseId) {
     let source = review.source.clone();
     let hidden = state.running_restores().flat_map(|restore| &restore.topics);

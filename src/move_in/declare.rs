@@ -2,7 +2,7 @@
 
 use crate::review::Review;
 use crate::{MoveService, Result, ended, not_stored, unavailable};
-use auth::{AccessTarget, Action, Caller, access_rights};
+use auth::{AccessTarget, Action, Caller, permissions_of};
 use cluster::catalog::{CatalogCommand, CatalogFailure, CatalogState, MoveInCommand, MovingTopic, Requester, Topic};
 use futures::FutureExt;
 use move_api::{Findings, MoveError, Source};
@@ -172,8 +172,10 @@ impl MoveService {
 
     fn requester(&self, caller: &Caller) -> Result<Requester> {
         let state = self.auth.view();
-        match access_rights(&state, &caller.subject) {
-            Ok(rights) if rights.may(Action::Administer, AccessTarget::Store) => Ok(rights.user().into()),
+        match permissions_of(&state, &caller.subject) {
+            Ok(permissions) if permissions.may(Action::Administer, AccessTarget::Store) => {
+                Ok(permissions.user().into())
+            }
             _ => Err(MoveError::Invalid(
                 "this user no longer owns the store; name an owner in [move]".to_owned(),
             )),

@@ -24,7 +24,7 @@ const NO_ENTRIES: &str = "the catalog's leader can't reach this node, or its dis
                           run `tessaridb unsafe-recover` on it";
 
 /// Waits until this node has applied everything that was in the catalog when it started. Otherwise its clients would
-/// get outdated topics, addresses and rights.
+/// get outdated topics, addresses and permissions.
 pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyReason) -> anyhow::Result<()> {
     let mut wait = Instant::now() + CATALOG_WAIT;
     while catalog.view().members().nth(1).is_some() {

@@ -20,6 +20,7 @@ mod leader_retry;
 mod members;
 mod message;
 mod outcome;
+mod permissions;
 mod placement;
 mod produce;
 mod queues;
@@ -27,7 +28,6 @@ mod quotas;
 mod read;
 mod readers;
 mod reset;
-mod rights;
 mod scan;
 mod start;
 mod topics;
@@ -50,7 +50,7 @@ use crate::parser::{parse_measured, value_memory};
 use crate::value::Value;
 use auth::AuditEntry;
 use auth::topic_names::TopicNames;
-use auth::{Action, Auth, Caller, Subject, access_rights};
+use auth::{Action, Auth, Caller, Subject, permissions_of};
 use backup::Backup;
 use broker::Broker;
 use bytes::Bytes;
@@ -66,9 +66,9 @@ use implied_database::ImpliedDatabase;
 
 use connections::{NoMemory, ResponseReservation, SharedLimit};
 use members::MemberDirectory;
+use permissions::StatementPermissions;
 use queues::QueuePlan;
 use read::MessageReader;
-use rights::Rights;
 use std::sync::Arc;
 use storage::ids::NodeId;
 use tokio::time::Instant;
@@ -100,7 +100,7 @@ pub type Execution<'a> = BoxFuture<'a, Result<Vec<Outcome>, Error>>;
 
 /// Runs scripts for the ports and the shell.
 pub trait Scripts: Send + Sync + 'static {
-    /// Parses a script and runs it. The caller's rights are checked for each statement.
+    /// Parses a script and runs it. The caller's permissions are checked for each statement.
     ///
     /// # Errors
     /// The client is not signed in, the script has a syntax error (nothing was applied), or a statement failed. Earlier
@@ -132,7 +132,7 @@ impl Scripts for Engine {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
         Box::pin(async move {
             let view = self.broker.catalog().view();
-            let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
+            let user = permissions_of(&view, &caller.subject).map_err(ErrorKind::from)?.user();
             let statements = parse_within(&caller.reservation, &script, &parameters).boxed().await?;
             drop((script, parameters));
             let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
@@ -266,14 +266,14 @@ impl Engine {
         self.stopping.cancel();
     }
 
-    fn rights<'a>(
+    fn permissions<'a>(
         &'a self,
         caller: &'a Caller,
         session: &'a ScriptSession,
         view: &'a CatalogState,
-    ) -> Result<Rights<'a>, ErrorKind> {
-        Ok(Rights {
-            access: access_rights(view, &caller.subject)?,
+    ) -> Result<StatementPermissions<'a>, ErrorKind> {
+        Ok(StatementPermissions {
+            access: permissions_of(view, &caller.subject)?,
             state: view,
             session,
             names: &self.settings.kafka_names,
@@ -301,27 +301,29 @@ impl ScriptRun<'_> {
         let view = engine.broker.catalog().view();
         let state = self.group.as_ref().map_or(&*view, |group| &group.pending);
         let implied = ImpliedDatabase::of(&statement, state, &engine.settings.kafka_names).map(Box::new);
-        let rights = Rights {
+        let permissions = StatementPermissions {
             state: implied.as_ref().map_or(state, |implied| &implied.state),
-            ..self.engine.rights(self.caller, &self.session, &view)?
+            ..self.engine.permissions(self.caller, &self.session, &view)?
         };
-        let by = Requester::from(rights.access.user());
+        let by = Requester::from(permissions.access.user());
         match statement {
             // The response goes nowhere. A reader whose position moved would miss the messages in it.
             Statement::Read(_) | Statement::Info(_) if self.caller.disconnected.is_cancelled() => {}
-            Statement::Use { namespace, database } => self.session = rights.select(namespace.as_deref(), database)?,
+            Statement::Use { namespace, database } => {
+                self.session = permissions.select(namespace.as_deref(), database)?
+            }
             Statement::Append { topic, messages } => {
-                let topic = rights.topic(&topic, Action::Write)?;
+                let topic = permissions.topic(&topic, Action::Write)?;
                 let appended = engine.writer.append(topic, messages).await;
                 return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Produce(record) => {
-                let topic = rights.topic(&record.topic, Action::Write)?;
+                let topic = permissions.topic(&record.topic, Action::Write)?;
                 let appended = engine.writer.produce(topic, record).await;
                 return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Read(read) => {
-                rights.topic(&read.topic, Action::Read)?;
+                permissions.topic(&read.topic, Action::Read)?;
                 // Check this before a reader's position moves.
                 if self.budget.left == 0 {
                     return Err(ErrorKind::ResponseTooLarge(engine.response_bytes));
@@ -329,7 +331,7 @@ impl ScriptRun<'_> {
                 let before = self.budget.left;
                 // The conditions may quote messages, so they are not logged.
                 let line = || {
-                    rights.audit_line(Statement::Read(Read {
+                    permissions.audit_line(Statement::Read(Read {
                         filter: None,
                         ..read.clone()
                     }))
@@ -344,15 +346,15 @@ impl ScriptRun<'_> {
                 return Ok(outcome);
             }
             Statement::Reset(group) => {
-                let reset = reset::reset(&engine.broker, &engine.groups, &group, &rights);
+                let reset = reset::reset(&engine.broker, &engine.groups, &group, &permissions);
                 let entry =
-                    (!group.preview).then(|| self.begin_audit(rights.audit_line(Statement::Reset(group.clone()))));
+                    (!group.preview).then(|| self.begin_audit(permissions.audit_line(Statement::Reset(group.clone()))));
                 let value = audited(entry, reset.boxed()).await?;
                 return Ok(Outcome::Value(value));
             }
             Statement::Queue(statement) => {
-                let line = rights.audit_line(Statement::Queue(statement.clone()));
-                match queues::plan(&engine.broker, &statement, &rights).boxed().await? {
+                let line = permissions.audit_line(Statement::Queue(statement.clone()));
+                match queues::plan(&engine.broker, &statement, &permissions).boxed().await? {
                     QueuePlan::Declare(command) => self.apply(by, *command, None, line).await?,
                     QueuePlan::Reset(targets, reset) => {
                         audited(
@@ -369,38 +371,38 @@ impl ScriptRun<'_> {
                 }
             }
             Statement::Info(info) => {
-                let before = rights.memory.bytes();
-                let value = info::info(engine, info, &rights).boxed().await?;
-                rights.memory.try_resize(before + value_memory(&value))?;
+                let before = permissions.memory.bytes();
+                let value = info::info(engine, info, &permissions).boxed().await?;
+                permissions.memory.try_resize(before + value_memory(&value))?;
                 self.budget.take(value.to_string().len())?;
                 return Ok(Outcome::Value(value));
             }
             Statement::Declare(declaration) => {
-                compaction::check_stored_keys(&engine.broker, &declaration, &rights)
+                compaction::check_stored_keys(&engine.broker, &declaration, &permissions)
                     .boxed()
                     .await?;
-                let line = rights.audit_line(Statement::Declare(declaration.clone()));
-                let command = rights.declare(declaration)?;
+                let line = permissions.audit_line(Statement::Declare(declaration.clone()));
+                let command = permissions.declare(declaration)?;
                 check_writable(&engine.broker)?;
                 self.apply(by, command, implied, line).await?;
             }
             Statement::Administer(change) => {
-                let line = rights.audit_line(Statement::Administer(change.clone()));
-                let command = rights.administer(change, &engine.broker, &engine.auth).await?;
+                let line = permissions.audit_line(Statement::Administer(change.clone()));
+                let command = permissions.administer(change, &engine.broker, &engine.auth).await?;
                 // Changes of members need no writable member, otherwise the store could become read-only for good.
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
-                let note = grant_notes::note(&command, rights.state);
+                let note = grant_notes::note(&command, permissions.state);
                 if let Some(note) = &note {
-                    rights.memory.try_reserve(OBJECT_BYTES + note.len())?;
+                    permissions.memory.try_reserve(OBJECT_BYTES + note.len())?;
                 }
                 self.apply(by, command, implied, line).await?;
                 if let Some(note) = note {
                     return Ok(Outcome::Value(Value::object([("note", note.into())])));
                 }
             }
-            Statement::Backup(statement) => return self.backup(statement, &rights).boxed().await,
+            Statement::Backup(statement) => return self.backup(statement, &permissions).boxed().await,
             Statement::Begin => self.group = Some(DeclarationGroup::begin(by, view)),
             Statement::Cancel => self.group = None,
             Statement::Commit => {
@@ -431,7 +433,7 @@ impl ScriptRun<'_> {
     }
 
     /// Proposes a command on behalf of `by`. The catalog refuses it if the user has changed since its
-    /// rights were checked: hashing a password takes long. Writes `audit_lines` unless nothing was changed.
+    /// permissions were checked: hashing a password takes long. Writes `audit_lines` unless nothing was changed.
     async fn propose(&self, by: Requester, command: CatalogCommand, audit_lines: Vec<String>) -> Result<(), ErrorKind> {
         let broker = &self.engine.broker;
         let dropped = match &command {
@@ -453,7 +455,7 @@ impl ScriptRun<'_> {
                     .map(drop),
             };
             if let Err(CatalogFailure::Refused(CatalogError::RequesterChanged)) = done {
-                access_rights(&broker.catalog().view(), &self.caller.subject)?;
+                permissions_of(&broker.catalog().view(), &self.caller.subject)?;
             }
             Ok(done?)
         });

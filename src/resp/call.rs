@@ -143,7 +143,7 @@ impl RespPeer {
         let mut users = self.shared.changes.users.subscribe();
         loop {
             users.mark_unchanged();
-            if auth::access_rights(&self.shared.view(), &self.subject()).err() == Some(NotAuthenticated::UserChanged) {
+            if auth::permissions_of(&self.shared.view(), &self.subject()).err() == Some(NotAuthenticated::UserChanged) {
                 return;
             }
             if users.changed().await.is_err() {
@@ -202,14 +202,14 @@ impl RespCall<'_> {
         self.shared.config.reply_bytes.saturating_sub(self.bytes_before())
     }
 
-    /// The topic of a key, if the caller has the right to `action`; `None` if it does not exist and the caller may know
-    /// that.
+    /// The topic of a key, if the caller has the permission to `action`; `None` if it does not exist and the caller may
+    /// know that.
     pub fn topic(&self, action: Action, key: &[u8]) -> Result<Option<Arc<Topic>>, RespError> {
         let view = self.shared.view();
         let subject = self.peer.subject();
-        let access_rights = auth::access_rights(&view, &subject)?;
-        let names = self.shared.config.names.for_scope(&view, access_rights.scope());
-        match names.resolve(&view, Some(&access_rights), action, &Key::parse(key).name) {
+        let permissions = auth::permissions_of(&view, &subject)?;
+        let names = self.shared.config.names.for_scope(&view, permissions.scope());
+        match names.resolve(&view, Some(&permissions), action, &Key::parse(key).name) {
             Ok(topic) => Ok(Some(topic.clone())),
             Err(TopicAccessError::Name(NameError::Unknown)) => Ok(None),
             Err(TopicAccessError::Name(error)) => Err(error.into()),

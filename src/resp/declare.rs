@@ -4,7 +4,7 @@ use crate::call::RespCall;
 use crate::errors::RespError;
 use crate::keys::{Key, shown};
 use auth::topic_names::INTERNAL_TOPICS;
-use auth::{Action, access_rights};
+use auth::{Action, permissions_of};
 use cluster::catalog::{CatalogCommand, TopicSpec};
 use ql::ErrorKind;
 use ql::exec::{check_writable, retry_without_leader, with_commit_timeout};
@@ -13,7 +13,7 @@ use uuid::Uuid;
 /// Proposes a command on behalf of the caller, and writes it to the audit log.
 pub(crate) async fn declare(call: &RespCall<'_>, command: CatalogCommand, audit_line: String) -> Result<(), RespError> {
     let broker = &call.shared.broker;
-    let by = access_rights(&call.shared.view(), &call.peer.subject())?.user().into();
+    let by = permissions_of(&call.shared.view(), &call.peer.subject())?.user().into();
     let command = command.on_behalf_of(Some(by));
     let entry = call.peer.begin_audit(audit_line);
     let propose = || async { Ok(with_commit_timeout(broker.declarations.declare(command.clone())).await??) };
@@ -52,7 +52,7 @@ fn define_topic(call: &RespCall<'_>, raw: &[u8]) -> Result<CatalogCommand, RespE
         )));
     }
     let view = call.shared.view();
-    let scope = access_rights(&view, &call.peer.subject())?.scope();
+    let scope = permissions_of(&view, &call.peer.subject())?.scope();
     let names = call.shared.config.names.for_scope(&view, scope);
     let path = names.parse(&view, &key.name)?;
     let mut commands = Vec::new();

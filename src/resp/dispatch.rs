@@ -86,7 +86,7 @@ impl Request {
         let (shared, command) = (&*peer.shared, &self.command);
         // First of all, as an anonymous client must learn nothing.
         if !self.row.is_some_and(|row| row.kind.is_allowed_before_sign_in()) {
-            auth::access_rights(&shared.view(), &peer.subject())?;
+            auth::permissions_of(&shared.view(), &peer.subject())?;
         }
         let Some(row) = self.row else {
             let name = shown(command.name());
@@ -108,7 +108,7 @@ impl Request {
 /// Starts an XADD. On return, its order among the connection's appends is fixed. The future resolves when the entry is
 /// durable.
 pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'static, Reply> {
-    if let Err(lags) = peer.shared.auth.wait_for_rights().await {
+    if let Err(lags) = peer.shared.auth.wait_for_permissions().await {
         return ready(RespError::from(lags).into()).boxed();
     }
     match xadd(peer, request).await {
@@ -125,7 +125,7 @@ pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'stat
 
 /// Runs any other command.
 pub(crate) async fn execute(peer: &RespPeer, session: &mut RespSession, request: &Request) -> Result<Reply, RespError> {
-    if let Err(lags) = peer.shared.auth.wait_for_rights().await {
+    if let Err(lags) = peer.shared.auth.wait_for_permissions().await {
         // EXEC ends its transaction, and without any other command the transaction is incomplete.
         session.transaction.take_if(|_| request.is_exec());
         session.transaction.iter_mut().for_each(Transaction::refuse);

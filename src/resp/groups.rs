@@ -50,7 +50,7 @@ fn find_stream(
     let Some(topic) = call.topic(Action::Read, key)? else {
         return Ok(None);
     };
-    if !auth::access_rights(&call.shared.view(), &call.peer.subject())?.may_message_group(action, &topic, group) {
+    if !auth::permissions_of(&call.shared.view(), &call.peer.subject())?.may_message_group(action, &topic, group) {
         return Err(call.forbidden(action, format!("the group {group}").as_bytes()));
     }
     if action != Action::Describe {

@@ -45,7 +45,7 @@ async fn authenticate(call: &RespCall<'_>, user: &[u8], password: &[u8]) -> Resu
     let before = peer.subject();
     peer.set_subject(Subject::User(signed_in?));
     // If the user was dropped meanwhile, the connection would never be notified.
-    if auth::access_rights(&shared.view(), &peer.subject()).is_err() {
+    if auth::permissions_of(&shared.view(), &peer.subject()).is_err() {
         peer.set_subject(before);
         return Err(SignInError::Refused.into());
     }
@@ -82,7 +82,7 @@ pub(crate) async fn hello(
     if let Some((user, password)) = credentials {
         authenticate(call, user, password).await?;
     }
-    if auth::access_rights(&call.shared.view(), &call.peer.subject()).is_err() {
+    if auth::permissions_of(&call.shared.view(), &call.peer.subject()).is_err() {
         let why = "HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> \
                    <pass> option can be used to authenticate the client and select the RESP protocol version at the \
                    same time";

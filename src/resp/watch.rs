@@ -1,4 +1,4 @@
-//! Notifies connections of catalog changes: blocked reads of topics and rights, all connections of users. Other
+//! Notifies connections of catalog changes: blocked reads of topics and permissions, all connections of users. Other
 //! changes, such as new producer ids, are filtered out.
 
 use super::call::RespContext;
@@ -7,9 +7,9 @@ use tokio::sync::watch;
 
 #[derive(Default)]
 pub(crate) struct CatalogChanges {
-    /// Fires when users or rights change.
+    /// Fires when users or permissions change.
     pub users: watch::Sender<()>,
-    /// Fires when users, rights or topics change.
+    /// Fires when users, permissions or topics change.
     pub any: watch::Sender<()>,
 }
 

@@ -222,7 +222,7 @@ fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec
     Ok((object, byte_names))
 }
 
-/// XTRIM key and a [`Trim`]: moves the start of the stream, always exactly. Needs the right to delete records.
+/// XTRIM key and a [`Trim`]: moves the start of the stream, always exactly. Needs the permission to delete records.
 pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
     let key = Key::parse(raw);

@@ -3,7 +3,7 @@
 //! ```text
 //!   subscribe -> read all -> any entries? -> reply
 //!                              no: wait for a local commit, a remote leader's notice, a new leader, a change of topics
-//!                                  or rights, or the deadline -> subscribe -> read all again ..
+//!                                  or permissions, or the deadline -> subscribe -> read all again ..
 //! ```
 
 use super::call::RespCall;
@@ -170,7 +170,7 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
         let ends = ends.map(|(stream, next)| (stream.topic.clone(), stream.index, *next));
         tokio::select! {
             () = watch.wait(ends.collect(), left) => {}
-            // Topics or rights may have changed.
+            // Topics or permissions may have changed.
             _ = changes.changed() => {}
             () = shared.stopping.cancelled() => {}
         }
@@ -201,7 +201,7 @@ async fn has_more(call: &RespCall<'_>, cursors: &[StreamCursor<'_>]) -> Result<b
 }
 
 impl StreamCursor<'_> {
-    /// Resolves the topic and checks the right to read it. If `first`, also resolves `$` and `+`.
+    /// Resolves the topic and checks the permission to read it. If `first`, also resolves `$` and `+`.
     async fn look_up(&mut self, call: &RespCall<'_>, first: bool) -> Result<(), RespError> {
         let key = Key::parse(self.key);
         let Some(topic) = call.topic(Action::Read, self.key)? else {

@@ -47,8 +47,8 @@ impl Selection {
     }
 
     /// An error of a script that began with a prefix of this length. Its source position becomes one in the user's
-    /// script. If the prefix itself failed, the selected namespace or database was dropped, or the right to see it: the
-    /// selection ends.
+    /// script. If the prefix itself failed, the selected namespace or database was dropped, or the permission to see
+    /// it: the selection ends.
     pub(super) fn explain(&mut self, message: String, prefix: usize) -> String {
         match split_span(&message) {
             Some((what, at)) if at.start >= prefix => {

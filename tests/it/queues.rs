@@ -1,14 +1,14 @@
 //! Queues. The differential suite has the single requests of share groups, and the simulation the faults.
 //!
-//! * [`messages`]: TessariQL's statements; [`rights`]: who may use them;
+//! * [`messages`]: TessariQL's statements; [`permissions`]: who may use them;
 //! * [`workers`]: the rules that hold on all [`ports`];
 //! * [`redis`]: the comparison with Redis, and a worker library;
 //! * [`share`]: the share consumers of Java and librdkafka, and Kafka's tools.
 
 mod messages;
+mod permissions;
 pub(crate) mod ports;
 mod redis;
-mod rights;
 mod share;
 mod workers;
 

@@ -1,7 +1,7 @@
 //! The RESP port: unmodified redis-py with both versions of the protocol, users, TLS, kill -9, and interaction with the
 //! other ports.
 //!
-//! * [`streams`]: appends and reads; [`users`]: rights; [`tls`]: the port with TLS;
+//! * [`streams`]: appends and reads; [`users`]: permissions; [`tls`]: the port with TLS;
 //! * [`ids`]: ids as times; [`libraries`]: FastStream and Watermill;
 //! * [`greedy`]: clients that request too much, or read too little; [`ending`]: shutdown and kill -9;
 //! * [`python`] and [`wire`]: the clients.

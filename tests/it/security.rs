@@ -1,4 +1,4 @@
-//! Users, rights, encryption, and clients that misbehave.
+//! Users, permissions, encryption, and clients that misbehave.
 
 mod abuse;
 pub(crate) mod authorization;

@@ -59,13 +59,13 @@ impl Catalog {
         Ok(self.view())
     }
 
-    /// Whether a denial by the users and rights of this version is final. If not, the client must ask again.
-    pub async fn confirms_denial(&self, rights_version: u64) -> bool {
+    /// Whether a denial by the users and permissions of this version is final. If not, the client must ask again.
+    pub async fn confirms_denial(&self, permissions_version: u64) -> bool {
         self.range.leads_alone()
             || self
                 .confirm()
                 .await
-                .is_ok_and(|view| view.rights_version == rights_version)
+                .is_ok_and(|view| view.permissions_version == permissions_version)
     }
 
     fn join_round(&self) -> watch::Receiver<()> {

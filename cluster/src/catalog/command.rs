@@ -124,7 +124,7 @@ pub enum UserChange {
     DiscardOldPassword,
 }
 
-/// The user who requested a command, as of the moment when the rights were checked.
+/// The user who requested a command, as of the moment when the permissions were checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs)]
@@ -219,8 +219,8 @@ pub enum CatalogCommand {
     },
     /// Drops those of the queues that exist.
     DropQueues(Vec<(TopicId, QueueId)>),
-    /// A command on behalf of a user whose rights were checked before. It is refused if those rights have changed
-    /// since.
+    /// A command on behalf of a user whose permissions were checked before. It is refused if those permissions have
+    /// changed since.
     OnBehalfOf {
         by: Requester,
         command: Box<CatalogCommand>,
@@ -291,8 +291,8 @@ pub enum CatalogCommand {
 }
 
 impl CatalogCommand {
-    /// Wraps the command in [`CatalogCommand::OnBehalfOf`]. `None`: returns it as it is, and no rights are checked when
-    /// it is applied.
+    /// Wraps the command in [`CatalogCommand::OnBehalfOf`]. `None`: returns it as it is, and no permissions are checked
+    /// when it is applied.
     pub fn on_behalf_of(self, by: Option<Requester>) -> Self {
         match by {
             Some(by) => Self::OnBehalfOf {

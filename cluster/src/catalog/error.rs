@@ -64,7 +64,7 @@ pub enum CatalogError {
     #[error("node {node} was dropped and cannot come back")]
     NodeTombstoned { node: NodeId },
     /// Before the command was applied, the store got its first user, or the requesting user was dropped or got another
-    /// role, a new password or fewer rights.
+    /// role, a new password or fewer permissions.
     #[error("your permissions changed before the command was applied; authenticate again and retry")]
     RequesterChanged,
     /// A value out of bounds.

@@ -1,5 +1,5 @@
-//! Grants: the rights of a user on named topics and groups. They are Kafka's ACLs that allow, for any host (KIP-11,
-//! KIP-290). A grant names a name, so it does not depend on the existence of its topic or group.
+//! Grants: the permissions of a user on named topics and groups. They are Kafka's ACLs that allow, for any host
+//! (KIP-11, KIP-290). A grant names a name, so it does not depend on the existence of its topic or group.
 
 use super::error::{CatalogError, ObjectKind};
 use super::names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME};

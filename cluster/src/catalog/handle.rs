@@ -65,8 +65,8 @@ impl Catalog {
         self.shared.view.load_full()
     }
 
-    /// Calls `on_users` when users or their rights change, and then `on_any` when those or topics do. Other changes
-    /// don't concern connections. Returns when the catalog is closed.
+    /// Calls `on_users` when users or their permissions change, and then `on_any` when those or topics do. Other
+    /// changes don't concern connections. Returns when the catalog is closed.
     pub async fn watch_access(&self, on_users: impl Fn(&CatalogState), on_any: impl Fn()) {
         let mut versions = self.changed();
         let mut before = self.view();

@@ -212,7 +212,7 @@ impl RangeRow {
     }
 }
 
-/// A user of the store and its rights.
+/// A user of the store and its permissions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct User {
     /// Name; unique over the whole store.
@@ -242,13 +242,13 @@ impl User {
         [(self.credential, &self.hash)].into_iter().chain(old)
     }
 
-    /// Whether the user has all rights in the whole store.
+    /// Whether the user has all permissions in the whole store.
     pub fn owns_store(&self) -> bool {
         self.scope == Scope::Store && self.role == Role::Owner
     }
 }
 
-/// A part of the store: where a user's rights hold, or where a consumer group lives.
+/// A part of the store: where a user's permissions hold, or where a consumer group lives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
@@ -293,12 +293,12 @@ impl Scope {
     }
 }
 
-/// A user's rights. Each role includes the rights of those before it.
+/// A user's permissions. Each role includes the permissions of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "lowercase")]
 pub enum Role {
-    /// Has no rights but its grants.
+    /// Has no permissions but its grants.
     None,
     /// May read.
     Viewer,

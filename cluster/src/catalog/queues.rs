@@ -22,7 +22,8 @@ pub struct Queue {
     pub group: Arc<str>,
     /// Which clients use it.
     pub kind: QueueKind,
-    /// The first offset in each partition. Partitions beyond the list begin at 0, so added ones skip nothing (KAFKA-20742).
+    /// The first offset in each partition. Partitions beyond the list begin at 0, so added ones skip nothing
+    /// (KAFKA-20742).
     pub starts: Vec<i64>,
     /// Set if a Redis client has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,7 +74,7 @@ pub struct QueueRules {
     pub dead_letters: Option<DeadLetterTopic>,
 }
 
-/// The topic for dead letters. It need not exist. Rights are checked only when it is chosen.
+/// The topic for dead letters. It need not exist. Permissions are checked only when it is chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeadLetterTopic {

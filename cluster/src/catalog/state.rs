@@ -88,8 +88,8 @@ pub struct CatalogState {
     pub(super) next: NextIds,
     first_producer_id: i64,
     version: u64,
-    /// The version of the last change of users or their rights.
-    pub(super) rights_version: u64,
+    /// The version of the last change of users or their permissions.
+    pub(super) permissions_version: u64,
     /// The members that new partitions avoid. Set only while [`CatalogCommand::Avoiding`] is applied.
     avoided: Vec<NodeId>,
     /// The same for ranges.
@@ -276,7 +276,7 @@ impl CatalogState {
         self.databases.ptr_eq(&other.databases)
     }
 
-    /// The same check for users and their rights.
+    /// The same check for users and their permissions.
     pub fn has_users_of(&self, other: &CatalogState) -> bool {
         self.users.ptr_eq(&other.users)
     }
@@ -293,7 +293,7 @@ impl CatalogState {
         next.check_owner_left(self)?;
         next.version += 1;
         if !next.has_users_of(self) && next.users != self.users {
-            next.rights_version = next.version;
+            next.permissions_version = next.version;
             next.has_changed_users |= !is_from_settings;
         }
         if storage::CHECKS_INVARIANTS {
@@ -386,7 +386,7 @@ impl CatalogState {
             CatalogCommand::DefineQueue(queue) => return self.define_queue(*queue),
             CatalogCommand::AlterQueues { topic, group, changes } => self.alter_queues(topic, &group, &changes)?,
             CatalogCommand::DropQueues(ids) => self.drop_queues(ids),
-            CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {
+            CatalogCommand::OnBehalfOf { by, command } if self.has_same_permissions(by) => {
                 return self.apply_command(*command);
             }
             CatalogCommand::OnBehalfOf { .. } => return Err(CatalogError::RequesterChanged),

@@ -30,8 +30,8 @@ impl CatalogState {
         self.users.values().filter(move |u| u.scope == scope).map(|u| &u.name)
     }
 
-    /// Whether the user still has the identity, password and rights of the moment when they were checked.
-    pub(super) fn has_same_rights(&self, by: Requester) -> bool {
+    /// Whether the user still has the identity, password and permissions of the moment when they were checked.
+    pub(super) fn has_same_permissions(&self, by: Requester) -> bool {
         match by {
             Requester::Anonymous => self.is_open(),
             Requester::User { .. } => self.users().any(|user| Requester::from(Some(&**user)) == by),

@@ -163,7 +163,7 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         load: status.load.clone(),
         disk: status.disk.into(),
         catalog_version: status.catalog.version,
-        rights_version: status.catalog.rights_version,
+        permissions_version: status.catalog.permissions_version,
         digests: status.digests.iter().map(digest).collect(),
         rack: rack.unwrap_or_default(),
         copied: status.copied.iter().map(|(range, bytes)| (range.0, *bytes)).collect(),
@@ -231,7 +231,7 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
         disk,
         catalog: CatalogProgress {
             version: status.catalog_version,
-            rights_version: status.rights_version,
+            permissions_version: status.permissions_version,
         },
         digests: status.digests.into_iter().map(digest).collect(),
         copied: status
@@ -308,7 +308,7 @@ mod tests {
             disk: DiskState::Slow,
             catalog: CatalogProgress {
                 version: 9,
-                rights_version: 7,
+                permissions_version: 7,
             },
             digests: vec![(
                 RangeId(3),

@@ -1,14 +1,14 @@
-//! Rights on Kafka's groups, queues and named readers.
+//! Permissions on Kafka's groups, queues and named readers.
 //!
 //! Role and grants add up, with one exception: a `read` grant that names a group closes it to other viewers. That holds
 //! only for the group that the grantee would use.
 
-use super::{AccessRights, AccessTarget, Action};
+use super::{AccessTarget, Action, Permissions};
 use crate::group_names::full_name;
 use crate::topic_names::TopicNames;
 use cluster::catalog::{ResourceKind, Role, Scope, Topic, User};
 
-impl AccessRights<'_> {
+impl Permissions<'_> {
     /// True if `action` is allowed on the Kafka group with this id in `home`. The group need not exist.
     pub fn may_group(&self, action: Action, home: Scope, group: &str, names: &TopicNames) -> bool {
         let Some(user) = self.user else { return true };
@@ -28,12 +28,13 @@ impl AccessRights<'_> {
             && (self.role_allows(action, home, is_closed_by) || action.operation().is_some_and(is_granted))
     }
 
-    /// True if `action` is allowed on a topic's message group or named reader. The caller checks the right on the topic.
+    /// True if `action` is allowed on a topic's message group or named reader. The caller checks the right on the
+    /// topic.
     pub fn may_message_group(&self, action: Action, topic: &Topic, group: &str) -> bool {
         let view = self.view;
         let reads_topic = |grantee: &User| {
             let user = Some(grantee);
-            AccessRights { view, user }.may(Action::Read, AccessTarget::Topic(topic))
+            Permissions { view, user }.may(Action::Read, AccessTarget::Topic(topic))
         };
         let is_closed_by = |scope| view.is_group_granted(scope, group, reads_topic);
         self.covers(AccessTarget::Topic(topic))

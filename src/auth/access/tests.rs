@@ -105,7 +105,7 @@ fn scope(text: &str) -> ScopeName {
 /// The allowed actions on the store (``), a namespace (`a`), a database (`a.x`) or a topic (`a.x.t`), as first letters.
 fn letters(s: &CatalogState, name: &str, on: &str, within: bool) -> String {
     let subject = subject(s, name);
-    let rights = access_rights(s, &subject).unwrap();
+    let permissions = permissions_of(s, &subject).unwrap();
     let parts: Vec<&str> = on.split('.').filter(|part| !part.is_empty()).collect();
     let on = match parts[..] {
         [] => AccessTarget::Store,
@@ -115,10 +115,10 @@ fn letters(s: &CatalogState, name: &str, on: &str, within: bool) -> String {
         _ => panic!("{on}"),
     };
     let may = |action: &Action| match on {
-        AccessTarget::Store if within => rights.may_within(*action, Scope::Store),
-        AccessTarget::Namespace(row) if within => rights.may_within(*action, Scope::Namespace(row.id)),
-        AccessTarget::Database(row) if within => rights.may_within(*action, Scope::Database(row.id)),
-        _ => rights.may(*action, on),
+        AccessTarget::Store if within => permissions.may_within(*action, Scope::Store),
+        AccessTarget::Namespace(row) if within => permissions.may_within(*action, Scope::Namespace(row.id)),
+        AccessTarget::Database(row) if within => permissions.may_within(*action, Scope::Database(row.id)),
+        _ => permissions.may(*action, on),
     };
     ACTIONS
         .iter()
@@ -206,11 +206,11 @@ fn the_first_user_closes_an_open_store() {
     let mut s = store();
     let topic = s.topic("a", "x", "t").unwrap().clone();
     let all = |s: &CatalogState, subject: &Subject| {
-        let rights = access_rights(s, subject)?;
-        assert!(rights.name().is_none() && rights.user().is_none());
+        let permissions = permissions_of(s, subject)?;
+        assert!(permissions.name().is_none() && permissions.user().is_none());
         Ok(ACTIONS
             .iter()
-            .all(|a| rights.may(*a, AccessTarget::Store) && rights.may(*a, AccessTarget::Topic(&topic))))
+            .all(|a| permissions.may(*a, AccessTarget::Store) && permissions.may(*a, AccessTarget::Topic(&topic))))
     };
     assert_eq!(all(&s, &Subject::Anonymous), Ok(true));
     define(
@@ -225,7 +225,7 @@ fn the_first_user_closes_an_open_store() {
     assert_eq!(all(&s, &Subject::Anonymous), Err(NotAuthenticated::SignInRequired));
     assert_eq!(all(&s, &Subject::LocalShell), Ok(true));
     let ada = subject(&s, "ada");
-    assert_eq!(access_rights(&s, &ada).unwrap().name(), Some("ada"));
+    assert_eq!(permissions_of(&s, &ada).unwrap().name(), Some("ada"));
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn a_sign_in_ends_with_the_user_its_password_or_its_declaration() {
     .unwrap();
     let topic = s.topic("a", "x", "t").unwrap().clone();
     assert!(
-        access_rights(&s, &before)
+        permissions_of(&s, &before)
             .unwrap()
             .may(Action::Write, AccessTarget::Topic(&topic)),
         "at once"
@@ -256,14 +256,14 @@ fn a_sign_in_ends_with_the_user_its_password_or_its_declaration() {
         change,
     })
     .unwrap();
-    assert_eq!(access_rights(&s, &before).unwrap_err(), NotAuthenticated::UserChanged);
+    assert_eq!(permissions_of(&s, &before).unwrap_err(), NotAuthenticated::UserChanged);
 
     let before = subject(&s, "ada");
     s.apply(CatalogCommand::DropUser { user: ada }).unwrap();
-    assert_eq!(access_rights(&s, &before).unwrap_err(), NotAuthenticated::UserChanged);
+    assert_eq!(permissions_of(&s, &before).unwrap_err(), NotAuthenticated::UserChanged);
     define(&mut s, "ada", ScopeName::Store, Role::Owner);
     assert_eq!(
-        access_rights(&s, &before).unwrap_err(),
+        permissions_of(&s, &before).unwrap_err(),
         NotAuthenticated::UserChanged,
         "another ada"
     );
@@ -280,5 +280,5 @@ fn a_dropped_user_is_refused_in_an_open_store() {
     };
     s.apply(CatalogCommand::DropUser { user }).unwrap();
     assert!(s.is_open());
-    assert_eq!(access_rights(&s, &before).unwrap_err(), NotAuthenticated::UserChanged);
+    assert_eq!(permissions_of(&s, &before).unwrap_err(), NotAuthenticated::UserChanged);
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | its log start or end changes | a [`ChangeTracker`] here, or a [`RemoteSession`] at its leader |
 //! | its leader changes, or another copy must serve it | a check of one partition for each [`ReadRoute`] |
-//! | its topic changes, or the right to read it | a check of each topic, if the catalog or the caller has changed |
+//! | its topic changes, or the permission to read it | a check of each topic, if the catalog or the caller has changed |
 //! | the client names it | [`IdlePartitions::find`] |
 
 use super::partitions::{PARTITION_BYTES, RequestedPartition, RequestedPartitions, TopicKey};

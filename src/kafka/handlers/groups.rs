@@ -62,7 +62,7 @@ pub(super) fn code<T>(result: &Result<T, GroupError>) -> i16 {
     result.as_ref().map_or_else(|refusal| error(*refusal).code(), |_| 0)
 }
 
-/// Finds the group that the caller means by a name, and checks the right to `action`.
+/// Finds the group that the caller means by a name, and checks the permission to `action`.
 pub(crate) fn address(
     call: &KafkaCall,
     access: &Access<'_>,

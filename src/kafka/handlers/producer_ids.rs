@@ -24,7 +24,7 @@ pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRe
     if (request.producer_id.0 == -1) != (request.producer_epoch == -1) {
         return failed(ResponseError::InvalidRequest);
     }
-    // As in Kafka, the caller needs the right to write to any topic.
+    // As in Kafka, the caller needs the permission to write to any topic.
     let state = call.view();
     let access = Access::new(call, &state);
     if !access.may_somewhere(Action::Write) {

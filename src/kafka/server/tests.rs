@@ -1,4 +1,4 @@
-//! Requests that race with a change of their caller's rights.
+//! Requests that race with a change of their caller's permissions.
 
 use super::*;
 use crate::call::KafkaCall;
@@ -35,7 +35,7 @@ fn anonymous_call(server: &KafkaServer, key: ApiKey) -> KafkaCall {
 }
 
 #[tokio::test]
-async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_right_meanwhile() {
+async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_permission_meanwhile() {
     let store = Store::new().await;
     let (topic, catalog) = (store.topic("orders", partitions(3)).await, store.broker.catalog());
     let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
@@ -78,7 +78,7 @@ async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_right_meanwhile() {
         let response = delete_topics(&anonymous_call(&server, ApiKey::DeleteTopics), request).await;
         response.responses[0].error_code
     };
-    // On one thread, the handlers check the rights after the user is proposed and before it is applied.
+    // On one thread, the handlers check the permissions after the user is proposed and before it is applied.
     let (defined, grown, altered, deleted) = tokio::join!(biased; catalog.propose(first_user), grow, alter, delete);
     defined.unwrap();
     assert_eq!(

@@ -108,12 +108,12 @@ fn within_the_exchange_only_the_token_goes_on() {
         (ApiKey::SaslHandshake, Ok(Admission::IllegalStateAndClose)),
         (ApiKey::Produce, Err(RequestError::SignInRequired(ApiKey::Produce))),
     ] {
-        for access_rights in [WANTED, OPEN] {
+        for permissions in [WANTED, OPEN] {
             let sign_in = SignIn::new(None);
             sign_in.agreed(true, now);
-            assert_eq!(sign_in.admit(key, access_rights, now), expected);
+            assert_eq!(sign_in.admit(key, permissions, now), expected);
             assert_eq!(
-                sign_in.admit(ApiKey::SaslAuthenticate, access_rights, now),
+                sign_in.admit(ApiKey::SaslAuthenticate, permissions, now),
                 Err(RequestError::AfterEnd)
             );
         }

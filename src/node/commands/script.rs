@@ -37,7 +37,7 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
         remote: None,
     };
     // Access to the folder implies access to all data, so no password is needed. If a user is given, its password and
-    // rights still apply, so that they can be tested.
+    // permissions still apply, so that they can be tested.
     let subject = match &user {
         None => Subject::LocalShell,
         Some((name, password)) => {

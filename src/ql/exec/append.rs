@@ -104,7 +104,7 @@ impl MessageWriter {
     }
 
     /// Encodes a message like CREATE does, for the given partition or for the one that its value determines. The
-    /// caller has checked the right to append. `byte_names` are the fields named by [`byte_name`].
+    /// caller has checked the permission to append. `byte_names` are the fields named by [`byte_name`].
     ///
     /// [`byte_name`]: crate::json::byte_name
     ///

@@ -4,7 +4,7 @@ mod consumers;
 
 use super::info::duration;
 use super::leader_retry::retry_without_leader;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use super::start::epoch_ms;
 use super::{Engine, Outcome, ScriptRun, audited, check_writable};
 use crate::ast::{BackupStatement, PointInTime, RestoreStatement, TopicName};
@@ -26,8 +26,8 @@ const SAVE_WAIT: Duration = Duration::from_secs(3);
 
 type Fields = Vec<(&'static str, Value)>;
 
-fn authorize<'e>(engine: &'e Engine, rights: &Rights<'_>) -> Result<&'e Backup, ErrorKind> {
-    rights.may(Action::Administer, AccessTarget::Store, "the store")?;
+fn authorize<'e>(engine: &'e Engine, permissions: &StatementPermissions<'_>) -> Result<&'e Backup, ErrorKind> {
+    permissions.may(Action::Administer, AccessTarget::Store, "the store")?;
     engine
         .backup
         .as_deref()
@@ -35,12 +35,16 @@ fn authorize<'e>(engine: &'e Engine, rights: &Rights<'_>) -> Result<&'e Backup, 
 }
 
 impl ScriptRun<'_> {
-    pub(super) async fn backup(&self, statement: BackupStatement, rights: &Rights<'_>) -> Result<Outcome, ErrorKind> {
-        let backup = authorize(self.engine, rights)?;
+    pub(super) async fn backup(
+        &self,
+        statement: BackupStatement,
+        permissions: &StatementPermissions<'_>,
+    ) -> Result<Outcome, ErrorKind> {
+        let backup = authorize(self.engine, permissions)?;
         let line = statement.to_string();
         let command = match statement {
             BackupStatement::Start { every_ms, keep_ms } => {
-                let before = rights.state.last_backup_schedule();
+                let before = permissions.state.last_backup_schedule();
                 let schedule = BackupSchedule {
                     every_ms: every_ms.unwrap_or(before.every_ms),
                     keep_ms: keep_ms.unwrap_or(before.keep_ms),
@@ -61,7 +65,7 @@ impl ScriptRun<'_> {
                     why: "it was cancelled".to_owned(),
                 };
                 CatalogCommand::Batch(
-                    rights
+                    permissions
                         .state
                         .running_restores()
                         .map(|restore| abort(restore.spec.id).into())
@@ -87,16 +91,25 @@ impl ScriptRun<'_> {
                 ])));
             }
             BackupStatement::Restore(restore) => {
-                return self.restore(backup, restore, rights).boxed().await.map(Outcome::Value);
+                return self
+                    .restore(backup, restore, permissions)
+                    .boxed()
+                    .await
+                    .map(Outcome::Value);
             }
         };
-        self.change(command, line, rights).await?;
+        self.change(command, line, permissions).await?;
         Ok(Outcome::Done)
     }
 
-    async fn change(&self, command: CatalogCommand, audit_line: String, rights: &Rights<'_>) -> Result<(), ErrorKind> {
+    async fn change(
+        &self,
+        command: CatalogCommand,
+        audit_line: String,
+        permissions: &StatementPermissions<'_>,
+    ) -> Result<(), ErrorKind> {
         check_writable(&self.engine.broker)?;
-        self.propose(Requester::from(rights.access.user()), command, vec![audit_line])
+        self.propose(Requester::from(permissions.access.user()), command, vec![audit_line])
             .await
     }
 
@@ -111,24 +124,24 @@ impl ScriptRun<'_> {
         &self,
         backup: &Backup,
         mut statement: RestoreStatement,
-        rights: &Rights<'_>,
+        permissions: &StatementPermissions<'_>,
     ) -> Result<Value, ErrorKind> {
         let request = RestoreRequest {
-            topic: resolve_names(&mut statement, rights)?,
+            topic: resolve_names(&mut statement, permissions)?,
             at_ms: statement.at.map(|time| epoch_ms(&self.engine.broker, time)),
             lifts_retention: statement.lifts_retention,
             skips_damaged: statement.skips_damaged,
         };
         let plan = self.while_wanted(backup.plan_restore(&request).boxed()).await??;
         retry_without_leader(&self.engine.broker, || {
-            consumers::check_stopped(self.engine, &plan, rights)
+            consumers::check_stopped(self.engine, &plan, permissions)
         })
         .await?;
         match self
             .change(
                 plan.command.into(),
                 BackupStatement::Restore(statement).to_string(),
-                rights,
+                permissions,
             )
             .await
         {
@@ -183,13 +196,16 @@ impl ScriptRun<'_> {
 }
 
 /// Completes the names in a statement. Their databases need not exist. A short new name stays in the topic's database.
-fn resolve_names(statement: &mut RestoreStatement, rights: &Rights<'_>) -> Result<Option<TopicRestore>, ErrorKind> {
+fn resolve_names(
+    statement: &mut RestoreStatement,
+    permissions: &StatementPermissions<'_>,
+) -> Result<Option<TopicRestore>, ErrorKind> {
     let Some(topic) = &mut statement.topic else {
         return Ok(None);
     };
     let home = match topic.database.clone() {
         Some(home) => home,
-        None => rights
+        None => permissions
             .database_of(topic)
             .map(|(namespace, database)| (namespace.name.clone(), database.name.clone()))?,
     };
@@ -199,17 +215,17 @@ fn resolve_names(statement: &mut RestoreStatement, rights: &Rights<'_>) -> Resul
     };
     let from = complete(topic);
     let to = statement.new_name.as_mut().map_or_else(|| from.clone(), complete);
-    rights.check_reachable(&to[2])?;
+    permissions.check_reachable(&to[2])?;
     Ok(Some(TopicRestore { from, to }))
 }
 
 pub(super) async fn info_backup(
     engine: &Engine,
     at: Option<PointInTime>,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
-    let backup = authorize(engine, rights)?;
-    let catalog = rights.state;
+    let backup = authorize(engine, permissions)?;
+    let catalog = permissions.state;
     let schedule = catalog.backup_schedule();
     let mut status = backup.status_with_topics().await?;
     if let Some(time) = at {

@@ -3,7 +3,7 @@
 use super::ScriptRun;
 use super::leader_retry::retry_without_leader;
 use super::outcome::Outcome;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use super::start::partitions;
 use crate::ast::{Info, QueueAction, Statement, TopicName};
 use crate::error::{Code, ErrorKind};
@@ -25,17 +25,17 @@ enum Consistency {
     Diagnostic,
 }
 
-fn consistency(statement: &Statement, rights: &Rights<'_>) -> Consistency {
+fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) -> Consistency {
     let is_local = match statement {
         Statement::Info(Info::Node | Info::Health) | Statement::Commit | Statement::Cancel => true,
         Statement::Info(_) => return Consistency::Diagnostic,
-        Statement::Use { namespace, database } => rights.select(namespace.as_deref(), database.clone()).is_ok(),
-        Statement::Append { topic, .. } => rights.topic(topic, Action::Write).is_ok(),
-        Statement::Produce(record) => rights.topic(&record.topic, Action::Write).is_ok(),
-        Statement::Read(read) => may_read(rights, &read.topic, read.partition, read.consumer.as_deref()),
+        Statement::Use { namespace, database } => permissions.select(namespace.as_deref(), database.clone()).is_ok(),
+        Statement::Append { topic, .. } => permissions.topic(topic, Action::Write).is_ok(),
+        Statement::Produce(record) => permissions.topic(&record.topic, Action::Write).is_ok(),
+        Statement::Read(read) => may_read(permissions, &read.topic, read.partition, read.consumer.as_deref()),
         Statement::Queue(queue) => {
             matches!(queue.action, QueueAction::Ack(_) | QueueAction::Nack { .. })
-                && may_read(rights, &queue.topic, queue.partition, Some(&queue.group))
+                && may_read(permissions, &queue.topic, queue.partition, Some(&queue.group))
         }
         Statement::Reset(_)
         | Statement::Declare(_)
@@ -52,14 +52,19 @@ fn consistency(statement: &Statement, rights: &Rights<'_>) -> Consistency {
 
 /// Whether the local view has all that a read names, and allows it. A consumer that is no message group here may be one
 /// elsewhere.
-fn may_read(rights: &Rights<'_>, topic: &TopicName, partition: Option<u32>, group: Option<&str>) -> bool {
-    let Ok(topic) = rights.topic(topic, Action::Read) else {
+fn may_read(
+    permissions: &StatementPermissions<'_>,
+    topic: &TopicName,
+    partition: Option<u32>,
+    group: Option<&str>,
+) -> bool {
+    let Ok(topic) = permissions.topic(topic, Action::Read) else {
         return false;
     };
     let has_group = |group| {
-        let mut queues = rights.state.message_queues(topic.id, group);
+        let mut queues = permissions.state.message_queues(topic.id, group);
         queues.any(|queue| partition.is_none_or(|index| queue.partitions(topic).contains(&index)))
-            && rights.may_message_group(Action::Read, topic, group).is_ok()
+            && permissions.may_message_group(Action::Read, topic, group).is_ok()
     };
     partitions(topic, partition).is_ok() && group.is_none_or(has_group)
 }
@@ -93,7 +98,7 @@ impl ScriptRun<'_> {
         let view = self.engine.broker.catalog().view();
         Ok(consistency(
             statement,
-            &self.engine.rights(self.caller, &self.session, &view)?,
+            &self.engine.permissions(self.caller, &self.session, &view)?,
         ))
     }
 }

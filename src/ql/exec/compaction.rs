@@ -5,7 +5,7 @@ use super::super::error::ErrorKind;
 use super::super::value::{Object, Value};
 use super::leader_retry::{retry_without_leader, wait_for_leaders};
 use super::message::key_bytes;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use auth::Action;
 use broker::{BatchQuery, Broker};
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, Topic, TopicChange};
@@ -95,7 +95,7 @@ pub(super) fn describe(cleanup: &Cleanup) -> Value {
 pub(super) async fn check_stored_keys(
     broker: &Broker,
     declaration: &Declaration,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<(), ErrorKind> {
     let Declaration::AlterTopic {
         name,
@@ -104,7 +104,7 @@ pub(super) async fn check_stored_keys(
     else {
         return Ok(());
     };
-    let topic = rights.topic(name, Action::AlterConfigs)?;
+    let topic = permissions.topic(name, Action::AlterConfigs)?;
     // A topic that was declared since BEGIN has no partitions to read yet.
     if topic.cleanup.policy.compacts() || broker.catalog().view().topic_by_id(topic.id).is_none() {
         return Ok(());

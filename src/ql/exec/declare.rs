@@ -1,12 +1,12 @@
-//! Converts declarations to catalog commands, single or grouped by BEGIN and COMMIT. Checks the caller's rights.
+//! Converts declarations to catalog commands, single or grouped by BEGIN and COMMIT. Checks the caller's permissions.
 
 use super::super::ast::{Administration, AlterUserClause, Credential, Declaration, SecretText};
 use super::super::error::ErrorKind;
 use super::check_writable;
 use super::compaction::topic_changes;
 use super::grants;
-use super::rights::Rights;
-use super::rights::path;
+use super::permissions::StatementPermissions;
+use super::permissions::path;
 use crate::ast::Statement;
 use crate::ast::{QueueStatement, Read, ResetGroup};
 use auth::Auth;
@@ -71,7 +71,7 @@ impl DeclarationGroup {
     }
 }
 
-impl Rights<'_> {
+impl StatementPermissions<'_> {
     /// The command of a declaration.
     pub(super) fn declare(&self, declaration: Declaration) -> Result<CatalogCommand, ErrorKind> {
         // The selected namespace, to declare a database in it.

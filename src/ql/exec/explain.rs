@@ -4,7 +4,7 @@ use super::super::error::{Error, ErrorKind, Span};
 use super::super::nearest::{MAX_CANDIDATES, nearest};
 use super::ScriptRun;
 use super::groups::group_name;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use auth::AccessTarget;
 use auth::group_names::is_full_name;
 use cluster::catalog::ObjectKind;
@@ -33,16 +33,16 @@ impl ScriptRun<'_> {
     /// For a name that does not exist, the nearest one that the caller may see.
     async fn suggestion(&self, kind: &ErrorKind) -> Option<String> {
         let view = self.engine.broker.catalog().view();
-        let rights = Rights {
+        let permissions = StatementPermissions {
             state: self.group.as_ref().map_or(&*view, |group| &group.pending),
-            ..self.engine.rights(self.caller, &self.session, &view).ok()?
+            ..self.engine.permissions(self.caller, &self.session, &view).ok()?
         };
         let (name, names) = match kind {
-            ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &rights)),
+            ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &permissions)),
             // Users with grants get this for missing topics, too.
-            ErrorKind::NotGranted { table, .. } => (table.as_str(), names(ObjectKind::Topic, &rights)),
+            ErrorKind::NotGranted { table, .. } => (table.as_str(), names(ObjectKind::Topic, &permissions)),
             ErrorKind::NoSuchGroup(name) => {
-                let groups = timeout(GROUPS_TIMEOUT, self.engine.groups.group_names(&rights)).await;
+                let groups = timeout(GROUPS_TIMEOUT, self.engine.groups.group_names(&permissions)).await;
                 let (id, groups) = (group_name(name), groups.unwrap_or_default());
                 let ending = format!(":{id}");
                 if let Some(full) = groups
@@ -60,35 +60,35 @@ impl ScriptRun<'_> {
 }
 
 /// The names that the caller may see. Topics have two: the full one, and their own in the selected database.
-fn names(kind: ObjectKind, rights: &Rights<'_>) -> Vec<String> {
-    let state = rights.state;
+fn names(kind: ObjectKind, permissions: &StatementPermissions<'_>) -> Vec<String> {
+    let state = permissions.state;
     match kind {
         ObjectKind::Listener | ObjectKind::Group => Vec::new(),
         ObjectKind::Namespace => {
             let seen = state
                 .namespaces()
-                .filter(|one| rights.sees(AccessTarget::Namespace(one)));
+                .filter(|one| permissions.sees(AccessTarget::Namespace(one)));
             seen.map(|namespace| namespace.name.clone()).collect()
         }
         ObjectKind::Database => {
             let all = state.namespaces().flat_map(|namespace| state.databases(namespace.id));
-            let seen = all.filter(|one| rights.sees(AccessTarget::Database(one)));
+            let seen = all.filter(|one| permissions.sees(AccessTarget::Database(one)));
             seen.map(|database| database.name.clone()).collect()
         }
         ObjectKind::Topic => {
-            let seen = state.topics().filter(|one| rights.sees(AccessTarget::Topic(one)));
+            let seen = state.topics().filter(|one| permissions.sees(AccessTarget::Topic(one)));
             let names = seen.flat_map(|topic| {
-                let own = rights.is_selected(topic).then(|| topic.name.clone());
+                let own = permissions.is_selected(topic).then(|| topic.name.clone());
                 own.into_iter().chain([topic.full_name()])
             });
             names.take(MAX_CANDIDATES).collect()
         }
         ObjectKind::User => {
-            let seen = state.users().filter(|user| rights.administers(user));
+            let seen = state.users().filter(|user| permissions.administers(user));
             seen.map(|user| user.name.clone()).collect()
         }
         ObjectKind::Replica => {
-            let seen = state.members().filter(|_| rights.sees(AccessTarget::Store));
+            let seen = state.members().filter(|_| permissions.sees(AccessTarget::Store));
             seen.filter_map(|member| member.name.clone()).collect()
         }
     }

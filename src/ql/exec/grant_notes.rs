@@ -1,4 +1,4 @@
-//! Explains rights: why a GRANT or a REVOKE does less than it seems to, and what a user may do.
+//! Explains permissions: why a GRANT or a REVOKE does less than it seems to, and what a user may do.
 
 use super::grants::target;
 use crate::value::Value;
@@ -92,7 +92,7 @@ fn clause(grant: Grant) -> String {
 }
 
 /// What a user may do: first by its role, then by each grant.
-pub(super) fn permissions(user: &User, state: &CatalogState) -> Value {
+pub(super) fn effective_permissions(user: &User, state: &CatalogState) -> Value {
     const READS: &str = "read all topics";
     const EDITS: &str = "write, declare, alter and drop topics";
     const MANAGES_GROUPS: &str = "consume in, reset, configure and delete all groups";

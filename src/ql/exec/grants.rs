@@ -1,6 +1,6 @@
 //! Converts between the grants of statements and those of the catalog, which name topics in full.
 
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use crate::ast::{self, GrantTarget, TopicName};
 use crate::error::ErrorKind;
 use crate::value::Value;
@@ -9,7 +9,7 @@ use cluster::catalog::Operation;
 use cluster::catalog::{Grant, Resource, ResourceKind, User};
 use std::collections::BTreeMap;
 
-impl Rights<'_> {
+impl StatementPermissions<'_> {
     /// The grants of a GRANT or a REVOKE.
     pub(super) fn grants(&self, statement: &ast::Grant) -> Result<Vec<Grant>, ErrorKind> {
         let resource = self.resource(statement)?;

@@ -6,7 +6,7 @@ use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::RESPONSE_BYTES;
 use super::leader_retry::retry_without_leader;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use crate::MessagePosition;
 use auth::topic_names::NameError;
 use auth::topic_names::TopicNames;
@@ -69,14 +69,21 @@ pub(super) fn group_name(name: &str) -> &str {
 }
 
 /// The home and the id of the group that the caller means by a name without `kafka:`.
-pub(super) fn resolve<'n>(name: &'n str, rights: &Rights<'_>) -> Result<(Scope, &'n str), ErrorKind> {
-    let found = rights.names.group(rights.state, rights.access.scope(), name);
+pub(super) fn resolve<'n>(
+    name: &'n str,
+    permissions: &StatementPermissions<'_>,
+) -> Result<(Scope, &'n str), ErrorKind> {
+    let found = permissions
+        .names
+        .group(permissions.state, permissions.access.scope(), name);
     found.map_err(|why| ErrorKind::InvalidValue(format!("can't find the group {name}: {why}")))
 }
 
 /// The reverse of [`resolve`].
-pub(super) fn listed_name(home: Scope, id: &str, rights: &Rights<'_>) -> String {
-    rights.names.group_name(rights.state, rights.access.scope(), home, id)
+pub(super) fn listed_name(home: Scope, id: &str, permissions: &StatementPermissions<'_>) -> String {
+    permissions
+        .names
+        .group_name(permissions.state, permissions.access.scope(), home, id)
 }
 
 pub(super) fn list_error(why: GroupError) -> ErrorKind {
@@ -104,13 +111,17 @@ impl GroupDirectory {
     }
 
     /// Describes a group.
-    pub(super) async fn info_group(&self, name: &str, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-        let found = retry_without_leader(&self.broker, || self.find_group(name, rights)).await?;
+    pub(super) async fn info_group(
+        &self,
+        name: &str,
+        permissions: &StatementPermissions<'_>,
+    ) -> Result<Value, ErrorKind> {
+        let found = retry_without_leader(&self.broker, || self.find_group(name, permissions)).await?;
 
         let described = self.describe(&found.group, home_of(&found)).await?;
         let described = described.ok_or_else(|| ErrorKind::NoSuchGroup(name.to_owned()))?;
-        let mut backlogs = backlogs(&found, rights);
-        rights
+        let mut backlogs = backlogs(&found, permissions);
+        permissions
             .memory
             .try_reserve(backlogs.len() * OBJECT_BYTES + described.members.iter().map(member_bytes).sum::<usize>())?;
         self.measure(backlogs.iter_mut().collect()).await;
@@ -136,7 +147,7 @@ impl GroupDirectory {
             ("members", Value::Array(described.members.iter().map(member).collect())),
             (
                 "name",
-                reader_name(&listed_name(home_of(&found), &found.group, rights)).into(),
+                reader_name(&listed_name(home_of(&found), &found.group, permissions)).into(),
             ),
             ("protocol", protocol.map(str::to_owned).into()),
             ("state", described.state.name().into()),
@@ -146,8 +157,8 @@ impl GroupDirectory {
     }
 
     /// Lists the groups of the selected namespace, or of all.
-    pub(super) async fn info_groups(&self, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-        let rows = retry_without_leader(&self.broker, || self.group_rows(rights)).await?;
+    pub(super) async fn info_groups(&self, permissions: &StatementPermissions<'_>) -> Result<Value, ErrorKind> {
+        let rows = retry_without_leader(&self.broker, || self.group_rows(permissions)).await?;
         let rows = rows.into_iter().map(|row| {
             let topics = row.topics.into_iter().map(Value::String);
             Value::object([
@@ -166,30 +177,32 @@ impl GroupDirectory {
     }
 
     /// The groups that the caller may know, in the selected namespace or in all.
-    pub(super) async fn group_rows(&self, rights: &Rights<'_>) -> Result<Vec<GroupRow>, ErrorKind> {
-        let selected = selected_namespace(rights);
-        let (mut rows, mut bytes, reserved) = (Vec::new(), 0, rights.memory.bytes());
+    pub(super) async fn group_rows(&self, permissions: &StatementPermissions<'_>) -> Result<Vec<GroupRow>, ErrorKind> {
+        let selected = selected_namespace(permissions);
+        let (mut rows, mut bytes, reserved) = (Vec::new(), 0, permissions.memory.bytes());
         let mut pages = self
             .coordinator
-            .pages(rights.access.scope(), None)
+            .pages(permissions.access.scope(), None)
             .map_err(list_error)?;
-        while let Some(mut groups) = next_page(&mut pages, rights).await? {
-            groups.retain(|group| is_visible(group, rights) && selected.is_none_or(|id| concerns(group, id, rights)));
+        while let Some(mut groups) = next_page(&mut pages, permissions).await? {
+            groups.retain(|group| {
+                is_visible(group, permissions) && selected.is_none_or(|id| concerns(group, id, permissions))
+            });
             let mut rest = &groups[..];
             while !rest.is_empty() {
                 let (mut backlogs, mut partitions) = (Vec::new(), 0);
                 while partitions < MEASURED_PARTITIONS
                     && let Some(group) = rest.get(backlogs.len())
                 {
-                    let parts = self::backlogs(group, rights);
+                    let parts = self::backlogs(group, permissions);
                     partitions += parts.len();
                     backlogs.push(parts);
                 }
-                rights.memory.try_reserve(partitions * BACKLOG_BYTES)?;
+                permissions.memory.try_reserve(partitions * BACKLOG_BYTES)?;
                 self.measure(backlogs.iter_mut().flatten().collect()).await;
-                rights.memory.release(partitions * BACKLOG_BYTES);
+                permissions.memory.release(partitions * BACKLOG_BYTES);
                 for (group, parts) in rest.iter().zip(&backlogs) {
-                    let row = row(group, parts, rights);
+                    let row = row(group, parts, permissions);
                     bytes += MIN_GROUP_BYTES + row.name.len() + row.topics.iter().map(String::len).sum::<usize>();
                     rows.push(row);
                 }
@@ -198,7 +211,7 @@ impl GroupDirectory {
                 }
                 rest = &rest[backlogs.len()..];
             }
-            rights
+            permissions
                 .memory
                 .try_resize(reserved + rows.len() * OBJECT_BYTES + 4 * bytes)?;
         }
@@ -206,31 +219,35 @@ impl GroupDirectory {
     }
 
     /// The names of the groups that the caller may know, as far as their coordinators answer.
-    pub(super) async fn group_names(&self, rights: &Rights<'_>) -> Vec<String> {
+    pub(super) async fn group_names(&self, permissions: &StatementPermissions<'_>) -> Vec<String> {
         let mut names = Vec::new();
-        let Ok(mut pages) = self.coordinator.pages(rights.access.scope(), None) else {
+        let Ok(mut pages) = self.coordinator.pages(permissions.access.scope(), None) else {
             return names;
         };
         while names.len() < MAX_CANDIDATES
             && let Ok(Some(groups)) = pages.next().await
         {
-            let seen = groups.into_iter().filter(|group| is_visible(group, rights));
-            names.extend(seen.map(|group| listed_name(home_of(&group), &group.group, rights)));
+            let seen = groups.into_iter().filter(|group| is_visible(group, permissions));
+            names.extend(seen.map(|group| listed_name(home_of(&group), &group.group, permissions)));
         }
         names
     }
 
     /// The group of this name, if the caller may know it.
-    pub(super) async fn find_group(&self, name: &str, rights: &Rights<'_>) -> Result<GroupSummary, ErrorKind> {
-        let (home, id) = resolve(group_name(name), rights)?;
+    pub(super) async fn find_group(
+        &self,
+        name: &str,
+        permissions: &StatementPermissions<'_>,
+    ) -> Result<GroupSummary, ErrorKind> {
+        let (home, id) = resolve(group_name(name), permissions)?;
         let mut pages = self.coordinator.pages(home, Some(id)).map_err(list_error)?;
-        while let Some(groups) = next_page(&mut pages, rights).await? {
+        while let Some(groups) = next_page(&mut pages, permissions).await? {
             match groups
                 .into_iter()
-                .find(|group| home_of(group) == home && is_listed(group, rights))
+                .find(|group| home_of(group) == home && is_listed(group, permissions))
             {
-                Some(group) if may_know(&group, rights) => return Ok(group),
-                Some(_) => return Err(rights.refusal(Action::Read, name)),
+                Some(group) if may_know(&group, permissions) => return Ok(group),
+                Some(_) => return Err(permissions.refusal(Action::Read, name)),
                 None => {}
             }
         }
@@ -286,7 +303,10 @@ impl GroupDirectory {
 }
 
 /// The next groups, with their memory reserved.
-async fn next_page(pages: &mut GroupPages<'_>, rights: &Rights<'_>) -> Result<Option<Vec<GroupSummary>>, ErrorKind> {
+async fn next_page(
+    pages: &mut GroupPages<'_>,
+    permissions: &StatementPermissions<'_>,
+) -> Result<Option<Vec<GroupSummary>>, ErrorKind> {
     let mut page = pages.next().await.map_err(list_error)?;
     // Share groups have no positions. INFO FOR QUEUES shows them.
     if let Some(groups) = &mut page {
@@ -296,42 +316,42 @@ async fn next_page(pages: &mut GroupPages<'_>, rights: &Rights<'_>) -> Result<Op
         let topics: usize = group.topics.iter().map(|name| size_of_val(name) + name.len()).sum();
         size_of_val(group) + group.group.len() + size_of_val(&group.committed_offsets[..]) + topics
     };
-    rights.memory.try_reserve(page.iter().flatten().map(bytes).sum())?;
+    permissions.memory.try_reserve(page.iter().flatten().map(bytes).sum())?;
     Ok(page)
 }
 
 /// The topics in which the group committed or to which it subscribes, as far as the caller may see them.
-fn topics_of<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<&'s Arc<Topic>> {
-    let state = rights.state;
+fn topics_of<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Vec<&'s Arc<Topic>> {
+    let state = permissions.state;
     let committed = group
         .committed_offsets
         .iter()
         .filter_map(|at| state.topic_by_id(TopicId(at.topic)));
-    let names = member_names(group, rights);
+    let names = member_names(group, permissions);
     let named = group.topics.iter().filter_map(|name| names.topic(state, name).ok());
     let topics: BTreeMap<TopicId, &Arc<Topic>> = committed.chain(named).map(|topic| (topic.id, topic)).collect();
     topics
         .into_values()
-        .filter(|topic| rights.sees(AccessTarget::Topic(topic)))
+        .filter(|topic| permissions.sees(AccessTarget::Topic(topic)))
         .collect()
 }
 
 /// Whether the group belongs to the namespace, or reads one of its topics.
-fn concerns(group: &GroupSummary, namespace: NamespaceId, rights: &Rights<'_>) -> bool {
-    rights.state.namespace_of(home_of(group)) == Some(namespace)
-        || topics_of(group, rights)
+fn concerns(group: &GroupSummary, namespace: NamespaceId, permissions: &StatementPermissions<'_>) -> bool {
+    permissions.state.namespace_of(home_of(group)) == Some(namespace)
+        || topics_of(group, permissions)
             .iter()
             .any(|topic| topic.namespace == namespace)
 }
 
 /// All partitions of the group's topics: messages in partitions without a commit count as lag, too.
-fn backlogs<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
+fn backlogs<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Vec<Backlog<'s>> {
     let positions = group
         .committed_offsets
         .iter()
         .map(|at| ((at.topic, at.index), Offset(at.offset)));
     let positions: BTreeMap<(u64, u32), Offset> = positions.collect();
-    let seen = topics_of(group, rights).into_iter();
+    let seen = topics_of(group, permissions).into_iter();
     let partitions = seen.flat_map(|topic| (0..topic.partitions.len() as u32).map(move |index| (topic, index)));
     let backlog = |(topic, partition): (&'s Arc<Topic>, u32)| Backlog {
         topic,
@@ -343,17 +363,17 @@ fn backlogs<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
     partitions.map(backlog).collect()
 }
 
-fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> GroupRow {
+fn row(group: &GroupSummary, parts: &[Backlog<'_>], permissions: &StatementPermissions<'_>) -> GroupRow {
     let topics = parts.chunk_by(|a, b| a.topic.id == b.topic.id);
     let name = |topic| {
-        rights
+        permissions
             .own_names()
             .listed_name(topic)
             .unwrap_or_else(|| Topic::full_name(topic))
     };
     GroupRow {
-        name: listed_name(home_of(group), &group.group, rights),
-        namespace: namespace_of(group, rights).map(|namespace| namespace.name.clone()),
+        name: listed_name(home_of(group), &group.group, permissions),
+        namespace: namespace_of(group, permissions).map(|namespace| namespace.name.clone()),
         state: group.state.clone(),
         group_type: group.group_type.clone(),
         members: group.members,
@@ -365,40 +385,46 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> Grou
 }
 
 /// The namespace that the script has selected.
-fn selected_namespace(rights: &Rights<'_>) -> Option<NamespaceId> {
-    let name = rights.session.namespace.as_ref()?;
-    Some(rights.state.namespace(name)?.id)
+fn selected_namespace(permissions: &StatementPermissions<'_>) -> Option<NamespaceId> {
+    let name = permissions.session.namespace.as_ref()?;
+    Some(permissions.state.namespace(name)?.id)
 }
 
-fn namespace_of<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Option<&'s Namespace> {
-    let namespace = rights.state.namespace_by_id(rights.state.namespace_of(home_of(group))?);
+fn namespace_of<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Option<&'s Namespace> {
+    let namespace = permissions
+        .state
+        .namespace_by_id(permissions.state.namespace_of(home_of(group))?);
     namespace.map(|namespace| &**namespace)
 }
 
 /// Whether Kafka's tools list the group for the caller.
-fn is_listed(group: &GroupSummary, rights: &Rights<'_>) -> bool {
-    rights.may_group(Action::Describe, home_of(group), &group.group)
+fn is_listed(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
+    permissions.may_group(Action::Describe, home_of(group), &group.group)
 }
 
-fn is_visible(group: &GroupSummary, rights: &Rights<'_>) -> bool {
-    is_listed(group, rights) && may_know(group, rights)
+fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
+    is_listed(group, permissions) && may_know(group, permissions)
 }
 
 /// True if the caller may describe all existing topics that the members read. Otherwise the group is hidden, as over
-/// Kafka. Another member may have other flags, so a name that is invalid here needs the right to see the whole home.
-fn may_know(group: &GroupSummary, rights: &Rights<'_>) -> bool {
-    let home = AccessTarget::of_scope(rights.state, home_of(group)).unwrap_or(AccessTarget::Store);
-    let names = member_names(group, rights);
-    group.topics.iter().all(|name| match names.topic(rights.state, name) {
-        Ok(topic) => rights.sees(AccessTarget::Topic(topic)),
-        Err(NameError::Unknown) => true,
-        Err(NameError::Invalid) => rights.sees_all(home),
-    })
+/// Kafka. Another member may have other flags, so a name that is invalid here needs the permission to see the whole
+/// home.
+fn may_know(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
+    let home = AccessTarget::of_scope(permissions.state, home_of(group)).unwrap_or(AccessTarget::Store);
+    let names = member_names(group, permissions);
+    group
+        .topics
+        .iter()
+        .all(|name| match names.topic(permissions.state, name) {
+            Ok(topic) => permissions.sees(AccessTarget::Topic(topic)),
+            Err(NameError::Unknown) => true,
+            Err(NameError::Invalid) => permissions.sees_all(home),
+        })
 }
 
 /// How the members of a group name topics.
-pub(super) fn member_names<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Cow<'s, TopicNames> {
-    rights.names.for_scope(rights.state, home_of(group))
+pub(super) fn member_names<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Cow<'s, TopicNames> {
+    permissions.names.for_scope(permissions.state, home_of(group))
 }
 
 /// Approximate memory of [`member`] and of its argument.

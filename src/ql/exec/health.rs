@@ -10,7 +10,7 @@ use super::super::value::Value;
 use super::Engine;
 use super::groups::{GroupDirectory, GroupRow};
 use super::members::ObservedMember;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use super::topics::RangeReplicas;
 use auth::AccessTarget;
 use broker::Broker;
@@ -61,7 +61,7 @@ impl Problem {
 }
 
 /// Callers learn only about members, topics and groups that they may see.
-pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
+pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissions<'_>) -> Value {
     let Engine {
         broker,
         members,
@@ -69,33 +69,36 @@ pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
         ..
     } = engine;
     let no_majority = broker.routes().members().no_majority.clone();
-    let mut problems = partition_problems(broker, rights);
+    let mut problems = partition_problems(broker, permissions);
     if no_majority.is_none() {
-        problems.extend(queues::queue_problems(broker, rights).await);
+        problems.extend(queues::queue_problems(broker, permissions).await);
     }
-    let observed = members.observed_members(rights.state);
+    let observed = members.observed_members(permissions.state);
     let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
     members.extend(flag_problems(&observed));
-    members.extend(observed_problems(rights.state, &broker.routes().members()));
-    members.extend(placement::placement_problems(rights.state, &broker.routes().members()));
-    members.extend(links::link_problems(rights.state, &broker.routes().members()));
+    members.extend(observed_problems(permissions.state, &broker.routes().members()));
+    members.extend(placement::placement_problems(
+        permissions.state,
+        &broker.routes().members(),
+    ));
+    members.extend(links::link_problems(permissions.state, &broker.routes().members()));
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {
-        backups::status(engine, rights.state).await
+        backups::status(engine, permissions.state).await
     } else {
         None
     };
     members.extend(backup.iter().flat_map(backups::problems));
-    members.extend(backups::missing(rights.state));
+    members.extend(backups::missing(permissions.state));
     let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
         (Some(_), _) => "down",
         (None, true) => "ok",
         (None, false) => "degraded",
     };
     let mut backup_lag = Value::None;
-    if rights.sees(AccessTarget::Store) {
-        let scheduled = rights.state.backup_schedule().and(backup.as_ref());
+    if permissions.sees(AccessTarget::Store) {
+        let scheduled = permissions.state.backup_schedule().and(backup.as_ref());
         backup_lag = scheduled.map(super::backups::lag).into();
         problems.extend(members);
     }
@@ -106,7 +109,7 @@ pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
             problems.push(Problem::new(CRITICAL, "store", what, advice));
         }
         // The store is well even if a consumer is not.
-        None => problems.extend(group_problems(broker, groups, rights).await),
+        None => problems.extend(group_problems(broker, groups, permissions).await),
     }
     // "critical" is before "warning".
     problems.sort_by_key(|problem| problem.severity);
@@ -125,8 +128,8 @@ pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
     ])
 }
 
-fn partition_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
-    let state = rights.state;
+fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -> Vec<Problem> {
+    let state = permissions.state;
     let routes = broker.routes().table();
     let (mut leaderless, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
     for range in state.ranges().map(|row| row.id) {
@@ -141,7 +144,7 @@ fn partition_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
         if ranges.is_empty() {
             return 0;
         }
-        let may_see = |topic: &&Arc<Topic>| rights.sees(AccessTarget::Topic(topic));
+        let may_see = |topic: &&Arc<Topic>| permissions.sees(AccessTarget::Topic(topic));
         let partitions = state.topics().filter(may_see).flat_map(|topic| &topic.partitions);
         partitions.filter(|range| ranges.contains(*range)).count()
     };
@@ -165,8 +168,12 @@ fn counted(count: usize, noun: &str) -> Option<String> {
 }
 
 /// Groups whose positions are unknown at the moment are left out.
-async fn group_problems(broker: &Broker, groups: &GroupDirectory, rights: &Rights<'_>) -> Vec<Problem> {
-    let rows = tokio::time::timeout(GROUPS_TIMEOUT, groups.group_rows(rights)).await;
+async fn group_problems(
+    broker: &Broker,
+    groups: &GroupDirectory,
+    permissions: &StatementPermissions<'_>,
+) -> Vec<Problem> {
+    let rows = tokio::time::timeout(GROUPS_TIMEOUT, groups.group_rows(permissions)).await;
     let rows = rows.ok().and_then(Result::ok).unwrap_or_default();
     let is_stopped = |row: &GroupRow| row.is_connector && row.members == 0 && row.lag > 0;
     let (stopped, others): (Vec<_>, _) = rows.into_iter().partition(is_stopped);

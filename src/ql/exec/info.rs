@@ -5,12 +5,12 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::backups::info_backup;
-use super::grant_notes::permissions;
+use super::grant_notes::effective_permissions;
 use super::grants::describe_grants;
 use super::health::info_health;
+use super::permissions::StatementPermissions;
 use super::queues::info_queues;
 use super::quotas::info_quotas;
-use super::rights::Rights;
 use super::topics::{info_topic, info_topics};
 use super::{Engine, ScriptSession};
 use auth::{AccessTarget, Action};
@@ -29,42 +29,46 @@ pub(super) fn duration(ms: Option<u64>) -> Value {
 }
 
 /// About how many objects the response takes from the catalog. Groups and readers are reserved when they are found.
-fn declared_objects(info: &Info, rights: &Rights<'_>) -> usize {
+fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usize {
     // Partitions are counted in lists of topics, not shown.
     const PARTITIONS_PER_OBJECT: usize = 4;
-    let state = rights.state;
+    let state = permissions.state;
     let topics = || {
         state
             .topics()
-            .filter(|topic| rights.is_selected(topic) && rights.sees(AccessTarget::Topic(topic)))
+            .filter(|topic| permissions.is_selected(topic) && permissions.sees(AccessTarget::Topic(topic)))
     };
     let of_user = |user: &User| 1 + user.grants.iter().count() / 2;
     match info {
         Info::Store => state.namespaces().count() / 2,
-        Info::Namespace => rights
+        Info::Namespace => permissions
             .selected_namespace()
             .map_or(0, |namespace| state.databases(namespace.id).count()),
         Info::Database => topics().count() / 2,
         Info::Topics => topics()
             .map(|topic| 1 + topic.partitions.len() / PARTITIONS_PER_OBJECT)
             .sum(),
-        Info::Topic(name) => rights
+        Info::Topic(name) => permissions
             .topic(name, Action::Describe)
             .map_or(0, |topic| topic.partitions.len()),
         Info::Node | Info::Health => state.members().count(),
         Info::Quotas => state.quotas().count(),
         Info::Users => state
             .users()
-            .filter(|user| rights.administers(user))
+            .filter(|user| permissions.administers(user))
             .map(|user| of_user(user))
             .sum(),
-        Info::User(name) => rights.own_user(name).map_or(0, of_user),
+        Info::User(name) => permissions.own_user(name).map_or(0, of_user),
         Info::Backup(_) | Info::Groups | Info::Group(_) | Info::Queues => 0,
     }
 }
 
 /// What the caller may know about an object.
-pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
+pub(super) async fn info(
+    engine: &Engine,
+    info: Info,
+    permissions: &StatementPermissions<'_>,
+) -> Result<Value, ErrorKind> {
     let Engine {
         broker,
         settings,
@@ -72,18 +76,18 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
         members,
         ..
     } = engine;
-    rights
+    permissions
         .memory
-        .reserve(OBJECT_BYTES * declared_objects(&info, rights))
+        .reserve(OBJECT_BYTES * declared_objects(&info, permissions))
         .await?;
     Ok(match info {
         Info::Store => {
-            let plain = rights.own_names().plain_database().cloned();
+            let plain = permissions.own_names().plain_database().cloned();
             let plain = plain.map(|(namespace, database)| format!("{namespace}.{database}"));
-            let namespaces = rights.state.namespaces();
-            let seen = namespaces.filter(|one| rights.sees(AccessTarget::Namespace(one)));
+            let namespaces = permissions.state.namespaces();
+            let seen = namespaces.filter(|one| permissions.sees(AccessTarget::Namespace(one)));
             Value::object([
-                ("default_retain", duration(rights.state.default_retain_ms())),
+                ("default_retain", duration(permissions.state.default_retain_ms())),
                 ("kafka_plain_names", plain.into()),
                 ("namespaces", names(seen.map(|namespace| &namespace.name))),
                 ("node", settings.node.to_string().into()),
@@ -91,13 +95,13 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             ])
         }
         Info::Namespace => {
-            let namespace = rights.selected_namespace()?;
+            let namespace = permissions.selected_namespace()?;
             let acknowledge = match namespace.acknowledge {
                 Acknowledge::Majority => "majority",
                 Acknowledge::Leader => "leader",
             };
-            let databases = rights.state.databases(namespace.id);
-            let seen = databases.filter(|one| rights.sees(AccessTarget::Database(one)));
+            let databases = permissions.state.databases(namespace.id);
+            let seen = databases.filter(|one| permissions.sees(AccessTarget::Database(one)));
             Value::object([
                 ("acknowledge", acknowledge.into()),
                 ("databases", names(seen.map(|database| &database.name))),
@@ -107,9 +111,9 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             ])
         }
         Info::Database => {
-            let (namespace, database) = rights.selected_database()?;
-            let topics = rights.state.topics_in(database.id);
-            let seen = topics.filter(|one| rights.sees(AccessTarget::Topic(one)));
+            let (namespace, database) = permissions.selected_database()?;
+            let topics = permissions.state.topics_in(database.id);
+            let seen = topics.filter(|one| permissions.sees(AccessTarget::Topic(one)));
             Value::object([
                 ("name", database.name.as_str().into()),
                 ("namespace", namespace.name.as_str().into()),
@@ -117,32 +121,36 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             ])
         }
         Info::Topic(name) => {
-            let topic = rights.topic(&name, Action::Describe)?;
-            info_topic(broker, topic, engine.writer.max_message_bytes(topic), rights).await?
+            let topic = permissions.topic(&name, Action::Describe)?;
+            info_topic(broker, topic, engine.writer.max_message_bytes(topic), permissions).await?
         }
-        Info::Topics => info_topics(broker, rights).await?,
+        Info::Topics => info_topics(broker, permissions).await?,
         Info::Node => {
-            rights.may(Action::Describe, AccessTarget::Store, "the store")?;
-            members.info_node(rights.state, broker.routes())
+            permissions.may(Action::Describe, AccessTarget::Store, "the store")?;
+            members.info_node(permissions.state, broker.routes())
         }
-        Info::Health => info_health(engine, rights).await,
-        Info::Backup(at) => info_backup(engine, at, rights).await?,
+        Info::Health => info_health(engine, permissions).await,
+        Info::Backup(at) => info_backup(engine, at, permissions).await?,
         Info::Quotas => {
-            rights.may(Action::Describe, AccessTarget::Store, "the store")?;
-            info_quotas(rights.state, &broker.storage_use())
+            permissions.may(Action::Describe, AccessTarget::Store, "the store")?;
+            info_quotas(permissions.state, &broker.storage_use())
         }
         Info::Users => {
-            rights.administers_users("users")?;
-            let users = rights.state.users().filter(|user| rights.administers(user));
-            Value::Array(users.map(|user| describe_user(user, rights.state, None)).collect())
+            permissions.administers_users("users")?;
+            let users = permissions.state.users().filter(|user| permissions.administers(user));
+            Value::Array(users.map(|user| describe_user(user, permissions.state, None)).collect())
         }
         Info::User(name) => {
-            let user = rights.own_user(&name)?;
-            describe_user(user, rights.state, Some(permissions(user, rights.state)))
+            let user = permissions.own_user(&name)?;
+            describe_user(
+                user,
+                permissions.state,
+                Some(effective_permissions(user, permissions.state)),
+            )
         }
-        Info::Queues => info_queues(broker, rights, None).await?,
-        Info::Groups => groups.info_groups(rights).await?,
-        Info::Group(name) => groups.info_group(&name, rights).await?,
+        Info::Queues => info_queues(broker, permissions, None).await?,
+        Info::Groups => groups.info_groups(permissions).await?,
+        Info::Group(name) => groups.info_group(&name, permissions).await?,
     })
 }
 

@@ -8,7 +8,7 @@ pub(super) use read::{QueueRead, is_of_group};
 
 use super::check_writable;
 use super::leader_retry::retry_without_leader;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use super::start::partitions;
 use crate::MessagePosition;
 use crate::ast::{QueueAction, QueueClauses, QueueStatement, TopicName};
@@ -19,7 +19,7 @@ use broker::queues::{Acknowledgement, Acknowledgements, QueuePartition, Reset};
 use cluster::catalog::{CatalogCommand, CatalogState, DeadLetterTopic, Queue, QueueKind, QueueRules, Topic};
 use consumer_groups::group_of_reader;
 
-/// What a statement does, once the caller's rights are checked.
+/// What a statement does, once the caller's permissions are checked.
 pub(super) enum QueuePlan {
     Declare(Box<CatalogCommand>),
     Reset(Vec<QueuePartition>, Reset),
@@ -39,19 +39,19 @@ pub fn check_group_name(name: &str) -> Result<(), ErrorKind> {
 pub(super) async fn plan(
     broker: &Broker,
     statement: &QueueStatement,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<QueuePlan, ErrorKind> {
     let group = &statement.group;
-    let topic = rights.topic(&statement.topic, Action::Read)?;
+    let topic = permissions.topic(&statement.topic, Action::Read)?;
     let action = match statement.action {
         QueueAction::Define(_) | QueueAction::Alter(_) => Action::AlterConfigs,
         QueueAction::Drop => Action::Delete,
         QueueAction::StartAt(_) => Action::Move,
         QueueAction::Ack(_) | QueueAction::Nack { .. } => Action::Read,
     };
-    rights.may_message_group(action, topic, group)?;
+    permissions.may_message_group(action, topic, group)?;
     check_writable(broker)?;
-    let targets = targets(rights.state, topic, group, statement.partition)?;
+    let targets = targets(permissions.state, topic, group, statement.partition)?;
     let acknowledge = |outcome, positions: &[MessagePosition], delay_ms| {
         let target = match targets[..] {
             [] => return Err(ErrorKind::NotAGroup(group.clone())),
@@ -69,7 +69,7 @@ pub(super) async fn plan(
         Ok(QueuePlan::Acknowledge(target, all))
     };
     match &statement.action {
-        QueueAction::Define(definition) => define(broker, group, topic, definition, rights)
+        QueueAction::Define(definition) => define(broker, group, topic, definition, permissions)
             .await
             .map(|command| QueuePlan::Declare(command.into())),
         QueueAction::Ack(positions) => acknowledge(Acknowledgement::Accept, positions, 0),
@@ -80,10 +80,10 @@ pub(super) async fn plan(
         QueueAction::Alter(clauses) => Ok(QueuePlan::Declare(Box::new(CatalogCommand::AlterQueues {
             topic: topic.id,
             group: group.clone(),
-            changes: rules(clauses, topic, rights)?.into(),
+            changes: rules(clauses, topic, permissions)?.into(),
         }))),
         QueueAction::Drop => Ok(QueuePlan::Declare(
-            CatalogCommand::drop_queues(rights.state.message_queues(topic.id, group)).into(),
+            CatalogCommand::drop_queues(permissions.state.message_queues(topic.id, group)).into(),
         )),
         QueueAction::StartAt(position) => {
             let to = position.next_offset().0 - 1;
@@ -107,14 +107,18 @@ fn targets(
 }
 
 /// The rules that a statement names.
-fn rules(clauses: &QueueClauses, topic: &Topic, rights: &Rights<'_>) -> Result<QueueRules, ErrorKind> {
+fn rules(
+    clauses: &QueueClauses,
+    topic: &Topic,
+    permissions: &StatementPermissions<'_>,
+) -> Result<QueueRules, ErrorKind> {
     let dead_letters = clauses.dead_letters.as_ref();
     Ok(QueueRules {
         lock_ms: clauses.deadline_ms,
         max_deliveries: clauses.deliveries,
         max_unfinished: clauses.in_flight,
         dead_letters: dead_letters
-            .map(|name| dead_letter_topic(name, topic, rights))
+            .map(|name| dead_letter_topic(name, topic, permissions))
             .transpose()?,
     })
 }
@@ -125,10 +129,10 @@ async fn define(
     group: &str,
     topic: &Topic,
     definition: &QueueClauses,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<CatalogCommand, ErrorKind> {
     check_group_name(group)?;
-    let mut rules = rules(definition, topic, rights)?;
+    let mut rules = rules(definition, topic, permissions)?;
     rules.max_unfinished.get_or_insert(1);
     // Until COMMIT, another topic may take the id of a new one.
     if broker.catalog().view().topic_by_uuid(topic.uuid).is_none() {
@@ -152,11 +156,11 @@ async fn define(
         kind: QueueKind::Message { partition: None, rules },
         starts,
         stream_start: None,
-        account: rights.access.account(),
+        account: permissions.access.account(),
     }));
-    if is_recreated_by_worker(rights.state, topic, group) {
-        rights.may_message_group(Action::Delete, topic, group)?;
-        let drop = CatalogCommand::drop_queues(rights.state.message_queues(topic.id, group));
+    if is_recreated_by_worker(permissions.state, topic, group) {
+        permissions.may_message_group(Action::Delete, topic, group)?;
+        let drop = CatalogCommand::drop_queues(permissions.state.message_queues(topic.id, group));
         return Ok(CatalogCommand::Batch(vec![drop, define]));
     }
     Ok(define)
@@ -172,8 +176,12 @@ fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> b
         && queues.all(|queue| state.queue_rules(queue) == QueueRules::default())
 }
 
-fn dead_letter_topic(name: &TopicName, source: &Topic, rights: &Rights<'_>) -> Result<DeadLetterTopic, ErrorKind> {
-    let topic = rights.topic(name, Action::Write)?;
+fn dead_letter_topic(
+    name: &TopicName,
+    source: &Topic,
+    permissions: &StatementPermissions<'_>,
+) -> Result<DeadLetterTopic, ErrorKind> {
+    let topic = permissions.topic(name, Action::Write)?;
     if topic.id == source.id {
         return Err(ErrorKind::DeadLetterIsTheTopic);
     }

@@ -10,8 +10,8 @@ use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
+use super::permissions::StatementPermissions;
 use super::readers::{committed_offset_at, find_reader};
-use super::rights::Rights;
 use super::scan::{Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
@@ -40,7 +40,7 @@ struct TopicRead<'r> {
     /// The partitions to read.
     partitions: Range<u32>,
     budget: ResultBudget,
-    rights: &'r Rights<'r>,
+    permissions: &'r StatementPermissions<'r>,
 }
 
 impl Read {
@@ -78,10 +78,10 @@ impl MessageReader {
     pub(super) async fn read(
         &self,
         read: &Read,
-        rights: &Rights<'_>,
+        permissions: &StatementPermissions<'_>,
         budget: &mut ResultBudget,
     ) -> Result<Outcome, ErrorKind> {
-        let topic = rights.topic(&read.topic, Action::Read)?;
+        let topic = permissions.topic(&read.topic, Action::Read)?;
         if let Some(consumer) = &read.consumer {
             if group_of_reader(consumer).is_none() {
                 let action = if read.moves_reader() {
@@ -89,12 +89,12 @@ impl MessageReader {
                 } else {
                     Action::Read
                 };
-                rights.may_message_group(action, topic, consumer)?;
+                permissions.may_message_group(action, topic, consumer)?;
             }
             check_writable(&self.broker)?;
         }
         let work = TopicRead {
-            rights,
+            permissions,
             read,
             topic,
             partitions: partitions(topic, read.partition)?,
@@ -117,9 +117,9 @@ impl MessageReader {
             let scan = self.scanner.scan(work.scan(start)).await?;
             return Ok(work.finish(scan, Vec::new()));
         };
-        let (home, reader) = find_reader(consumer, topic, work.rights)?;
+        let (home, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
-            work.rights.may_move(home, group, consumer)?;
+            work.permissions.may_move(home, group, consumer)?;
         }
         self.groups.check_movable(&reader, home).await?;
         for _ in 0..MAX_MOVE_RETRIES {
@@ -192,7 +192,7 @@ impl MessageReader {
             }
         }
         changes.extend(
-            (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.rights.access.account().for_readers())),
+            (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.permissions.access.account().for_readers())),
         );
         match with_commit_timeout(self.broker.committed_offsets.change(database, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.finish(scan, notes))),
@@ -209,7 +209,7 @@ impl TopicRead<'_> {
         let filter = self.read.filter.as_ref();
         let mut scan = Scan::new(self.topic.clone(), self.partitions.clone().zip(start), self.budget);
         scan.filter = filter.map(|filter| MessageFilter::new(filter, self.topic));
-        scan.memory = self.rights.memory.clone();
+        scan.memory = self.permissions.memory.clone();
         scan.newest = self.read.last.is_some();
         scan.limit = usize::try_from(limit).unwrap_or(usize::MAX);
         scan

@@ -5,7 +5,7 @@
 use super::super::error::ErrorKind;
 use super::groups::{listed_name, resolve};
 use super::leader_retry::retry_without_leader;
-use super::rights::Rights;
+use super::permissions::StatementPermissions;
 use auth::Action;
 use broker::StoredOffset;
 use broker::{Broker, CommittedOffset};
@@ -31,11 +31,11 @@ pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffs
 }
 
 /// The storage ids of the other homes whose groups the caller may be allowed to know.
-fn other_homes(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
-    let homes = rights
+fn other_homes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
+    let homes = permissions
         .state
         .scopes()
-        .filter(|home| rights.state.is_within(*home, rights.access.scope()));
+        .filter(|home| permissions.state.is_within(*home, permissions.access.scope()));
     homes
         .map(Scope::storage_id)
         .filter(|id| *id != topic.database)
@@ -43,24 +43,24 @@ fn other_homes(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
 }
 
 /// The name of a stored reader for the caller; `None` if the caller may not know it.
-fn visible_name(rights: &Rights<'_>, topic: &Topic, home: Scope, reader: String) -> Option<String> {
+fn visible_name(permissions: &StatementPermissions<'_>, topic: &Topic, home: Scope, reader: String) -> Option<String> {
     let Some(id) = group_of_reader(&reader) else {
-        return rights
+        return permissions
             .access
             .may_message_group(Action::Describe, topic, &reader)
             .then_some(reader);
     };
-    rights
+    permissions
         .may_group(Action::Describe, home, id)
-        .then(|| reader_name(&listed_name(home, id, rights)))
+        .then(|| reader_name(&listed_name(home, id, permissions)))
 }
 
 /// Reserves the memory of positions that have arrived.
 fn reserve<'p>(
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
     rows: impl Iterator<Item = (&'p String, &'p CommittedOffset)>,
 ) -> Result<(), NoMemory> {
-    rights.memory.try_reserve(
+    permissions.memory.try_reserve(
         rows.map(|(reader, position)| size_of::<StoredOffset>() + reader.len() + position.metadata.len())
             .sum(),
     )
@@ -70,7 +70,7 @@ fn reserve<'p>(
 pub(super) async fn readers_of(
     broker: &Broker,
     topic: &Topic,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<Option<Readers>, ErrorKind> {
     let own = || async { Ok(broker.committed_offsets.in_topic(topic).await?) };
     let own = match retry_without_leader(broker, own).await {
@@ -80,13 +80,13 @@ pub(super) async fn readers_of(
         }
         own => own?,
     };
-    reserve(rights, own.iter().map(|(reader, _, position)| (reader, position)))?;
+    reserve(permissions, own.iter().map(|(reader, _, position)| (reader, position)))?;
     let (in_others, missed) = broker
         .committed_offsets
-        .in_databases(&other_homes(rights, topic), topic.id)
+        .in_databases(&other_homes(permissions, topic), topic.id)
         .await;
     reserve(
-        rights,
+        permissions,
         in_others.iter().map(|(_, reader, _, position)| (reader, position)),
     )?;
     if let Some(why) = missed {
@@ -97,7 +97,7 @@ pub(super) async fn readers_of(
         .map(|(reader, partition, position)| (topic.database, reader, partition, position));
     let mut readers = Readers::new();
     for (database, reader, partition, position) in own.chain(in_others) {
-        if let Some(reader) = visible_name(rights, topic, Scope::of_storage_id(database), reader) {
+        if let Some(reader) = visible_name(permissions, topic, Scope::of_storage_id(database), reader) {
             readers
                 .entry(reader)
                 .or_default()
@@ -108,9 +108,13 @@ pub(super) async fn readers_of(
 }
 
 /// The home of the reader that the caller means by a name, and the name under which it is stored there.
-pub(super) fn find_reader(name: &str, topic: &Topic, rights: &Rights<'_>) -> Result<(Scope, String), ErrorKind> {
+pub(super) fn find_reader(
+    name: &str,
+    topic: &Topic,
+    permissions: &StatementPermissions<'_>,
+) -> Result<(Scope, String), ErrorKind> {
     let (home, reader) = match group_of_reader(name) {
-        Some(group) => resolve(group, rights).map(|(home, id)| (home, reader_name(id)))?,
+        Some(group) => resolve(group, permissions).map(|(home, id)| (home, reader_name(id)))?,
         None => (Scope::Database(topic.database), name.to_owned()),
     };
     if reader.is_empty() || reader.len() > MAX_READER_NAME {

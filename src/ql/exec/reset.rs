@@ -7,8 +7,8 @@ use super::OBJECT_BYTES;
 use super::check_writable;
 use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
+use super::permissions::StatementPermissions;
 use super::readers::committed_offset_at;
-use super::rights::Rights;
 use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
 use auth::Action;
@@ -26,13 +26,13 @@ pub(super) async fn reset(
     broker: &Broker,
     groups: &GroupDirectory,
     reset: &ResetGroup,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
-    let topic = rights.topic(&reset.topic, Action::Read)?;
+    let topic = permissions.topic(&reset.topic, Action::Read)?;
     if !reset.preview {
         check_writable(broker)?;
     }
-    retry_without_leader(broker, || reset_once(broker, groups, reset, topic, rights)).await
+    retry_without_leader(broker, || reset_once(broker, groups, reset, topic, permissions)).await
 }
 
 async fn reset_once(
@@ -40,18 +40,18 @@ async fn reset_once(
     groups: &GroupDirectory,
     reset: &ResetGroup,
     topic: &Arc<Topic>,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
-    let group = groups.find_group(&reset.group, rights).await?;
+    let group = groups.find_group(&reset.group, permissions).await?;
     let home = home_of(&group);
     if !reset.preview {
-        rights.may_move(home, &group.group, &reset.group)?;
+        permissions.may_move(home, &group.group, &reset.group)?;
     }
     if !reset.preview && group.members > 0 {
         return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
     }
     let partitions = partitions(topic, reset.partition)?;
-    rights.memory.try_reserve(partitions.len() * OBJECT_BYTES)?;
+    permissions.memory.try_reserve(partitions.len() * OBJECT_BYTES)?;
     wait_for_leaders(broker, topic, partitions.clone()).await?;
     let targets = match reset.to {
         ResetTarget::Earliest => vec![Offset(0); partitions.len()],
@@ -94,7 +94,7 @@ async fn reset_once(
         changes.push(ReaderChange::Set(id, committed_offset_at(to, commit_ms)));
     }
     if !reset.preview {
-        changes.push(ReaderChange::ChargeTo(rights.access.account()));
+        changes.push(ReaderChange::ChargeTo(permissions.access.account()));
         let reader = reader_name(&group.group);
         with_commit_timeout(broker.committed_offsets.change(home.storage_id(), &reader, changes)).await??;
     }

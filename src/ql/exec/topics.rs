@@ -6,9 +6,9 @@ use super::OBJECT_BYTES;
 use super::compaction::{describe, retention};
 use super::info::duration;
 use super::leader_retry::wait_for_leaders;
+use super::permissions::StatementPermissions;
 use super::queues::info_queues;
 use super::readers::{Readers, readers_of};
-use super::rights::Rights;
 use crate::MessagePosition;
 use auth::AccessTarget;
 use broker::{AccessError, Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
@@ -49,10 +49,10 @@ impl RangeReplicas {
 }
 
 /// Lists the topics of the selected database, of the selected namespace, or of the store.
-pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-    let state = rights.state;
-    let topics = state.topics().filter(|topic| rights.is_selected(topic));
-    let topics = topics.filter(|topic| rights.sees(AccessTarget::Topic(topic)));
+pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissions<'_>) -> Result<Value, ErrorKind> {
+    let state = permissions.state;
+    let topics = state.topics().filter(|topic| permissions.is_selected(topic));
+    let topics = topics.filter(|topic| permissions.sees(AccessTarget::Topic(topic)));
     let topics: Vec<&Arc<Topic>> = topics.collect();
     let queries = topics.iter().flat_map(|topic| queries(topic)).collect();
     let mut results = broker.queries.query_offsets(queries).await.into_iter();
@@ -97,19 +97,19 @@ pub(super) async fn info_topic(
     broker: &Broker,
     topic: &Arc<Topic>,
     max_bytes: usize,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
     let count = topic.partitions.len() as u32;
     // Partitions without a leader are shown as far as they are known.
     if let Err(error) = wait_for_leaders(broker, topic, 0..count).await {
         tracing::debug!(%error, "the information about a topic is incomplete");
     }
-    let mut readers = readers_of(broker, topic, rights).await?;
+    let mut readers = readers_of(broker, topic, permissions).await?;
     let (left_out, reader_bytes) = readers
         .as_mut()
         .map_or((0, 0), |readers| limit_readers(readers, count as usize));
-    rights.memory.try_reserve(reader_bytes)?;
-    let cluster = rights.state.members().nth(1).is_some();
+    permissions.memory.try_reserve(reader_bytes)?;
+    let cluster = permissions.state.members().nth(1).is_some();
     let routes = broker.routes().table();
     let results = broker.queries.query_offsets(queries(topic).collect()).await;
     let mut each = Vec::with_capacity(topic.partitions.len());
@@ -146,8 +146,8 @@ pub(super) async fn info_topic(
             ("partition", index.into()),
         ];
         if cluster {
-            let replicas = RangeReplicas::new(*range, rights.state, &routes);
-            let name = |node: &NodeId| Value::from(rights.state.member_name(*node));
+            let replicas = RangeReplicas::new(*range, permissions.state, &routes);
+            let name = |node: &NodeId| Value::from(permissions.state.member_name(*node));
             let leader = replicas.leader.map(|node| Value::from(node.to_string()));
             fields.extend([
                 ("in_sync", Value::Array(replicas.in_sync.iter().map(name).collect())),
@@ -159,7 +159,7 @@ pub(super) async fn info_topic(
         }
         each.push(Value::object(fields));
     }
-    let groups = Box::pin(info_queues(broker, rights, Some(topic))).await?;
+    let groups = Box::pin(info_queues(broker, permissions, Some(topic))).await?;
     Ok(Value::object([
         ("by", topic.by.as_deref().into()),
         ("compact", describe(&topic.cleanup)),

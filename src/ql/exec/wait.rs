@@ -55,10 +55,10 @@ impl ScriptRun<'_> {
         let mut is_of_group = false;
         let mut turn = None;
         loop {
-            // The topic and the caller's rights may change during the wait.
+            // The topic and the caller's permissions may change during the wait.
             let view = broker.catalog().view();
-            let rights = self.engine.rights(self.caller, &self.session, &view)?;
-            let topic = rights.topic(&read.topic, Action::Read)?;
+            let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
+            let topic = permissions.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
             if room.is_none() && read.wait.is_some() {
                 room = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
@@ -66,7 +66,7 @@ impl ScriptRun<'_> {
             // If a group is dropped during the wait, its name must not begin to read as a plain reader.
             is_of_group |= queues::is_of_group(&read, topic, &view);
             if is_of_group {
-                let group = QueueRead::new(broker, &read, topic, &rights)?;
+                let group = QueueRead::new(broker, &read, topic, &permissions)?;
                 let records = group.take(&mut self.budget).await?;
                 drop(turn.take());
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
@@ -80,11 +80,11 @@ impl ScriptRun<'_> {
                 continue;
             }
             if read.wait.is_none() {
-                return engine.reader.read(&read, &rights, &mut self.budget).await;
+                return engine.reader.read(&read, &permissions, &mut self.budget).await;
             }
             let ids = indexes.clone().map(|index| PartitionId { topic: topic.id, index });
             let watch = broker.watch_records(&ids.collect::<Vec<_>>());
-            let outcome = engine.reader.read(&read, &rights, &mut self.budget).await?;
+            let outcome = engine.reader.read(&read, &permissions, &mut self.budget).await?;
             let left = until.saturating_duration_since(Instant::now());
             let next = match &outcome {
                 Outcome::Records { records, next, notes } if records.is_empty() && notes.is_empty() => next.clone(),

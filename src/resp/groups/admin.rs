@@ -11,7 +11,7 @@ use crate::reply::Reply;
 use crate::session::unknown_subcommand;
 use crate::stream::StreamPartition;
 use auth::topic_names::NameError;
-use auth::{Action, access_rights};
+use auth::{Action, permissions_of};
 use broker::entry_ids::{EntryId, successor};
 use broker::queues::{GroupCursor, Reset};
 use cluster::catalog::{CatalogCommand, Queue, QueueKind, QueueRules, StreamStart};
@@ -152,7 +152,7 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
             last_id: (id.ms, id.position),
             entries_read: cursor.entries_read,
         }),
-        account: access_rights(&call.shared.view(), &call.peer.subject())?.account(),
+        account: permissions_of(&call.shared.view(), &call.peer.subject())?.account(),
     };
     declare(
         call,

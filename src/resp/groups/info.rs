@@ -9,7 +9,7 @@ use crate::keys::Key;
 use crate::reply::Reply;
 use crate::stream::StreamPartition;
 use auth::topic_names::NameError;
-use auth::{Action, access_rights};
+use auth::{Action, permissions_of};
 use broker::PartitionOffsets;
 use broker::entry_ids::EntryId;
 use broker::queues::{InspectedWindow, Inspection, MAX_RECORDS, QueuePartition, WindowSummary};
@@ -25,12 +25,12 @@ const ROW_BYTES: usize = 512;
 /// The groups of a stream that the caller may know, by name.
 pub(crate) fn groups_of(call: &RespCall<'_>, stream: &StreamPartition) -> Result<Vec<Arc<Queue>>, RespError> {
     let view = call.shared.view();
-    let rights = access_rights(&view, &call.peer.subject())?;
+    let permissions = permissions_of(&view, &call.peer.subject())?;
     let topic = &stream.topic;
     let groups = view
         .queues_of(topic.id)
         .filter(|queue| queue.share_home().is_none() && queue.partitions(topic).contains(&stream.index))
-        .filter(|queue| rights.may_message_group(Action::Describe, topic, &queue.group));
+        .filter(|queue| permissions.may_message_group(Action::Describe, topic, &queue.group));
     Ok(groups.sorted_by_key(|queue| &queue.group).cloned().collect())
 }
 

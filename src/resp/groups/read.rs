@@ -64,7 +64,7 @@ pub(crate) async fn xreadgroup(
         let targets: Vec<_> = groups.iter().map(StreamGroup::target).collect();
         turn = tokio::select! {
             turn = shared.broker.queues.wait(worker, &targets, requested.count, deadline - Instant::now()) => turn,
-            // Topics or rights may have changed.
+            // Topics or permissions may have changed.
             _ = changes.changed() => Turn::default(),
             () = shared.stopping.cancelled() => return Ok(Reply::NullArray),
         };

@@ -1,4 +1,4 @@
-//! Client libraries with SASL: the rights of each user, and the exception for a missing right.
+//! Client libraries with SASL: the permissions of each user, and the exception for a missing right.
 
 use harness::install;
 use harness::process::Process;

@@ -48,7 +48,7 @@ fn finish_and_verify_find_clients_and_differences() {
 
 #[test]
 #[ignore = "needs Python, Java"]
-fn users_get_only_the_rights_that_kafka_gave() {
+fn users_get_only_the_permissions_that_kafka_gave() {
     run("test_rights");
 }
 

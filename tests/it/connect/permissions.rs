@@ -1,4 +1,4 @@
-//! `connect check`, and the errors of a connector without the necessary rights.
+//! `connect check`, and the errors of a connector without the necessary permissions.
 
 use super::file::ConnectorFile;
 use harness::process::Process;
@@ -114,7 +114,7 @@ fn a_connector_that_is_refused_names_the_same_commands() {
 }
 
 #[test]
-fn publishing_without_the_right_to_write_is_refused_for_good() {
+fn publishing_without_the_permission_to_write_is_refused_for_good() {
     let node = node();
     let connector = connector(&node);
     let publish = || connector.run("produce", &["--topic", "shop.orders.others"], "{\"value\": 1}\n");

@@ -148,7 +148,7 @@ fn other_databases_are_hidden_from_kafka_clients_and_plain_topics_are_on_all_por
 }
 
 #[test]
-fn the_flags_add_no_rights() {
+fn the_flags_add_no_permissions() {
     let node = Process::start(&[PLAIN, AUTO_CREATE]);
     node.script(&format!("{BANK}; DEFINE USER owner ROLE owner PASSWORD '{PASSWORD}'"));
     let script = |script: &str| node.script_as("owner", PASSWORD, script);

@@ -1,7 +1,7 @@
 //! The store's side of a move from Kafka. The tests take the mover's place, so they choose the order of its requests.
 
+mod permissions;
 mod records;
-mod rights;
 
 use crate::support::requests::{batch, fetch_one, produce_one, topic_id};
 use crate::support::scripts::{assert_fails, assert_says};

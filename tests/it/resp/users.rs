@@ -1,4 +1,4 @@
-//! Sign-in, the rights of each user, and the handling of passwords.
+//! Sign-in, the permissions of each user, and the handling of passwords.
 
 use super::python::Python;
 use super::wire::Wire;
@@ -80,7 +80,7 @@ fn redis_py_signs_in_and_learns_by_its_usual_exceptions_what_it_may_not() {
 }
 
 #[test]
-fn commands_enforce_rights_and_hide_topics() {
+fn commands_enforce_permissions_and_hide_topics() {
     let node = closed(&[]);
     let reads: [&[&str]; 5] = [
         &["XLEN", "t"],

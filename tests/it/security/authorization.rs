@@ -84,7 +84,7 @@ impl Caller {
 struct Node {
     process: Process,
     topic: Uuid,
-    /// The connection of `Revoked`, which signed in while it had its rights.
+    /// The connection of `Revoked`, which signed in while it had its permissions.
     revoked: Option<Wire>,
 }
 

@@ -6,8 +6,8 @@ mod groups;
 mod largest_requests;
 mod offsets;
 mod passwords;
+mod permissions;
 mod quotas;
-mod rights;
 pub(crate) mod share_worker;
 mod shares;
 mod tools;
@@ -60,9 +60,9 @@ impl SharedStore {
         (redis.next()? == "+OK").then_some(redis)
     }
 
-    /// Declares a user, and signs in. `rights`: what follows its name.
-    fn user(&self, name: &str, rights: &str) -> Wire {
-        self.own(&format!("DEFINE USER {name} {rights} PASSWORD '{PASSWORD}'"));
+    /// Declares a user, and signs in. `permissions`: what follows its name.
+    fn user(&self, name: &str, permissions: &str) -> Wire {
+        self.own(&format!("DEFINE USER {name} {permissions} PASSWORD '{PASSWORD}'"));
         self.wire(name)
     }
 

@@ -96,7 +96,7 @@ fn a_member_with_a_slow_or_hung_disk_hands_over_and_comes_back() {
 
 #[test]
 #[ignore = "slow"]
-fn a_member_whose_catalog_lags_grants_no_revoked_rights() {
+fn a_member_whose_catalog_lags_grants_no_revoked_permissions() {
     let store = SlowMember::form();
     let nodes = &store.cluster.nodes;
     store.until_it_leads(true);

@@ -35,7 +35,7 @@ impl CatalogState {
             next: _,
             first_producer_id: _,
             version: _,
-            rights_version: _,
+            permissions_version: _,
             // These are derived from other fields, or temporary.
             namespace_names: _,
             databases_by_id: _,

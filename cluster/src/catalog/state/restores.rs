@@ -1,6 +1,8 @@
-//! Restores in the catalog's state. Everything is matched by name, and gets new ids. What exists already stays as it is.
+//! Restores in the catalog's state. Everything is matched by name, and gets new ids. What exists already stays as it
+//! is.
 //!
-//! Restored topics, users and groups are charged, but never refused for lack of room: they did fit when they were saved.
+//! Restored topics, users and groups are charged, but never refused for lack of room: they did fit when they were
+//! saved.
 
 use super::CatalogState;
 use crate::catalog::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
@@ -275,7 +277,7 @@ impl CatalogState {
             sign_ins: _,
             first_producer_id: _,
             version: _,
-            rights_version: _,
+            permissions_version: _,
             // These are derived from other fields, or temporary.
             namespace_names: _,
             databases_by_id: _,

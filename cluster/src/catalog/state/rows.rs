@@ -43,7 +43,8 @@ pub(crate) struct Rows {
     next: NextIds,
     first_producer_id: i64,
     version: u64,
-    rights_version: u64,
+    #[serde(rename = "rights_version")]
+    permissions_version: u64,
 }
 
 impl From<&CatalogState> for Rows {
@@ -73,7 +74,7 @@ impl From<&CatalogState> for Rows {
             next: s.next,
             first_producer_id: s.first_producer_id,
             version: s.version,
-            rights_version: s.rights_version,
+            permissions_version: s.permissions_version,
         }
     }
 }
@@ -113,7 +114,7 @@ impl From<Rows> for CatalogState {
             next: r.next,
             first_producer_id: r.first_producer_id,
             version: r.version,
-            rights_version: r.rights_version,
+            permissions_version: r.permissions_version,
             avoided: Vec::new(),
             avoided_ranges: Vec::new(),
             closed_groups: OrdMap::new(),

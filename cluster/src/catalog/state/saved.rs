@@ -150,7 +150,7 @@ impl CatalogState {
             sign_ins: _,
             first_producer_id: _,
             version: _,
-            rights_version: _,
+            permissions_version: _,
             // These are derived from other fields, or temporary.
             namespace_names: _,
             databases_by_id: _,

@@ -56,7 +56,7 @@ struct Round {
     /// A partition needs a request that this round has not sent.
     must_reroute: bool,
     routes: watch::Receiver<u64>,
-    rights: watch::Receiver<()>,
+    permissions: watch::Receiver<()>,
 }
 
 enum WaitEnd {
@@ -71,7 +71,7 @@ impl Round {
     /// Reads what all leaders have now. Subscribes first, so that no change is missed.
     async fn begin(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> Self {
         let (call, max_bytes) = (fetcher.call, bounds.max_bytes);
-        let (routes, rights) = (call.broker().routes().changed(), call.shared.watch.changes());
+        let (routes, permissions) = (call.broker().routes().changed(), call.shared.watch.changes());
         let idle_changes = fetcher.idle.subscribe();
         fetcher.routes.clear();
         fetcher.plan();
@@ -125,7 +125,7 @@ impl Round {
             local,
             bounds,
             routes,
-            rights,
+            permissions,
         };
         round.wake_remote(fetcher);
         if let Some(caught_up) = caught_up {
@@ -205,8 +205,8 @@ impl Round {
                     self.mark_moved(fetcher);
                     must_reread = true;
                 }
-                // A topic may be gone, or the right to read it.
-                Ok(()) = self.rights.changed() => {
+                // A topic may be gone, or the permission to read it.
+                Ok(()) = self.permissions.changed() => {
                     fetcher.look_up();
                     is_over = fetcher.topics.iter().any(Result::is_err);
                     must_reread = true;
@@ -263,7 +263,7 @@ impl Round {
 
     /// Merges all responses in pass order, within the limits.
     async fn merge(self, fetcher: &mut Fetcher<'_>, bounds: &FetchLimits) -> (FetchPass, BytePermit) {
-        // Rights that were lost during the wait apply to the received answers, too.
+        // Permissions that were lost during the wait apply to the received answers, too.
         fetcher.look_up();
         let mut held = BytePermit::default();
         let mut remote: BTreeMap<usize, Result<Fetched, AccessError>> = BTreeMap::new();

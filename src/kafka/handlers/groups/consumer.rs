@@ -76,7 +76,7 @@ async fn heartbeat(
         .with_assignment(response.assignment.map(|ids| assignment(&call.view(), &ids))))
 }
 
-/// The group of a heartbeat that subscribes to these topics, if the caller has the rights.
+/// The group of a heartbeat that subscribes to these topics, if the caller has the permissions.
 pub(super) fn subscriber_address<'a>(
     call: &KafkaCall,
     access: &Access<'_>,

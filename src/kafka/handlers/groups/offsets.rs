@@ -23,7 +23,7 @@ use partition_log::Offset;
 use std::collections::BTreeMap;
 use storage::ids::{PartitionId, TopicId};
 
-/// Finds a partition and checks the right to `action`. An invalid topic name is treated like an unknown one.
+/// Finds a partition and checks the permission to `action`. An invalid topic name is treated like an unknown one.
 pub(super) fn partition(
     access: &Access<'_>,
     action: Action,

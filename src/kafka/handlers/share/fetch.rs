@@ -138,8 +138,8 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
     Acquired::new()
 }
 
-/// Also returns the partitions without records and errors. The rights are checked anew, so a revocation ends a wait's
-/// access.
+/// Also returns the partitions without records and errors. The permissions are checked anew, so a revocation ends a
+/// wait's access.
 async fn acquire_once(
     call: &KafkaCall,
     session: &mut ShareSession,

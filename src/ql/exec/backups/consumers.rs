@@ -6,12 +6,16 @@
 use crate::error::ErrorKind;
 use crate::exec::Engine;
 use crate::exec::groups::{list_error, listed_name, member_names};
-use crate::exec::rights::Rights;
+use crate::exec::permissions::StatementPermissions;
 use backup::RestorePlan;
 use cluster::catalog::Scope;
 use consumer_groups::{GroupSummary, GroupType, home_of};
 
-pub(super) async fn check_stopped(engine: &Engine, plan: &RestorePlan, rights: &Rights<'_>) -> Result<(), ErrorKind> {
+pub(super) async fn check_stopped(
+    engine: &Engine,
+    plan: &RestorePlan,
+    permissions: &StatementPermissions<'_>,
+) -> Result<(), ErrorKind> {
     // The catalog refuses a name that is taken, and its error is the more useful one. The statement's own view is
     // older than the plan, so it may have a topic that was dropped since.
     let catalog = engine.broker.catalog().view();
@@ -24,34 +28,34 @@ pub(super) async fn check_stopped(engine: &Engine, plan: &RestorePlan, rights: &
         .pages(Scope::Store, None)
         .map_err(list_error)?;
     while let Some(groups) = pages.next().await.map_err(list_error)? {
-        if let Some(group) = groups.iter().find(|group| is_affected(group, plan, rights)) {
+        if let Some(group) = groups.iter().find(|group| is_affected(group, plan, permissions)) {
             return Err(ErrorKind::GroupHasMembers(listed_name(
                 home_of(group),
                 &group.group,
-                rights,
+                permissions,
             )));
         }
     }
     Ok(())
 }
 
-fn is_affected(group: &GroupSummary, plan: &RestorePlan, rights: &Rights<'_>) -> bool {
+fn is_affected(group: &GroupSummary, plan: &RestorePlan, permissions: &StatementPermissions<'_>) -> bool {
     // The members of a share group have no positions of their own.
     if group.members == 0 || group.group_type == GroupType::Share.name() {
         return false;
     }
     let home = home_of(group);
-    let names = member_names(group, rights);
-    // A tenant may subscribe to any name, which must not block the restores of other tenants. But the users of the whole
-    // store have their groups in the default database.
-    let reads_everywhere = home == rights.names.group_home(rights.state, Scope::Store);
-    let own_prefix = rights
+    let names = member_names(group, permissions);
+    // A tenant may subscribe to any name, which must not block the restores of other tenants. But the users of the
+    // whole store have their groups in the default database.
+    let reads_everywhere = home == permissions.names.group_home(permissions.state, Scope::Store);
+    let own_prefix = permissions
         .state
         .name_prefix(if reads_everywhere { Scope::Store } else { home });
     let subscribes = group
         .topics
         .iter()
-        .filter_map(|name| names.parse(rights.state, name).ok())
+        .filter_map(|name| names.parse(permissions.state, name).ok())
         .map(|path| [path.namespace, path.database, path.topic].join("."))
         .any(|name| name.starts_with(&own_prefix) && plan.topics.contains(&name));
     subscribes || plan.groups.contains(&(home, group.group.clone()))

@@ -1,8 +1,8 @@
 //! Queues that stop because their dead letters are not written.
 
 use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING};
+use crate::exec::permissions::StatementPermissions;
 use crate::exec::queues::{MAX_PARTITIONS, may_know};
-use crate::exec::rights::Rights;
 use broker::Broker;
 use broker::queues::QueueStatus;
 use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
@@ -17,13 +17,13 @@ const WRITE_ADVICE: &str =
     "If this persists, check the dead-letter topic's leaders and the quota of its database. The log has the reason.";
 
 /// Queues whose leaders do not answer are left out.
-pub(super) async fn queue_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
-    let state = rights.state;
+pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -> Vec<Problem> {
+    let state = permissions.state;
     let mut queues: Vec<_> = state
         .queues()
         .filter(|queue| state.queue_rules(queue).dead_letters.is_some())
         .filter_map(|queue| Some((state.topic_by_id(queue.topic)?, queue)))
-        .filter(|(topic, queue)| may_know(rights, topic, queue))
+        .filter(|(topic, queue)| may_know(permissions, topic, queue))
         .collect();
     // If there are too many to inspect, those with a known fault come first.
     queues.sort_by_cached_key(|(_, queue)| fault(state, queue).is_none());

@@ -4,7 +4,7 @@ use crate::error::ErrorKind;
 use crate::exec::OBJECT_BYTES;
 use crate::exec::groups::listed_name;
 use crate::exec::info::duration;
-use crate::exec::rights::Rights;
+use crate::exec::permissions::StatementPermissions;
 use crate::value::Value;
 use auth::{AccessTarget, Action};
 use broker::Broker;
@@ -18,10 +18,10 @@ pub(in crate::exec) const MAX_PARTITIONS: usize = 20_000;
 /// The queues of a topic, or those of the selection, as far as the caller may know them.
 pub(in crate::exec) async fn info_queues(
     broker: &Broker,
-    rights: &Rights<'_>,
+    permissions: &StatementPermissions<'_>,
     topic: Option<&Topic>,
 ) -> Result<Value, ErrorKind> {
-    let state = rights.state;
+    let state = permissions.state;
     let all: Vec<_> = match topic {
         Some(topic) => state.queues_of(topic.id).collect(),
         None => state.queues().collect(),
@@ -31,34 +31,43 @@ pub(in crate::exec) async fn info_queues(
     for queue in all {
         if partitions < MAX_PARTITIONS
             && let Some(own) = state.topic_by_id(queue.topic)
-            && (topic.is_some() || rights.is_selected(own))
-            && may_know(rights, own, queue)
+            && (topic.is_some() || permissions.is_selected(own))
+            && may_know(permissions, own, queue)
         {
             partitions += queue.partitions(own).len();
             shown.push((own, queue));
         }
     }
-    rights.memory.try_reserve((partitions + shown.len()) * OBJECT_BYTES)?;
+    permissions
+        .memory
+        .try_reserve((partitions + shown.len()) * OBJECT_BYTES)?;
     let statuses = broker.queue_statuses(&shown).await;
     let rows = shown
         .into_iter()
         .zip(statuses)
-        .map(|((topic, queue), status)| describe(rights, topic, queue, status));
+        .map(|((topic, queue), status)| describe(permissions, topic, queue, status));
     Ok(Value::Array(rows.collect()))
 }
 
-pub(in crate::exec) fn may_know(rights: &Rights<'_>, topic: &Topic, queue: &Queue) -> bool {
+pub(in crate::exec) fn may_know(permissions: &StatementPermissions<'_>, topic: &Topic, queue: &Queue) -> bool {
     let knows_group = match queue.share_home() {
-        Some(home) => rights.may_group(Action::Describe, home, &queue.group),
-        None => rights.access.may_message_group(Action::Describe, topic, &queue.group),
+        Some(home) => permissions.may_group(Action::Describe, home, &queue.group),
+        None => permissions
+            .access
+            .may_message_group(Action::Describe, topic, &queue.group),
     };
-    knows_group && rights.sees(AccessTarget::Topic(topic))
+    knows_group && permissions.sees(AccessTarget::Topic(topic))
 }
 
-fn describe(rights: &Rights<'_>, topic: &Topic, queue: &Queue, status: Option<QueueStatus>) -> Value {
-    let rules = rights.state.queue_rules(queue);
+fn describe(
+    permissions: &StatementPermissions<'_>,
+    topic: &Topic,
+    queue: &Queue,
+    status: Option<QueueStatus>,
+) -> Value {
+    let rules = permissions.state.queue_rules(queue);
     let name = match queue.share_home() {
-        Some(home) => listed_name(home, &queue.group, rights),
+        Some(home) => listed_name(home, &queue.group, permissions),
         None => queue.group.to_string(),
     };
     Value::object([

@@ -4,8 +4,8 @@ use super::targets;
 use crate::ast::Read;
 use crate::error::ErrorKind;
 use crate::exec::leader_retry::LeaderRetry;
+use crate::exec::permissions::StatementPermissions;
 use crate::exec::read::DEFAULT_LIMIT;
-use crate::exec::rights::Rights;
 use crate::exec::{ResultBudget, ResultRecord, check_writable, message};
 use auth::Action;
 use broker::Broker;
@@ -63,11 +63,11 @@ impl<'r> QueueRead<'r> {
         broker: &'r Broker,
         read: &'r Read,
         topic: &'r Arc<Topic>,
-        rights: &Rights<'r>,
+        permissions: &StatementPermissions<'r>,
     ) -> Result<Self, ErrorKind> {
         let group = read.consumer.as_deref().unwrap_or_default();
-        rights.may_message_group(Action::Read, topic, group)?;
-        if rights.state.message_queues(topic.id, group).next().is_none() {
+        permissions.may_message_group(Action::Read, topic, group)?;
+        if permissions.state.message_queues(topic.id, group).next().is_none() {
             return Err(ErrorKind::InvalidValue(format!(
                 "the group {group} was dropped; declare it again with DEFINE GROUP, or read under another name"
             )));
@@ -76,7 +76,7 @@ impl<'r> QueueRead<'r> {
             return Err(ErrorKind::AfterOnGroup(group.to_owned()));
         }
         check_writable(broker)?;
-        let mut targets = targets(rights.state, topic, group, read.partition)?;
+        let mut targets = targets(permissions.state, topic, group, read.partition)?;
         if targets.is_empty() {
             return Err(ErrorKind::NotAGroup(group.to_owned()));
         }
@@ -87,7 +87,7 @@ impl<'r> QueueRead<'r> {
             broker,
             read,
             topic,
-            memory: rights.memory,
+            memory: permissions.memory,
             targets,
         })
     }

@@ -1,8 +1,8 @@
-//! Properties of rights, over generated users and statements.
+//! Properties of permissions, over generated users and statements.
 
 use super::*;
 use auth::topic_names::TopicNames;
-use auth::{AccessTarget, Action, access_rights};
+use auth::{AccessTarget, Action, permissions_of};
 use cluster::catalog::{Operation, ResourceKind, Role, Scope};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -24,7 +24,7 @@ const ACTIONS: [Action; 7] = [
 
 /// One thing that a user may do.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Right {
+struct Permission {
     user: String,
     /// The index in [`ACTIONS`].
     action: usize,
@@ -39,15 +39,15 @@ enum Object {
     KafkaGroup(Scope, &'static str),
 }
 
-fn all_rights(store: &Store) -> BTreeSet<Right> {
+fn all_permissions(store: &Store) -> BTreeSet<Permission> {
     let view = store.broker.catalog().view();
     let mut all = BTreeSet::new();
     for user in view.users() {
-        let rights = access_rights(&view, &store.subject(&user.name)).unwrap();
+        let permissions = permissions_of(&view, &store.subject(&user.name)).unwrap();
         for (index, action) in ACTIONS.into_iter().enumerate() {
             let mut record = |object, is_allowed| {
                 if is_allowed {
-                    all.insert(Right {
+                    all.insert(Permission {
                         user: user.name.clone(),
                         action: index,
                         object,
@@ -55,23 +55,26 @@ fn all_rights(store: &Store) -> BTreeSet<Right> {
                 }
             };
             for topic in view.topics() {
-                record(Object::Topic(topic.id), rights.may(action, AccessTarget::Topic(topic)));
+                record(
+                    Object::Topic(topic.id),
+                    permissions.may(action, AccessTarget::Topic(topic)),
+                );
                 for group in GROUPS {
                     record(
                         Object::Queue(topic.id, group),
-                        rights.may_message_group(action, topic, group),
+                        permissions.may_message_group(action, topic, group),
                     );
                 }
             }
             for scope in view.users().map(|user| user.scope).collect::<BTreeSet<_>>() {
                 record(
                     Object::Scope(scope),
-                    rights.may(action, AccessTarget::of_scope(&view, scope).unwrap()),
+                    permissions.may(action, AccessTarget::of_scope(&view, scope).unwrap()),
                 );
                 for group in GROUPS {
                     record(
                         Object::KafkaGroup(scope, group),
-                        rights.may_group(action, scope, group, &TopicNames::default()),
+                        permissions.may_group(action, scope, group, &TopicNames::default()),
                     );
                 }
             }
@@ -118,18 +121,18 @@ fn any_grant(random: &mut StdRng) -> String {
 }
 
 /// Whether a viewer has lost a group that the grantee would use, and that one of its `read` grants names.
-fn is_closed_for(store: &Store, grantee: &str, lost: &Right) -> bool {
+fn is_closed_for(store: &Store, grantee: &str, lost: &Permission) -> bool {
     let view = store.broker.catalog().view();
-    let rights = access_rights(&view, &store.subject(grantee)).unwrap();
+    let permissions = permissions_of(&view, &store.subject(grantee)).unwrap();
     let (group, would_use) = match lost.object {
         Object::Queue(topic, group) => (
             group,
-            rights.may(Action::Read, AccessTarget::Topic(view.topic_by_id(topic).unwrap())),
+            permissions.may(Action::Read, AccessTarget::Topic(view.topic_by_id(topic).unwrap())),
         ),
-        Object::KafkaGroup(home, group) => (group, home == rights.scope()),
+        Object::KafkaGroup(home, group) => (group, home == permissions.scope()),
         Object::Scope(_) | Object::Topic(_) => return false,
     };
-    let grants = &rights.user().unwrap().grants;
+    let grants = &permissions.user().unwrap().grants;
     would_use
         && grants.allow_explicitly(Operation::Read, ResourceKind::Group, group.to_owned())
         && view.user(&lost.user).unwrap().role == Role::Viewer
@@ -144,7 +147,7 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
         let store = Store::with_root().await;
         let users = define_users(&store, random).await;
         let mut granted = BTreeSet::new();
-        let mut before = all_rights(&store);
+        let mut before = all_permissions(&store);
         for _ in 0..50 {
             let (user, grant) = (pick(random, &users), any_grant(random));
             let (operation, target) = grant.split_once(' ').unwrap();
@@ -153,7 +156,7 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
             let is_new = granted.insert((user.clone(), grant.clone())) && is_new;
             let statement = format!("GRANT {grant} TO {user}");
             let result = store.run_as(store.subject("root"), &statement).await;
-            let after = all_rights(&store);
+            let after = all_permissions(&store);
             for lost in before.difference(&after) {
                 assert!(
                     is_closed_for(&store, &user, lost),
@@ -167,7 +170,10 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
             );
             if is_new && result.is_ok() {
                 store.as_user("root", &format!("REVOKE {grant} FROM {user}")).await;
-                assert!(all_rights(&store) == before, "seed {seed}: {statement} leaves a trace");
+                assert!(
+                    all_permissions(&store) == before,
+                    "seed {seed}: {statement} leaves a trace"
+                );
                 store.as_user("root", &statement).await;
             }
             before = after;
@@ -199,16 +205,16 @@ fn any_statement(random: &mut StdRng, users: &[String]) -> String {
 }
 
 /// What these users may do, and what the store shows them.
-async fn observe(store: &Store, users: &[String]) -> (Vec<Right>, Vec<String>) {
+async fn observe(store: &Store, users: &[String]) -> (Vec<Permission>, Vec<String>) {
     let mut responses = Vec::new();
     for user in users {
         let script = format!("INFO FOR USER {user}; INFO FOR TOPICS; INFO FOR GROUPS; INFO FOR QUEUES");
         responses.push(store.as_user(user, &script).await);
     }
-    let rights = all_rights(store)
+    let permissions = all_permissions(store)
         .into_iter()
         .filter(|right| users.contains(&right.user));
-    (rights.collect(), responses)
+    (permissions.collect(), responses)
 }
 
 #[tokio::test(flavor = "multi_thread")]

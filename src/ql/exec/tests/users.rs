@@ -1,4 +1,4 @@
-//! Users, grants and their rights.
+//! Users, grants and their permissions.
 
 use super::*;
 use crate::ErrorKind;
@@ -391,7 +391,7 @@ async fn granted_users_see_only_their_topics() {
         .as_user("root", &format!("{here}DROP TOPIC plain; DEFINE TOPIC plain"))
         .await;
     store.as_user("ada", &format!("{here}CREATE plain = {{}}")).await;
-    // With its last grant gone, the user has no rights left.
+    // With its last grant gone, the user has no permissions left.
     store
         .as_user("root", &format!("{here}REVOKE write ON plain FROM ada"))
         .await;
@@ -503,7 +503,7 @@ async fn users_are_declared_together_with_their_grants() {
     }
     store.as_user("second", "BEGIN; DROP USER ada; CANCEL").await;
     assert!(store.broker.catalog().view().user("ada").is_some());
-    // Pending declarations give no rights yet.
+    // Pending declarations give no permissions yet.
     let eve = format!("DEFINE USER eve ROLE viewer PASSHASH '{HASH}'");
     store.as_user("second", &eve).await;
     let error = store
@@ -607,7 +607,7 @@ async fn a_password_without_quotes_is_not_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_named_with_its_database_takes_the_rights_there() {
+async fn a_topic_named_with_its_database_takes_the_permissions_there() {
     let store = Store::with_root().await;
     store.define("ada", "ON shop.orders", "editor").await;
     for topic in ["shop.stock.orders", "other.orders.orders", "nowhere.orders.orders"] {

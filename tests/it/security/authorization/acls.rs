@@ -4,7 +4,7 @@ use super::*;
 use Operation::{All, Alter, IdempotentWrite, Read, Write};
 use ResourceKind::{Group, Store, Topic};
 
-/// A node with the database `shop.orders`, and the user `app` without rights. Returns the owner's connection.
+/// A node with the database `shop.orders`, and the user `app` without permissions. Returns the owner's connection.
 fn start(arguments: &[&str]) -> (Process, Wire) {
     let node = Process::start(arguments);
     node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders");

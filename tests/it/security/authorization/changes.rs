@@ -1,4 +1,4 @@
-//! Rights that change during connections and waiting requests.
+//! Permissions that change during connections and waiting requests.
 
 use super::*;
 
@@ -7,7 +7,7 @@ use super::*;
 fn waiting_joins_and_syncs_are_authorized_again_before_their_response() {
     let mut node = Node::start();
     let (mut owner, mut reader) = (node.wire(Owner), node.wire(Reader));
-    let rights = |node: &Node, how: &str| {
+    let permissions = |node: &Node, how: &str| {
         node.own(&format!("{how} reader"));
     };
     let requested = join_request("parked", TOPIC, "");
@@ -29,14 +29,14 @@ fn waiting_joins_and_syncs_are_authorized_again_before_their_response() {
     while heartbeat(&mut owner, first.generation_id) != 27 {
         assert!(start.elapsed() < harness::wait::TIMEOUT);
     }
-    rights(&node, "REVOKE read ON GROUP PREFIX '' FROM");
+    permissions(&node, "REVOKE read ON GROUP PREFIX '' FROM");
     let second: JoinGroupResponse = owner.call(ApiKey::JoinGroup, 3, &again);
     assert_eq!((second.error_code, second.members.len()), (0, 2));
     let refused: JoinGroupResponse = reader.receive(ApiKey::JoinGroup, 3, waits);
     assert_eq!((refused.error_code, refused.members.len()), (30, 0));
 
     // The reader's SyncGroup waits for the leader's.
-    rights(&node, "GRANT read ON GROUP PREFIX '' TO");
+    permissions(&node, "GRANT read ON GROUP PREFIX '' TO");
     let member = second.members.iter().find(|m| m.member_id != first.member_id);
     let member = member.expect("the reader").member_id.clone();
     let sync = |member: &StrBytes, assigned: &[&StrBytes]| {
@@ -52,7 +52,7 @@ fn waiting_joins_and_syncs_are_authorized_again_before_their_response() {
             .with_assignments(assigned.collect())
     };
     let waits = reader.send(ApiKey::SyncGroup, 3, &sync(&member, &[]));
-    rights(&node, "REVOKE read ON GROUP PREFIX '' FROM");
+    permissions(&node, "REVOKE read ON GROUP PREFIX '' FROM");
     let leads: SyncGroupResponse = owner.call(
         ApiKey::SyncGroup,
         3,
@@ -75,7 +75,7 @@ fn in_session(wire: &mut Wire, session: i32, epoch: i32, with_topic: bool) -> Fe
 }
 
 #[test]
-fn a_right_that_is_lost_counts_from_the_next_request_on() {
+fn a_permission_that_is_lost_counts_from_the_next_request_on() {
     let mut node = Node::start();
     node.own("USE NAMESPACE shop DATABASE orders; GRANT read, write ON orders TO revoked");
     let mut wire = node.wire(Revoked);
@@ -107,7 +107,7 @@ fn a_right_that_is_lost_counts_from_the_next_request_on() {
 }
 
 #[test]
-fn a_lost_right_reaches_an_idle_partition_of_a_session() {
+fn a_lost_permission_reaches_an_idle_partition_of_a_session() {
     let mut node = Node::start();
     node.own("USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO revoked");
     let mut wire = node.wire(Revoked);
@@ -119,7 +119,7 @@ fn a_lost_right_reaches_an_idle_partition_of_a_session() {
 }
 
 #[test]
-fn a_fetch_that_waits_ends_with_the_right_to_it() {
+fn a_fetch_that_waits_ends_with_the_permission_to_it() {
     let mut node = Node::start();
     let mut owner = node.wire(Owner);
     node.own("USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO revoked");

@@ -587,7 +587,7 @@ pub(super) const MATRIX: &[Row] = &[
 ];
 
 #[test]
-fn every_request_kind_enforces_rights() {
+fn every_request_kind_enforces_permissions() {
     let tried: BTreeSet<i16> = MATRIX.iter().map(|(key, ..)| *key as i16).collect();
     let served: BTreeSet<i16> = TABLE.iter().map(|api| api.key as i16).collect();
     assert_eq!(tried, served, "each request kind that is served has a row");

@@ -1,5 +1,5 @@
 //! Sends every served request under each single right to a node, and to Apache Kafka with its StandardAuthorizer.
-//! tests/differential/rights.md lists the differences.
+//! tests/differential/permissions.md lists the differences.
 
 use super::matrix::MATRIX;
 use super::*;
@@ -9,11 +9,11 @@ use differential::scenarios::Setup;
 use harness::wait::until;
 use std::collections::BTreeMap;
 
-type Right = (ResourceKind, Operation);
+type Permission = (ResourceKind, Operation);
 
-/// No right, and each single one. Most requests about groups also name a topic, so each right on groups comes again with
-/// the right to read that.
-fn users() -> Vec<Vec<Right>> {
+/// No right, and each single one. Most requests about groups also name a topic, so each right on groups comes again
+/// with the permission to read that.
+fn users() -> Vec<Vec<Permission>> {
     let all = |kind: ResourceKind| kind.operations().iter().map(move |operation| (kind, *operation));
     let single = [ResourceKind::Topic, ResourceKind::Group, ResourceKind::Store]
         .into_iter()
@@ -23,8 +23,8 @@ fn users() -> Vec<Vec<Right>> {
     [Vec::new()].into_iter().chain(single).chain(pairs).collect()
 }
 
-fn user_name(rights: &[Right]) -> String {
-    let names: Vec<String> = rights
+fn user_name(permissions: &[Permission]) -> String {
+    let names: Vec<String> = permissions
         .iter()
         .map(|(kind, operation)| format!("{kind}_{operation}"))
         .collect();
@@ -39,7 +39,7 @@ fn user_name(rights: &[Right]) -> String {
 fn start_kafka(port: u16) -> Kafka {
     let passwords: String = users()
         .iter()
-        .map(|rights| format!(" user_{}=\"{PASSWORD}\"", user_name(rights)))
+        .map(|permissions| format!(" user_{}=\"{PASSWORD}\"", user_name(permissions)))
         .collect();
     let configure = |usual: String| {
         usual
@@ -59,9 +59,9 @@ fn start_kafka(port: u16) -> Kafka {
 
 /// By request and user: how it is refused, or that it is not.
 fn verdicts(mut admin: Wire, port: u16) -> BTreeMap<(String, String), &'static str> {
-    for rights in users() {
-        let user = user_name(&rights);
-        for (kind, operation) in rights {
+    for permissions in users() {
+        let user = user_name(&permissions);
+        for (kind, operation) in permissions {
             let (pattern, name) = match kind {
                 ResourceKind::Topic => (PREFIXED, "shop.orders."),
                 ResourceKind::Group => (LITERAL, "*"),
@@ -79,7 +79,7 @@ fn verdicts(mut admin: Wire, port: u16) -> BTreeMap<(String, String), &'static s
     until_led(&mut admin, TOPIC);
     until("the topic takes records", || produce(&mut admin, TOPIC) == 0);
     let (id, mut verdicts) = (topic_id(&mut admin, TOPIC), BTreeMap::new());
-    for user in users().iter().map(|rights| user_name(rights)) {
+    for user in users().iter().map(|permissions| user_name(permissions)) {
         assert_eq!(offset_commit(&mut admin, &user, TOPIC), 0);
         let mut wire = Wire::signed_in(port, &user, PASSWORD);
         // The topic is still needed.
@@ -108,14 +108,17 @@ fn verdicts(mut admin: Wire, port: u16) -> BTreeMap<(String, String), &'static s
 
 #[test]
 #[ignore = "needs Java"]
-fn each_right_allows_what_it_allows_in_kafka_or_differs_for_a_reason() {
+fn each_permission_allows_what_it_allows_in_kafka_or_differs_for_a_reason() {
     let node = Process::start(&["--kafka-plain-names"]);
     node.script(&format!("DEFINE USER owner ROLE owner PASSWORD '{PASSWORD}'"));
-    for rights in users() {
+    for permissions in users() {
         node.script_as(
             "owner",
             PASSWORD,
-            &format!("DEFINE USER {} ROLE none PASSWORD '{PASSWORD}'", user_name(&rights)),
+            &format!(
+                "DEFINE USER {} ROLE none PASSWORD '{PASSWORD}'",
+                user_name(&permissions)
+            ),
         );
     }
     let ours = verdicts(Wire::signed_in(node.kafka, "owner", PASSWORD), node.kafka);

@@ -1,4 +1,4 @@
-//! Applications run with the least rights, as `kafka-acls` sets them.
+//! Applications run with the least permissions, as `kafka-acls` sets them.
 
 use super::*;
 use crate::clients::ecosystem::worker::Worker;
@@ -42,11 +42,15 @@ fn the_connector_needs_only_its_topics_and_its_group() {
     let store = SharedStore::start(PLAIN);
     store.user("tessel", "ROLE none");
     store.own("DEFINE TOPIC orders; DEFINE TOPIC results; CREATE orders = { n: 1 }");
-    for rights in [
+    for permissions in [
         "--consumer --topic orders --group tessel-orders",
         "--operation Write --topic results",
     ] {
-        kafka_acls(&store, "root", &format!("--add --allow-principal User:tessel {rights}"));
+        kafka_acls(
+            &store,
+            "root",
+            &format!("--add --allow-principal User:tessel {permissions}"),
+        );
     }
     assert_eq!(
         kafka_acls(&store, "root", "--list")
@@ -104,12 +108,16 @@ fn kafka_streams_needs_only_its_prefix_and_its_two_topics() {
     store.user("app", "ON shop.db ROLE none");
     store.own("USE NAMESPACE shop DATABASE db; DEFINE TOPIC orders; DEFINE TOPIC history");
     store.own("PRODUCE INTO shop.db.orders { key: '001', value: 'c-1' }");
-    for rights in [
+    for permissions in [
         "--operation All --resource-pattern-type prefixed --topic order.history --group order.history",
         "--operation Read --topic orders",
         "--producer --topic history",
     ] {
-        kafka_acls(&store, "boss", &format!("--add --allow-principal User:app {rights}"));
+        kafka_acls(
+            &store,
+            "boss",
+            &format!("--add --allow-principal User:app {permissions}"),
+        );
     }
     let settings = java_settings(&store, "app")
         + "commit.interval.ms=200\nrepartition.purge.interval.ms=200\nwindowed.output=history";

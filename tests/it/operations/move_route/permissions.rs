@@ -1,11 +1,11 @@
-//! Who may move topics, and which rights arrive.
+//! Who may move topics, and which permissions arrive.
 
 use super::{Mover, PASSWORD, assert_has, scope, source, start, with_committed_offset};
 use harness::process::Process;
 use harness::wait::until;
 use move_api::{Findings, MoveRequest, Source, SourceAcl};
 
-/// A store with an owner, and the user `billing` without rights.
+/// A store with an owner, and the user `billing` without permissions.
 fn secured() -> (Process, Mover) {
     let (node, mover) = start();
     node.script(&format!("DEFINE USER root ROLE owner PASSWORD '{PASSWORD}'"));
@@ -115,7 +115,7 @@ fn no_acl_silently_opens_the_topics_of_another_cluster() {
 }
 
 #[test]
-fn a_right_to_create_topics_in_other_databases_is_named() {
+fn a_permission_to_create_topics_in_other_databases_is_named() {
     let (_node, mover) = secured();
     let kafka = with_acl(|acl| {
         acl.resource_type = 4;

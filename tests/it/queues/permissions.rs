@@ -1,4 +1,4 @@
-//! Rights on message groups and dead letters. Those on share groups are in the matrix of all Kafka requests.
+//! Permissions on message groups and dead letters. Those on share groups are in the matrix of all Kafka requests.
 
 use super::node;
 use crate::resp::wire::Wire;
@@ -37,7 +37,7 @@ fn assert_forbidden(node: &Process, user: &str, script: &str) {
 }
 
 #[test]
-fn rights_are_checked_only_when_the_dead_letter_topic_is_chosen() {
+fn permissions_are_checked_only_when_the_dead_letter_topic_is_chosen() {
     let node = with_users();
     run(
         &node,
@@ -129,7 +129,7 @@ fn moving_or_discarding_work_is_in_the_audit_log() {
 }
 
 #[test]
-fn a_named_reader_has_the_rights_of_a_group() {
+fn a_named_reader_has_the_permissions_of_a_group() {
     const READ: &str = "READ FROM jobs FOR CONSUMER 'g'";
     let node = with_users();
     run(&node, "root", "GRANT read ON jobs TO app");
@@ -200,7 +200,7 @@ fn configure(node: &Process, user: &str, key: &'static str, value: &'static str)
 }
 
 #[test]
-fn copies_in_dead_letters_do_not_borrow_the_rights_of_another_user() {
+fn copies_in_dead_letters_do_not_borrow_the_permissions_of_another_user() {
     let node = with_users();
     assert_eq!(configure(&node, "root", LETTER_TOPIC, "dead"), 0);
     run(
@@ -212,7 +212,7 @@ fn copies_in_dead_letters_do_not_borrow_the_rights_of_another_user() {
 }
 
 #[test]
-fn copies_in_dead_letters_need_the_right_to_read_topics_that_the_group_gets_later() {
+fn copies_in_dead_letters_need_the_permission_to_read_topics_that_the_group_gets_later() {
     let node = with_users();
     run(&node, "root", "GRANT all ON dead TO app; GRANT all ON GROUP 'g' TO app");
     assert_eq!(configure(&node, "app", LETTER_TOPIC, "dead"), 0);

@@ -1,4 +1,4 @@
-//! Finds the objects that a statement names, and checks the caller's rights on them. There is no other way to find
+//! Finds the objects that a statement names, and checks the caller's permissions on them. There is no other way to find
 //! them.
 //!
 //! The error for an object that the caller may not see does not reveal if it exists: `NotGranted` for users without
@@ -9,16 +9,16 @@ use super::super::error::ErrorKind;
 use super::ScriptSession;
 use auth::topic_names::TopicNames;
 use auth::topic_names::TopicPath;
-use auth::{AccessRights, AccessTarget, Action};
+use auth::{AccessTarget, Action, Permissions};
 use cluster::catalog::{CatalogState, Database, Namespace, ObjectKind, ScopeName, Topic, User};
 use cluster::catalog::{Role, Scope};
 use connections::ResponseReservation;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-pub(super) struct Rights<'v> {
-    /// The caller's rights in the current catalog.
-    pub(super) access: AccessRights<'v>,
+pub(super) struct StatementPermissions<'v> {
+    /// The caller's permissions in the current catalog.
+    pub(super) access: Permissions<'v>,
     /// The catalog with the declarations since BEGIN applied.
     pub(super) state: &'v CatalogState,
     pub(super) session: &'v ScriptSession,
@@ -28,7 +28,7 @@ pub(super) struct Rights<'v> {
     pub(super) memory: &'v Arc<ResponseReservation>,
 }
 
-impl<'v> Rights<'v> {
+impl<'v> StatementPermissions<'v> {
     /// Checks an action. `what` names its object in the error.
     pub(super) fn may(&self, action: Action, on: AccessTarget<'_>, what: &str) -> Result<(), ErrorKind> {
         if self.access.may(action, on) {
