@@ -209,7 +209,7 @@ groups:
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbSignInsFail
-        expr: sum by (job, instance, outcome) (rate(tessaridb_sign_ins_total{outcome!~"good|old_password"}[5m])) > 0.2
+        expr: sum by (job, instance, outcome) (rate(tessaridb_authentications_total{outcome!~"good|old_password"}[5m])) > 0.2
         for: 10m
         labels: {severity: warning}
         annotations:

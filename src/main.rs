@@ -109,7 +109,7 @@ fn shell_on(node: Remote) -> Shell {
 fn form_store(form: &Form) -> anyhow::Result<u8> {
     let node = remote(&form.node)?;
     if let (None, Some(owner)) = (&form.node.user, Config::initial_user()?) {
-        node.sign_in(&owner.name, &owner.password);
+        node.authenticate(&owner.name, &owner.password);
     }
     let timeout = Duration::from_secs(form.timeout_seconds.into());
     Ok(shell_on(node).form(&form.members, timeout) as u8)
@@ -191,7 +191,8 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes each event to standard error as one line. Else a client could forge lines of the audit log by a name that it chooses.
+/// Writes each event to standard error as one line. Else a client could forge lines of the audit log by a name that it
+/// chooses.
 struct OneLine;
 
 impl Write for OneLine {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   folder, lock, node id -> write-ahead log -> metadata store -> partition logs -> start checks -> catalog
-//!     -> broker -> peers -> join the store -> data ranges -> sign-in -> groups -> TessariQL -> protocol servers -> ready
+//!     -> broker -> peers -> join the store -> data ranges -> authentication -> groups -> TessariQL -> protocol servers -> ready
 //! ```
 //!
 //! A node with an empty folder may be a member that lost its disk. So before anything is opened, `bootstrap` decides

@@ -8,6 +8,7 @@
 //! A proposal's response arrives after the view that contains it is published on this node.
 
 mod accounts;
+mod authentication_history;
 mod backup;
 mod barrier;
 mod cleanup;
@@ -27,13 +28,13 @@ mod names;
 mod queues;
 mod quotas;
 mod restore_report;
-mod sign_ins;
 mod space_use;
 mod state;
 mod users;
 mod version;
 
 pub use accounts::{Account, Charge, Charges};
+pub use authentication_history::{Guess, KnownClient, MAX_NAMES as MAX_AUTHENTICATION_NAMES, WrongPasswords};
 pub use backup::{BackupCommand, BackupSchedule, Restore, RestoreSpec, RestoreState};
 pub use barrier::Unconfirmed;
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
@@ -58,7 +59,6 @@ pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
 pub use restore_report::{LackingOffsets, RestoreReport};
-pub use sign_ins::{Guess, KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES, WrongPasswords};
 pub use state::{CatalogState, KeptTopic, MAX_DECLARED_BYTES, MAX_PARTITIONS, MAX_REPLICAS, SavedCatalog, SavedRows};
 
 pub(crate) use state::Candidate;

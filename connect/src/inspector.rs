@@ -91,7 +91,7 @@ impl ClusterInspector {
         Ok(Self { client })
     }
 
-    /// Connects and signs in.
+    /// Connects and authenticates.
     pub fn connect(kafka: &KafkaProperties) -> Result<Self, EngineError> {
         let Self { client } = Self::new(kafka)?;
         let start = Instant::now();
@@ -101,7 +101,7 @@ impl ClusterInspector {
             };
             let trouble = client.context().last_error.lock().clone();
             match trouble {
-                Some((code, reason)) if crate::librdkafka::is_refused_sign_in(code, &reason) => {
+                Some((code, reason)) if crate::librdkafka::is_authentication_failure(code, &reason) => {
                     return Err(EngineError::Denied(reason));
                 }
                 _ if start.elapsed() < QUERY_TIMEOUT => {}

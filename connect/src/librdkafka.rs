@@ -90,9 +90,9 @@ pub fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Option<Vec<u8>>)> 
     found
 }
 
-/// Whether the cluster has refused the credentials. A connection that breaks during the sign-in has the same code, but
-/// a local reason.
-pub fn is_refused_sign_in(code: RDKafkaErrorCode, reason: &str) -> bool {
+/// Whether the cluster has refused the credentials. A connection that breaks during the authentication has the same
+/// code, but a local reason.
+pub fn is_authentication_failure(code: RDKafkaErrorCode, reason: &str) -> bool {
     code == RDKafkaErrorCode::Authentication && !reason.contains("Local: ")
 }
 

@@ -115,10 +115,10 @@ impl<'a> AccessTarget<'a> {
 /// Why a caller may do nothing at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAuthenticated {
-    /// The store has users, and the caller is not signed in.
+    /// The store has users, and the caller is not authenticated.
     #[error("authentication required")]
-    SignInRequired,
-    /// The user was dropped, declared again, or changed its password since the sign-in.
+    AuthenticationRequired,
+    /// The user was dropped, declared again, or changed its password since the authentication.
     #[error("the user was changed since you authenticated; authenticate again")]
     UserChanged,
 }
@@ -140,7 +140,7 @@ pub fn permissions_of<'v>(view: &'v CatalogState, subject: &Subject) -> Result<P
     let user = match subject {
         Subject::LocalShell => None,
         Subject::Anonymous if view.is_open() => None,
-        Subject::Anonymous => return Err(NotAuthenticated::SignInRequired),
+        Subject::Anonymous => return Err(NotAuthenticated::AuthenticationRequired),
         Subject::User(principal) => {
             let user = view.user(&principal.name).map(|user| &**user);
             let same = user.filter(|user| principal.is_valid_for(user));

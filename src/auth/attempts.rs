@@ -1,11 +1,11 @@
-//! Counts wrong passwords, and remembers where users have signed in from.
+//! Counts wrong passwords, and remembers where users have authenticated from.
 //!
-//! An address that a user has signed in from has a count of its own. So guesses from elsewhere don't lock that client
-//! out, and its sign-ins give the guesser no further tries.
+//! An address that a user has authenticated from has a count of its own. So guesses from elsewhere don't lock that
+//! client out, and its authentications give the guesser no further tries.
 
-use super::queue::SignInClient;
+use super::authentication::{AuthenticationError, WallClock};
+use super::queue::AuthClient;
 use super::recent_clients::RecentClients;
-use super::sign_in::{SignInError, WallClock};
 use super::throttle::{self, UnrecordedFailures};
 use cluster::catalog::{Catalog, CatalogCommand, Guess, KnownClient, WrongPasswords};
 use parking_lot::Mutex;
@@ -13,24 +13,24 @@ use std::net::IpAddr;
 use std::time::Duration;
 use storage::tasks;
 
-/// How long a sign-in waits until the catalog has recorded a wrong password. Until then this node counts it.
+/// How long an authentication waits until the catalog has recorded a wrong password. Until then this node counts it.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-/// An address stays known for this long after a sign-in. Connections may last for weeks.
+/// An address stays known for this long after an authentication. Connections may last for weeks.
 const KNOWN_LIFETIME_MS: i64 = 90 * DAY_MS;
 
 /// The count that a wrong password adds to.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Count {
-    /// That of the name, for all addresses that it has not signed in from.
+    /// That of the name, for all addresses that it has not authenticated from.
     Name,
     /// That of the name at this address.
     Address(IpAddr),
 }
 
 impl Count {
-    fn key(self, client: &SignInClient) -> String {
+    fn key(self, client: &AuthClient) -> String {
         match self {
             Self::Name => format!(" {}", client.name),
             Self::Address(address) => format!("{address} {}", client.name),
@@ -56,19 +56,19 @@ impl Attempts {
         }
     }
 
-    fn recorded(&self, client: &SignInClient) -> Option<KnownClient> {
+    fn recorded(&self, client: &AuthClient) -> Option<KnownClient> {
         self.catalog.view().known_client(&client.name, client.address?)
     }
 
-    /// Whether the client has signed in before, on any member.
-    pub fn is_known(&self, client: &SignInClient) -> bool {
+    /// Whether the client has authenticated before, on any member.
+    pub fn is_known(&self, client: &AuthClient) -> bool {
         let now_ms = (self.clock)();
-        let is_recent = |known: KnownClient| now_ms.saturating_sub(known.signed_in_ms) < KNOWN_LIFETIME_MS;
+        let is_recent = |known: KnownClient| now_ms.saturating_sub(known.authenticated_ms) < KNOWN_LIFETIME_MS;
         self.recorded(client).is_some_and(is_recent) || self.recent.lock().has(client, now_ms)
     }
 
     /// What the catalog has of a count.
-    fn recorded_failures(&self, client: &SignInClient, count: Count) -> Option<WrongPasswords> {
+    fn recorded_failures(&self, client: &AuthClient, count: Count) -> Option<WrongPasswords> {
         match count {
             Count::Address(_) => self.recorded(client)?.wrong,
             Count::Name => self.catalog.view().wrong_passwords(&client.name),
@@ -76,7 +76,7 @@ impl Attempts {
     }
 
     /// The client's count, unless it must wait because of it.
-    pub fn admit(&self, client: &SignInClient) -> Result<Count, SignInError> {
+    pub fn admit(&self, client: &AuthClient) -> Result<Count, AuthenticationError> {
         let count = client
             .address
             .filter(|_| self.is_known(client))
@@ -87,13 +87,14 @@ impl Attempts {
             .lock()
             .with(&count.key(client), self.recorded_failures(client, count));
         match wrong.and_then(|wrong| throttle::wait(wrong, (self.clock)())) {
-            Some(wait) => Err(SignInError::Throttled { wait }),
+            Some(wait) => Err(AuthenticationError::Throttled { wait }),
             None => Ok(count),
         }
     }
 
-    /// Counts a wrong password on this node. Returns false if it is counted already. Else call [`Self::record_failure`] next.
-    pub fn note_failure(&self, client: &SignInClient, count: Count, guess: Guess) -> bool {
+    /// Counts a wrong password on this node. Returns false if it is counted already. Else call [`Self::record_failure`]
+    /// next.
+    pub fn note_failure(&self, client: &AuthClient, count: Count, guess: Guess) -> bool {
         let is_recorded = self
             .recorded_failures(client, count)
             .is_some_and(|wrong| wrong.includes(guess));
@@ -101,7 +102,7 @@ impl Attempts {
     }
 
     /// Counts a wrong password for all members.
-    pub async fn record_failure(&self, client: &SignInClient, count: Count, guess: Guess) {
+    pub async fn record_failure(&self, client: &AuthClient, count: Count, guess: Guess) {
         let (name, now_ms) = (client.name.to_string(), (self.clock)());
         let command = match count {
             Count::Name => CatalogCommand::CountWrongPassword { guess, name, now_ms },
@@ -119,7 +120,7 @@ impl Attempts {
     }
 
     /// Resets the client's count, and makes its address known.
-    pub async fn record_success(&self, client: &SignInClient, count: Count) {
+    pub async fn record_success(&self, client: &AuthClient, count: Count) {
         let (name, now_ms) = (client.name.to_string(), (self.clock)());
         self.unrecorded.lock().forget(&count.key(client));
         let is_first_for_a_while = self.recent.lock().add(client.clone(), now_ms);
@@ -131,7 +132,7 @@ impl Attempts {
         let (Some(address), recorded) = (client.address, self.recorded(client)) else {
             return;
         };
-        let command = CatalogCommand::RecordSignIn { name, address, now_ms };
+        let command = CatalogCommand::RecordAuthentication { name, address, now_ms };
         let record = propose(
             self.catalog.clone(),
             command,
@@ -140,7 +141,7 @@ impl Attempts {
         if recorded.is_some_and(|known| known.wrong.is_some()) {
             record.await;
         } else if is_first_for_a_while
-            && recorded.is_none_or(|known| now_ms.saturating_sub(known.signed_in_ms) > DAY_MS)
+            && recorded.is_none_or(|known| now_ms.saturating_sub(known.authenticated_ms) > DAY_MS)
         {
             tasks::spawn("sign-in-record", record);
         }

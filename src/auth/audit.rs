@@ -1,4 +1,4 @@
-//! The audit log: sign-ins, changes and denials, as events with the target `audit`.
+//! The audit log: authentications, changes and denials, as events with the target `audit`.
 //!
 //! They go to the node's log. `--log-format json` writes each as an object. `--log`
 //! filters them by target, as in `info,audit=off`.
@@ -107,7 +107,7 @@ impl Drop for AuditEntry {
 }
 
 impl Audit {
-    pub(super) fn sign_in(&self, user: &str, origin: &Origin, outcome: &'static str, is_good: bool) {
+    pub(super) fn authentication(&self, user: &str, origin: &Origin, outcome: &'static str, is_good: bool) {
         let passed_over = if is_good {
             Some(0)
         } else {

@@ -1,7 +1,7 @@
 //! Runs password checks on blocking threads, with bounded parallelism. Further ones wait in a [`Queue`].
 
-use super::queue::{ClientClass, Queue, SignInClient};
-use super::sign_in::{AuthConfig, SignInError};
+use super::authentication::{AuthConfig, AuthenticationError};
+use super::queue::{AuthClient, ClientClass, Queue};
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -62,13 +62,13 @@ impl Hasher {
     /// Runs `check` when it is the client's turn. Once begun, it runs to its end, even if the client disconnects.
     ///
     /// # Errors
-    /// [`SignInError::Crowded`] or [`SignInError::Busy`]: `check` did not run.
+    /// [`AuthenticationError::Crowded`] or [`AuthenticationError::Busy`]: `check` did not run.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         class: ClientClass,
-        client: &SignInClient,
+        client: &AuthClient,
         check: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, SignInError> {
+    ) -> Result<T, AuthenticationError> {
         let (sender, mut result) = oneshot::channel();
         // A disconnected client needs no result.
         let job = Box::new(move || drop(sender.send(check())));
@@ -90,14 +90,14 @@ impl Hasher {
         };
         let result = match timeout(limit, &mut result).await {
             Ok(result) => result,
-            Err(_) if waiting.leave() => return Err(SignInError::Busy),
+            Err(_) if waiting.leave() => return Err(AuthenticationError::Busy),
             Err(_) => result.await,
         };
-        result.map_err(|_| SignInError::Crowded)
+        result.map_err(|_| AuthenticationError::Crowded)
     }
 
-    /// A client has signed in: others with its name and address now wait as known clients.
-    pub(super) fn mark_known(&self, client: &SignInClient) {
+    /// A client has authenticated: others with its name and address now wait as known clients.
+    pub(super) fn mark_known(&self, client: &AuthClient) {
         self.state.lock().queue.mark_known(client);
     }
 }
@@ -149,8 +149,8 @@ pub(super) mod tests {
         })
     }
 
-    fn client(name: &str) -> SignInClient {
-        SignInClient::new(None, name)
+    fn client(name: &str) -> AuthClient {
+        AuthClient::new(None, name)
     }
 
     fn waiting(hasher: &Hasher) -> usize {
@@ -166,7 +166,7 @@ pub(super) mod tests {
         let mut second = pin!(hasher.run(ClientClass::Stranger, &bob, || 2));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         let third = hasher.run(ClientClass::Stranger, &ada, || 3).await;
-        assert_eq!(third, Err(SignInError::Crowded));
+        assert_eq!(third, Err(AuthenticationError::Crowded));
         // Known clients have a queue of their own.
         let mut known = pin!(hasher.run(ClientClass::Known, &bob, || 4));
         assert!(poll!(&mut known).is_pending());
@@ -187,7 +187,7 @@ pub(super) mod tests {
             tokio::time::advance(limit - Duration::from_millis(1)).await;
             assert!(poll!(&mut late).is_pending());
             tokio::time::advance(Duration::from_millis(2)).await;
-            assert_eq!(late.await, Err(SignInError::Busy));
+            assert_eq!(late.await, Err(AuthenticationError::Busy));
             assert_eq!(waiting(&hasher), 0);
         }
     }

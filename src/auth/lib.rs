@@ -12,6 +12,7 @@
 mod access;
 mod attempts;
 mod audit;
+mod authentication;
 pub mod group_names;
 mod hasher;
 mod largest;
@@ -21,18 +22,17 @@ mod queue;
 mod quotas;
 mod recent_clients;
 mod sessions;
-mod sign_in;
 mod throttle;
 pub mod topic_names;
 mod verified;
 
 pub use access::{AccessTarget, Action, NotAuthenticated, Permissions, permissions_of};
 pub use audit::{Audit, AuditEntry};
+pub use authentication::{Auth, AuthConfig, AuthenticationError, FirstUserError, WallClock};
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};
 pub use quotas::{AboveQuota, QuotaClient, Quotas};
 pub use sessions::{LoginSession, SESSION_LIFETIME};
-pub use sign_in::{Auth, AuthConfig, FirstUserError, SignInError, WallClock};
 
 #[cfg(test)]
 mod tests;

@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 /// The identity of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// Not signed in.
+    /// Not authenticated.
     Anonymous,
-    /// A signed-in user.
+    /// An authenticated user.
     User(Principal),
     /// A shell that opened the store's folder directly. File permissions protect it, so it may do everything.
     LocalShell,
@@ -28,7 +28,7 @@ impl Subject {
     }
 }
 
-/// A user as it was at sign-in.
+/// A user as it was at authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     /// Its name.
@@ -40,7 +40,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// Whether this is the same user, and the password of the sign-in is still valid.
+    /// Whether this is the same user, and the password of the authentication is still valid.
     pub fn is_valid_for(&self, user: &User) -> bool {
         user.id == self.id && user.passwords().any(|(credential, _)| credential == self.credential)
     }

@@ -2,7 +2,7 @@
 //! threads.
 //!
 //! A flood of wrong passwords must not lock out others:
-//! * Clients that signed in lately get three of four checks. If there are none, strangers get them all.
+//! * Clients that authenticated lately get three of four checks. If there are none, strangers get them all.
 //! * Among known clients, tenants take turns, and within a tenant its databases. The name of a stranger proves nothing,
 //!   and its place in the queue must not show whether that user exists.
 //! * Then addresses take turns, so a flood from one address delays other addresses by one check.
@@ -30,9 +30,9 @@ enum Party {
     Address(Option<IpAddr>),
 }
 
-/// The origin of a sign-in.
+/// The origin of an authentication.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct SignInClient {
+pub(super) struct AuthClient {
     /// The client's address. IPv6 addresses count by their /64, which belongs to one customer.
     pub address: Option<IpAddr>,
     pub name: Arc<str>,
@@ -40,7 +40,7 @@ pub(super) struct SignInClient {
     account: Account,
 }
 
-impl SignInClient {
+impl AuthClient {
     pub(super) fn new(address: Option<IpAddr>, name: &str) -> Self {
         let network = |address: IpAddr| match address.to_canonical() {
             IpAddr::V6(v6) => IpAddr::from((u128::from(v6) >> 64 << 64).to_be_bytes()),
@@ -61,10 +61,10 @@ impl SignInClient {
     }
 }
 
-/// Whether a client has signed in before.
+/// Whether a client has authenticated before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientClass {
-    /// It signed in within the last day, or is signed in.
+    /// It authenticated within the last day, or is authenticated.
     Known,
     /// Every other client.
     Stranger,
@@ -83,7 +83,7 @@ struct Waiter<T> {
     /// The time of its arrival.
     ticket: u64,
     class: ClientClass,
-    client: SignInClient,
+    client: AuthClient,
     /// For each level: the time of its arrival, or of the last check of its party since.
     since: [u64; LEVELS],
     value: T,
@@ -117,7 +117,7 @@ impl<T> Queue<T> {
 
     /// Adds a client. Returns its ticket. If the queue is full, also returns the value of the client dropped for it:
     /// one of the party with the most clients, possibly the new one.
-    pub(super) fn push(&mut self, class: ClientClass, client: SignInClient, value: T) -> (u64, Option<T>) {
+    pub(super) fn push(&mut self, class: ClientClass, client: AuthClient, value: T) -> (u64, Option<T>) {
         self.clock += 1;
         let ticket = self.clock;
         self.waiting.push(Waiter {
@@ -166,8 +166,8 @@ impl<T> Queue<T> {
         Some(self.waiting.swap_remove(at).value)
     }
 
-    /// A client has signed in: others with its name and address now count as known.
-    pub(super) fn mark_known(&mut self, client: &SignInClient) {
+    /// A client has authenticated: others with its name and address now count as known.
+    pub(super) fn mark_known(&mut self, client: &AuthClient) {
         let same = self.waiting.iter_mut().filter(|w| w.client == *client);
         same.for_each(|w| w.class = ClientClass::Known);
     }
@@ -203,8 +203,8 @@ mod tests {
     use ClientClass::{Known, Stranger};
     use storage::ids::{DatabaseId, NamespaceId};
 
-    fn client(address: u8, name: &str) -> SignInClient {
-        SignInClient::new(Some(IpAddr::from([10, 0, 0, address])), name)
+    fn client(address: u8, name: &str) -> AuthClient {
+        AuthClient::new(Some(IpAddr::from([10, 0, 0, address])), name)
     }
 
     fn flood(queue: &mut Queue<&'static str>, names: usize) {
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_wait_with_the_name_of_one_that_signed_in_become_known() {
+    fn clients_that_wait_with_the_name_of_one_that_authenticated_become_known() {
         let mut queue = Queue::new(1000, 1000);
         for _ in 0..3 {
             queue.push(Stranger, client(1, "ada"), "ada");
@@ -300,14 +300,14 @@ mod tests {
 
     #[test]
     fn ipv6_clients_count_by_their_network() {
-        let of = |text: &str| SignInClient::new(Some(text.parse().unwrap()), "ada");
+        let of = |text: &str| AuthClient::new(Some(text.parse().unwrap()), "ada");
         assert_eq!(of("2001:db8:1:2::1"), of("2001:db8:1:2:ffff::9"));
         assert_ne!(of("2001:db8:1:2::1"), of("2001:db8:1:3::1"));
         assert_eq!(of("::ffff:10.0.0.1"), of("10.0.0.1"));
         assert_ne!(of("10.0.0.2"), of("10.0.0.1"));
     }
 
-    fn of_team(address: u8, namespace: u32, database: u32) -> SignInClient {
+    fn of_team(address: u8, namespace: u32, database: u32) -> AuthClient {
         client(address, "app").charged_to(Account {
             namespace: Some(NamespaceId(namespace)),
             database: Some(DatabaseId(database)),

@@ -26,7 +26,7 @@ const MAX_DELAY: Duration = Duration::from_secs(50);
 const MAX_CHARGE: Duration = Duration::from_secs(24 * 3600);
 /// Most buckets in use. Further clients of a default quota share one in each database.
 const MAX_BUCKETS: usize = 100_000;
-/// Kafka's name for the user of clients that have not signed in.
+/// Kafka's name for the user of clients that have not authenticated.
 const ANONYMOUS: &str = "ANONYMOUS";
 
 /// A client, as quotas tell it from others.

@@ -1,23 +1,23 @@
-//! Clients that signed in on this node within the last day. This decides the order of password checks and how wrong
+//! Clients that authenticated on this node within the last day. This decides the order of password checks and how wrong
 //! ones are counted, not access.
 
-use super::queue::SignInClient;
+use super::queue::AuthClient;
 use std::collections::HashMap;
 
-/// How long a successful sign-in is remembered: longer than a session lasts.
+/// How long a successful authentication is remembered: longer than a session lasts.
 const LIFETIME_MS: i64 = 24 * 60 * 60 * 1_000;
-/// The time of a sign-in is updated at most this often.
+/// The time of an authentication is updated at most this often.
 const REFRESH_MS: i64 = 60 * 1_000;
 /// Maximum number of clients remembered.
 const MAX_CLIENTS: usize = 10_000;
 
-/// Time of the last sign-in by client, in milliseconds since the epoch.
+/// Time of the last authentication by client, in milliseconds since the epoch.
 #[derive(Default)]
-pub(super) struct RecentClients(HashMap<SignInClient, i64>);
+pub(super) struct RecentClients(HashMap<AuthClient, i64>);
 
 impl RecentClients {
     /// Returns false if the client was added less than [`REFRESH_MS`] ago.
-    pub(super) fn add(&mut self, client: SignInClient, now_ms: i64) -> bool {
+    pub(super) fn add(&mut self, client: AuthClient, now_ms: i64) -> bool {
         if self
             .0
             .get(&client)
@@ -27,7 +27,7 @@ impl RecentClients {
         }
         self.0.insert(client, now_ms);
         if self.0.len() > MAX_CLIENTS {
-            // Only the first sign-in of a new client comes here, so the linear search is affordable.
+            // Only the first authentication of a new client comes here, so the linear search is affordable.
             let oldest = self.0.iter().min_by_key(|(_, at)| **at);
             let oldest = oldest.map(|(client, _)| client.clone());
             oldest.and_then(|oldest| self.0.remove(&oldest));
@@ -35,7 +35,7 @@ impl RecentClients {
         true
     }
 
-    pub(super) fn has(&self, client: &SignInClient, now_ms: i64) -> bool {
+    pub(super) fn has(&self, client: &AuthClient, now_ms: i64) -> bool {
         let at = self.0.get(client);
         at.is_some_and(|at| now_ms.saturating_sub(*at) < LIFETIME_MS)
     }
@@ -46,9 +46,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_good_sign_in_is_remembered_for_a_day_and_bounded() {
+    fn a_successful_authentication_is_remembered_for_a_day_and_bounded() {
         let mut known = RecentClients::default();
-        let client = |n: usize| SignInClient::new(None, &n.to_string());
+        let client = |n: usize| AuthClient::new(None, &n.to_string());
         known.add(client(0), 0);
         assert!(known.has(&client(0), LIFETIME_MS - 1));
         assert!(!known.has(&client(0), LIFETIME_MS));

@@ -1,8 +1,8 @@
-//! Session tokens for signed-in users. They live in the memory of the node that issued them.
+//! Session tokens for authenticated users. They live in the memory of the node that issued them.
 
+use super::authentication::Auth;
 use super::largest::keep_largest_group;
 use super::principal::{Principal, Subject};
-use super::sign_in::Auth;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster::catalog::Account;
@@ -50,7 +50,7 @@ fn digest_of(token: &str) -> Digest {
 }
 
 impl Auth {
-    /// Opens a session for a user who signed in. It ends after [`SESSION_LIFETIME`], when the user changes, or by
+    /// Opens a session for a user who authenticated. It ends after [`SESSION_LIFETIME`], when the user changes, or by
     /// [`Auth::end_session`].
     pub fn open_session(&self, principal: Principal) -> LoginSession {
         let mut bytes = Zeroizing::new([0; 32]);

@@ -1,4 +1,4 @@
-//! Signing in, with an in-memory catalog and a manual clock.
+//! Authenticating, with an in-memory catalog and a manual clock.
 
 use super::*;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, PasswordHash, Role, ScopeName, UserChange, UserRef};
@@ -43,7 +43,7 @@ pub(crate) async fn catalog() -> (RangeHost, Catalog) {
     (host, catalog)
 }
 
-/// An HTTP sign-in from this address.
+/// An HTTP authentication from this address.
 fn from(address: &str) -> Origin {
     Origin {
         surface: Surface::Http,
@@ -86,12 +86,12 @@ impl Store {
     }
 
     /// Tries a wrong password that was not tried before.
-    async fn guess(&self, name: &str) -> Result<Principal, SignInError> {
+    async fn guess(&self, name: &str) -> Result<Principal, AuthenticationError> {
         self.try_as(name, &uuid::Uuid::new_v4().to_string()).await
     }
 
-    async fn try_as(&self, name: &str, password: &str) -> Result<Principal, SignInError> {
-        self.auth.sign_in(name, password.as_bytes(), &ORIGIN).await
+    async fn try_as(&self, name: &str, password: &str) -> Result<Principal, AuthenticationError> {
+        self.auth.authenticate(name, password.as_bytes(), &ORIGIN).await
     }
 
     /// Occupies the only thread. No password is checked until the result is dropped.
@@ -115,13 +115,13 @@ fn user(name: &str) -> UserRef {
     }
 }
 
-fn throttled(seconds: u64) -> Result<Principal, SignInError> {
+fn throttled(seconds: u64) -> Result<Principal, AuthenticationError> {
     let wait = Duration::from_secs(seconds);
-    Err(SignInError::Throttled { wait })
+    Err(AuthenticationError::Throttled { wait })
 }
 
 #[tokio::test]
-async fn a_user_signs_in_with_its_password_only() {
+async fn a_user_authenticates_with_its_password_only() {
     let store = Store::with_ada().await;
     let ada = store.try_as("ada", "right").await.unwrap();
     assert_eq!(&*ada.name, "ada");
@@ -130,10 +130,10 @@ async fn a_user_signs_in_with_its_password_only() {
         permissions_of(&store.catalog.view(), &subject).unwrap().name(),
         Some("ada")
     );
-    assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
-    assert_eq!(store.try_as("ada", "").await, Err(SignInError::Refused));
-    assert_eq!(store.try_as("Ada", "right").await, Err(SignInError::Refused));
-    assert_eq!(store.try_as("", "right").await, Err(SignInError::Refused));
+    assert_eq!(store.guess("ada").await, Err(AuthenticationError::Refused));
+    assert_eq!(store.try_as("ada", "").await, Err(AuthenticationError::Refused));
+    assert_eq!(store.try_as("Ada", "right").await, Err(AuthenticationError::Refused));
+    assert_eq!(store.try_as("", "right").await, Err(AuthenticationError::Refused));
 }
 
 #[tokio::test]
@@ -141,7 +141,7 @@ async fn three_wrong_passwords_throttle_any_name() {
     for name in ["ada", "nobody", "not an identifier"] {
         let store = Store::with_ada().await;
         for _ in 0..3 {
-            assert_eq!(store.guess(name).await, Err(SignInError::Refused), "{name}");
+            assert_eq!(store.guess(name).await, Err(AuthenticationError::Refused), "{name}");
         }
         let version = store.version();
         for _ in 0..5 {
@@ -154,7 +154,7 @@ async fn three_wrong_passwords_throttle_any_name() {
         );
         for seconds in [2, 4, 8] {
             store.pass(Duration::from_secs(seconds / 2));
-            assert_eq!(store.guess(name).await, Err(SignInError::Refused), "{name}");
+            assert_eq!(store.guess(name).await, Err(AuthenticationError::Refused), "{name}");
             assert_eq!(store.guess(name).await, throttled(seconds), "{name}");
         }
         store.host.shutdown().await;
@@ -166,7 +166,7 @@ async fn a_correct_password_resets_the_failure_count() {
     let store = Store::with_ada().await;
     for _ in 0..2 {
         for _ in 0..2 {
-            assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
+            assert_eq!(store.guess("ada").await, Err(AuthenticationError::Refused));
         }
         store.try_as("ada", "right").await.unwrap();
         assert_eq!(store.catalog.view().wrong_passwords("ada"), None);
@@ -193,23 +193,29 @@ async fn failures_are_counted_across_nodes() {
     };
     let other = Arc::new(Auth::new(store.catalog.clone(), config));
     for _ in 0..2 {
-        assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
+        assert_eq!(store.guess("ada").await, Err(AuthenticationError::Refused));
     }
-    assert_eq!(other.sign_in("ada", b"wrong", &ORIGIN).await, Err(SignInError::Refused));
+    assert_eq!(
+        other.authenticate("ada", b"wrong", &ORIGIN).await,
+        Err(AuthenticationError::Refused)
+    );
     assert_eq!(store.try_as("ada", "right").await, throttled(1));
-    assert_eq!(other.sign_in("ada", b"right", &ORIGIN).await, throttled(1));
+    assert_eq!(other.authenticate("ada", b"right", &ORIGIN).await, throttled(1));
 }
 
 #[tokio::test]
 async fn parallel_failures_are_all_counted() {
     let store = Store::with_ada().await;
     let tries = futures::future::join_all((0..50).map(|_| store.guess("ada"))).await;
-    let looked_at = tries.iter().filter(|one| **one == Err(SignInError::Refused)).count();
+    let looked_at = tries
+        .iter()
+        .filter(|one| **one == Err(AuthenticationError::Refused))
+        .count();
     assert_eq!(looked_at, 3, "{tries:?}");
     assert_eq!(tries.iter().filter(|one| **one == throttled(1)).count(), 47);
 }
 
-/// Results that are ready without a free thread. Afterwards all other sign-ins are in the queue.
+/// Results that are ready without a free thread. Afterwards all other authentications are in the queue.
 fn at_once<F: Future>(tries: &mut FuturesUnordered<F>) -> Vec<F::Output> {
     let rounds = 2 * tries.len() + 2;
     (0..rounds)
@@ -226,16 +232,19 @@ async fn a_full_queue_refuses_at_once() {
         async move { store.try_as(&format!("name{n}"), "x").await }
     });
     let reported = at_once(&mut tries.collect());
-    assert_eq!(reported, vec![Err(SignInError::Crowded); WAITING]);
+    assert_eq!(reported, vec![Err(AuthenticationError::Crowded); WAITING]);
     let busy = [("outcome", "busy")];
-    assert_eq!(store.auth.metrics.sign_ins.get_or_create(&busy).get(), WAITING as u64);
+    assert_eq!(
+        store.auth.metrics.authentications.get_or_create(&busy).get(),
+        WAITING as u64
+    );
     drop(held);
     store.try_as("ada", "right").await.unwrap();
     let view = store.catalog.view();
     assert!((0..2 * WAITING).all(|n| view.wrong_passwords(&format!("name{n}")).is_none()));
 }
 
-/// Regression: five hundred parallel wrong passwords delayed or displaced all other sign-ins.
+/// Regression: five hundred parallel wrong passwords delayed or displaced all other authentications.
 #[tokio::test]
 async fn a_flood_does_not_delay_other_addresses() {
     let store = Store::with_ada().await;
@@ -251,29 +260,29 @@ async fn a_flood_does_not_delay_other_addresses() {
         store.catalog.propose(define).await.unwrap();
     }
     let (flood, other_address) = (from("10.0.0.1"), from("10.0.0.2"));
-    // Ada signed in before from the flood's address.
-    store.auth.sign_in("ada", b"right", &flood).await.unwrap();
+    // Ada authenticated before from the flood's address.
+    store.auth.authenticate("ada", b"right", &flood).await.unwrap();
     let held = store.hold_the_turn().await;
-    let sign_in = |name: String, password: &'static str, origin: Origin| {
+    let authenticate = |name: String, password: &'static str, origin: Origin| {
         let auth = &store.auth;
         async move {
-            let outcome = auth.sign_in(&name, password.as_bytes(), &origin).await;
+            let outcome = auth.authenticate(&name, password.as_bytes(), &origin).await;
             (name, outcome)
         }
     };
     let mut all: FuturesUnordered<_> = (0..WAITING)
-        .map(|n| sign_in(format!("guess{n}"), "wrong", flood))
+        .map(|n| authenticate(format!("guess{n}"), "wrong", flood))
         .collect();
     assert_eq!(at_once(&mut all), []);
-    all.push(sign_in("ada".into(), "right", flood));
-    all.push(sign_in("bob".into(), "right", other_address));
-    all.push(sign_in("eve".into(), "right", flood));
+    all.push(authenticate("ada".into(), "right", flood));
+    all.push(authenticate("bob".into(), "right", other_address));
+    all.push(authenticate("eve".into(), "right", flood));
     let reported = at_once(&mut all);
     assert_eq!(reported.len(), 2, "{reported:?}");
     assert!(
         reported
             .iter()
-            .all(|(name, outcome)| name.starts_with("guess") && *outcome == Err(SignInError::Crowded))
+            .all(|(name, outcome)| name.starts_with("guess") && *outcome == Err(AuthenticationError::Crowded))
     );
     drop(held);
     let responses: Vec<_> = all.collect().await;
@@ -284,11 +293,11 @@ async fn a_flood_does_not_delay_other_addresses() {
     }
     let refused = responses
         .iter()
-        .filter(|(_, outcome)| *outcome == Err(SignInError::Refused));
+        .filter(|(_, outcome)| *outcome == Err(AuthenticationError::Refused));
     assert_eq!(refused.count(), WAITING - 2, "the flood has its turns, too");
 }
 
-/// A client that signs in again (KIP-368) must not lose its connection to a flood of strangers.
+/// A client that authenticates again (KIP-368) must not lose its connection to a flood of strangers.
 #[tokio::test]
 async fn reauthentication_skips_the_strangers_queue() {
     let store = Store::with_ada().await;
@@ -299,7 +308,7 @@ async fn reauthentication_skips_the_strangers_queue() {
     });
     let mut strangers: FuturesUnordered<_> = strangers.collect();
     assert_eq!(at_once(&mut strangers), []);
-    let again = store.auth.sign_in_again("ada", b"right", &ORIGIN);
+    let again = store.auth.reauthenticate("ada", b"right", &ORIGIN);
     let mut again: FuturesUnordered<_> = [again].into_iter().collect();
     assert_eq!(at_once(&mut again), []);
     assert_eq!(at_once(&mut strangers), [], "its room is not theirs");
@@ -319,12 +328,12 @@ async fn failures_are_counted_without_the_catalog() {
     let store = Store::with_ada().await;
     store.host.shutdown().await;
     for _ in 0..3 {
-        assert_eq!(store.guess("ada").await, Err(SignInError::Unconfirmed));
+        assert_eq!(store.guess("ada").await, Err(AuthenticationError::Unconfirmed));
     }
     assert_eq!(store.try_as("ada", "right").await, throttled(1));
     store.pass(Duration::from_secs(1));
     store.try_as("ada", "right").await.unwrap();
-    assert_eq!(store.guess("ada").await, Err(SignInError::Unconfirmed));
+    assert_eq!(store.guess("ada").await, Err(AuthenticationError::Unconfirmed));
 }
 
 #[tokio::test]
@@ -343,10 +352,10 @@ async fn a_too_long_password_is_wrong() {
     assert_eq!(store.auth.hash(&long).await, Err(HashError::TooLong));
     store.auth.declare_first("ada", &long[1..]).await.unwrap();
     assert_eq!(
-        store.auth.sign_in("ada", &long, &ORIGIN).await,
-        Err(SignInError::Refused)
+        store.auth.authenticate("ada", &long, &ORIGIN).await,
+        Err(AuthenticationError::Refused)
     );
-    store.auth.sign_in("ada", &long[1..], &ORIGIN).await.unwrap();
+    store.auth.authenticate("ada", &long[1..], &ORIGIN).await.unwrap();
 }
 
 #[tokio::test]
@@ -355,7 +364,7 @@ async fn a_too_long_name_is_unknown() {
     let longest = "a".repeat(cluster::catalog::MAX_NAME);
     store.auth.declare_first(&longest, b"right").await.unwrap();
     let longer = format!("{longest}a");
-    assert_eq!(store.try_as(&longer, "right").await, Err(SignInError::Refused));
+    assert_eq!(store.try_as(&longer, "right").await, Err(AuthenticationError::Refused));
     store.try_as(&longest, "right").await.unwrap();
 }
 
@@ -378,7 +387,7 @@ async fn the_old_password_is_valid_until_it_is_discarded() {
     assert!(is_valid(&before));
     alter(UserChange::DiscardOldPassword).await.unwrap();
     assert_eq!((is_valid(&before), is_valid(&after)), (false, true));
-    assert_eq!(store.try_as("ada", "right").await, Err(SignInError::Refused));
+    assert_eq!(store.try_as("ada", "right").await, Err(AuthenticationError::Refused));
 }
 
 #[tokio::test]
@@ -387,7 +396,10 @@ async fn a_repeated_wrong_password_is_one_guess_for_all_members() {
     for name in ["ada", "nobody"] {
         for _ in 0..5 {
             let member = Arc::new(Auth::new(store.catalog.clone(), AuthConfig::default()));
-            assert_eq!(member.sign_in(name, b"old", &ORIGIN).await, Err(SignInError::Refused));
+            assert_eq!(
+                member.authenticate(name, b"old", &ORIGIN).await,
+                Err(AuthenticationError::Refused)
+            );
         }
         assert_eq!(store.catalog.view().wrong_passwords(name).unwrap().count, 1);
     }
@@ -456,7 +468,7 @@ async fn debug_output_contains_no_secrets() {
     let shown = format!(
         "{view:?} {:?} {command:?} {change:?} {session:?} {:?}",
         view.user("ada"),
-        SignInError::Refused
+        AuthenticationError::Refused
     );
     assert!(shown.contains("ada"));
     for secret in [hash.expose(), "\"right\"", "argon2", session.token.as_str()] {
@@ -470,7 +482,7 @@ async fn wrong_passwords_from_elsewhere_do_not_lock_out_a_known_client() {
     let store = Store::with_ada().await;
     let [known, stale, new] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(from);
     for origin in [&known, &stale] {
-        store.auth.sign_in("ada", b"right", origin).await.unwrap();
+        store.auth.authenticate("ada", b"right", origin).await.unwrap();
     }
     let is_recorded = |origin: &Origin| {
         store
@@ -494,19 +506,21 @@ async fn wrong_passwords_from_elsewhere_do_not_lock_out_a_known_client() {
     for guesser in [&stale, &from("10.9.9.9")] {
         for _ in 0..3 {
             assert_eq!(
-                other.sign_in("ada", uuid::Uuid::new_v4().as_bytes(), guesser).await,
-                Err(SignInError::Refused)
+                other
+                    .authenticate("ada", uuid::Uuid::new_v4().as_bytes(), guesser)
+                    .await,
+                Err(AuthenticationError::Refused)
             );
         }
-        other.sign_in("ada", b"right", &known).await.unwrap();
+        other.authenticate("ada", b"right", &known).await.unwrap();
         assert_eq!(
-            store.auth.sign_in("ada", b"right", guesser).await,
+            store.auth.authenticate("ada", b"right", guesser).await,
             throttled(1),
             "that gave it no further try"
         );
     }
     assert_eq!(
-        other.sign_in("ada", b"right", &new).await,
+        other.authenticate("ada", b"right", &new).await,
         throttled(1),
         "a guesser can't change its address"
     );
@@ -543,7 +557,7 @@ async fn a_verified_password_is_recognised_until_it_changes_or_time_passes() {
         })
         .await
         .unwrap();
-    assert_eq!(store.try_as("ada", "right").await, Err(SignInError::Refused));
+    assert_eq!(store.try_as("ada", "right").await, Err(AuthenticationError::Refused));
 }
 
 #[tokio::test]

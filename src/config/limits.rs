@@ -35,9 +35,10 @@ pub struct Limits {
     pub max_unauthenticated: usize,
 
     /// Timeout in seconds for the TLS handshake. On the Kafka and RESP ports, it also covers authentication.
-    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_SIGN_IN_SECONDS", default_value_t = 10,
+    #[arg(long, alias = "sign-in-seconds", value_name = "SECONDS", env = "TESSARIDB_AUTHENTICATION_SECONDS",
+          default_value_t = 10,
           hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=600))]
-    pub sign_in_seconds: u64,
+    pub authentication_seconds: u64,
 
     /// Largest request on the Kafka and RESP ports, in bytes. Before authentication, the limits are 524288 and 16384.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_REQUEST_BYTES", default_value_t = 104_857_600,

@@ -69,7 +69,7 @@ impl Drop for EvictionGuard {
 }
 
 impl ConnectionActivity {
-    /// `admitted`: the client need not sign in.
+    /// `admitted`: the client need not authenticate.
     pub fn new(admitted: bool) -> Self {
         Self {
             share: ConnectionShare::default(),
@@ -106,12 +106,12 @@ impl ConnectionActivity {
         }
     }
 
-    /// The client has completed the TLS handshake and the sign-in, if the port wants them.
+    /// The client has completed the TLS handshake and the authentication, if the port wants them.
     pub fn admit(&self) {
         self.admitted.store(true, Relaxed);
     }
 
-    /// Whether the client has signed in, or need not.
+    /// Whether the client has authenticated, or need not.
     pub fn is_admitted(&self) -> bool {
         self.admitted.load(Relaxed)
     }
@@ -280,8 +280,8 @@ impl ConnectionActivity {
         } else {
             limits.stall
         };
-        if is_idle && !self.is_admitted() && self.accepted.elapsed() > limits.sign_in {
-            Some(CloseReason::SignInTime)
+        if is_idle && !self.is_admitted() && self.accepted.elapsed() > limits.authentication {
+            Some(CloseReason::AuthenticationTimeout)
         } else if self.since(&self.frame) > limits.stall || (pressure.requests && self.is_frame_too_slow()) {
             Some(CloseReason::HalfFrame)
         } else if self.since(&self.write) > read_time {
@@ -348,13 +348,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_newcomer_has_little_time_unless_its_sign_in_is_looked_at() {
+    async fn a_newcomer_has_little_time_unless_its_authentication_is_looked_at() {
         let activity = ConnectionActivity::new(false);
         let expired = || expired(&activity, MemoryPressure::default());
         pass(10).await;
         assert_eq!(expired(), None);
         pass(1).await;
-        assert_eq!(expired(), Some(CloseReason::SignInTime));
+        assert_eq!(expired(), Some(CloseReason::AuthenticationTimeout));
         activity.request_arrived();
         assert_eq!(expired(), None);
         activity.request_completed();

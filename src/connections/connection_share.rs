@@ -7,7 +7,7 @@ use cluster::catalog::Account;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 
-/// A connection must close right after its sign-in.
+/// A connection must close right after its authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the user or its database has used up its share of the connections, and must close some")]
 pub struct TooManyConnections;
@@ -21,7 +21,7 @@ pub struct ConnectionShare {
 }
 
 impl ConnectionShare {
-    /// Call it after each sign-in. A client that signs out stays charged, because it keeps its connection.
+    /// Call it after each authentication. A client that signs out stays charged, because it keeps its connection.
     ///
     /// # Errors
     /// The account has no room for the connection.

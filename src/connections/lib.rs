@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   Port: accepted -> ConnectionRegistry::enter (total, per address, unauthenticated) -> ConnectionActivity: its progress
-//!                          ^ reap, once a second: idle, stalled, not signed in            PortMetrics: why it was closed
+//!                          ^ reap, once a second: idle, stalled, not authenticated            PortMetrics: why it was closed
 //!   bytes arrive -> MemoryBudget::arriving -> complete -> MemoryBudget::memory -> response -> MemoryBudget::responses
 //! ```
 

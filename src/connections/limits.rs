@@ -22,12 +22,12 @@ pub struct PortLimits {
     /// Maximum number of connections per address. Default 16,384.
     pub per_address: usize,
     /// Whether a connection beyond these two limits evicts one without an [`EvictionGuard`](crate::EvictionGuard).
-    /// By default, it evicts only a silent one that has not signed in, or is refused.
+    /// By default, it evicts only a silent one that has not authenticated, or is refused.
     pub evicts: bool,
-    /// Maximum number of connections in their TLS handshake or before a required sign-in. Default 1,000.
+    /// Maximum number of connections in their TLS handshake or before a required authentication. Default 1,000.
     pub unauthenticated: usize,
-    /// Time limit for the TLS handshake and a required sign-in. Default 10 s.
-    pub sign_in: Duration,
+    /// Time limit for the TLS handshake and a required authentication. Default 10 s.
+    pub authentication: Duration,
     /// Idle timeout: a connection without a request for this long is closed. Default 10 minutes.
     pub idle: Duration,
     /// Stall timeout: a connection is closed if an incomplete request or a pending response makes no progress. Default
@@ -54,7 +54,7 @@ impl Default for PortLimits {
             per_address: 16_384,
             evicts: false,
             unauthenticated: 1_000,
-            sign_in: Duration::from_secs(10),
+            authentication: Duration::from_secs(10),
             idle: Duration::from_secs(600),
             stall: Duration::from_secs(60),
             send_buffer: Some(512 << 10),

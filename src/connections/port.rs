@@ -56,7 +56,7 @@ pub trait Protocol: Send + Sync + 'static {
     /// Why a connection has ended.
     type ConnectionEnd: Display + Send;
 
-    /// True if clients need not sign in.
+    /// True if clients need not authenticate.
     fn allows_anonymous(&self) -> bool;
 
     /// Cancelled when the port stops. Connections then finish the requests in progress.
@@ -211,7 +211,8 @@ impl<P: Protocol> Listener<P> {
         }
     }
 
-    /// Empties the accept queue. The kernel fills it also while the process is frozen, so it belongs to the ended tenure.
+    /// Empties the accept queue. The kernel fills it also while the process is frozen, so it belongs to the ended
+    /// tenure.
     fn accept_queued(self: &Arc<Self>, listener: &mut ListenSocket, ended: &Tenure) -> io::Result<()> {
         for _ in 0..MAX_QUEUED {
             let Some(accepted) = listener.try_accept()? else {

@@ -31,7 +31,7 @@ pub(super) enum ProxyError {
     TooMany,
 }
 
-/// Reads the headers of one listener. The limits on clients before their sign-in bound the number and the time.
+/// Reads the headers of one listener. The limits on clients before their authentication bound the number and the time.
 pub(super) struct ProxyReader {
     proxies: Vec<IpNet>,
     turns: Semaphore,
@@ -43,7 +43,7 @@ impl ProxyReader {
         Self {
             proxies: limits.proxies.clone(),
             turns: Semaphore::new(limits.unauthenticated.min(Semaphore::MAX_PERMITS)),
-            timeout: limits.sign_in,
+            timeout: limits.authentication,
         }
     }
 

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 pub struct ConnectionRegistry {
     open: Mutex<OpenConnections>,
     pub(super) limits: PortLimits,
-    /// Divides the connections that have signed in among tenants.
+    /// Divides the connections that have authenticated among tenants.
     shares: SharedLimit,
     metrics: PortMetrics,
     pub(super) log: RateLimitedLog,
@@ -34,7 +34,7 @@ struct OpenConnections {
     address_shares: HashMap<IpAddr, SharedLimit>,
     /// Evicted connections that have not ended yet. They count against neither the port nor their address.
     evicted: usize,
-    /// Connections that began unauthenticated, oldest first. Some may have signed in since.
+    /// Connections that began unauthenticated, oldest first. Some may have authenticated since.
     newcomers: BTreeMap<u64, (IpAddr, OpenConnection)>,
     /// Bytes received and sent by closed connections.
     bytes: (u64, u64),
@@ -61,7 +61,7 @@ impl ConnectionRegistry {
     /// Registers a connection, unless it exceeds a limit and can evict no other.
     ///
     /// If too many are unauthenticated, the oldest idle one of these
-    /// is closed: a flood of connections that never sign in must not keep out clients that do.
+    /// is closed: a flood of connections that never authenticate must not keep out clients that do.
     pub fn enter(
         self: &Arc<Self>,
         address: IpAddr,
@@ -100,7 +100,7 @@ impl ConnectionRegistry {
                 open.forget_admitted();
             }
             if open.newcomers.len() >= self.limits.unauthenticated {
-                // Spare connections whose sign-in is in progress.
+                // Spare connections whose authentication is in progress.
                 let silent = open
                     .newcomers
                     .iter()
@@ -212,8 +212,8 @@ impl ConnectionRegistry {
         }
     }
 
-    /// If requests wait for memory, closes the connections that withhold most of it, until the others withhold at most a
-    /// quarter. Otherwise a few long polls with large requests would stop all other requests.
+    /// If requests wait for memory, closes the connections that withhold most of it, until the others withhold at most
+    /// a quarter. Otherwise a few long polls with large requests would stop all other requests.
     fn close_largest_holders(&self) {
         let open = self.open.lock();
         let live = open.by_number.values().filter(|(_, close)| !close.is_cancelled());
@@ -296,7 +296,7 @@ impl OpenConnections {
         }
     }
 
-    /// The same for the oldest silent connection that has not signed in. No tenant pays for those, so they must not
+    /// The same for the oldest silent connection that has not authenticated. No tenant pays for those, so they must not
     /// fill the room that the shares leave.
     fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
         self.forget_admitted();

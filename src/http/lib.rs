@@ -10,8 +10,8 @@
 //!   POST /session  a token for 12 hours        DELETE /session   ends the session
 //! ```
 //!
-//! If the store has users, `/script`, `/decode`, `/move` and `/metrics` need a signed-in user. `/health`, `/ready` and
-//! the console's files reveal nothing about the store and stay open. So does `/formed`, which only confirms names
+//! If the store has users, `/script`, `/decode`, `/move` and `/metrics` need an authenticated user. `/health`, `/ready`
+//! and the console's files reveal nothing about the store and stay open. So does `/formed`, which only confirms names
 //! and addresses that its caller knows.
 //!
 //! While the node starts, `/health` and the console answer, and everything else says why the node is not ready
@@ -20,6 +20,7 @@
 //! Entry points: [`Server::start`] when the node starts, then [`Server::set_ready`].
 
 mod admission;
+mod authentication;
 mod console;
 mod decode;
 mod move_in;
@@ -28,7 +29,6 @@ mod rebinding;
 mod response;
 mod script;
 mod server;
-mod sign_in;
 
 #[cfg(test)]
 mod tests;
@@ -146,7 +146,7 @@ impl Server {
             .route("/script", post(script::script))
             .route("/decode", post(decode::decode))
             .route(move_api::PATH, post(move_in::serve))
-            .route("/session", post(sign_in::open).delete(sign_in::end))
+            .route("/session", post(authentication::open).delete(authentication::end))
             .route("/health", get(health))
             .route("/ready", get(probes::ready))
             .route("/formed", get(probes::formed))
@@ -169,7 +169,7 @@ async fn read_metrics(
     Extension(client): Extension<Arc<server::HttpClient>>,
     request: Parts,
 ) -> Result<Response, Response> {
-    let caller = sign_in::caller(&shared, &request).await?;
+    let caller = authentication::caller(&shared, &request).await?;
     let sees_names = permissions_of(&shared.auth.view(), &caller.subject)
         .is_ok_and(|permissions| permissions.may(Action::Read, AccessTarget::Store));
     // With many partitions, they take some MiB.

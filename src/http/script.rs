@@ -3,7 +3,7 @@
 use super::admission::{self, ScriptSlot};
 use super::response::invalid;
 use super::server::HttpClient;
-use super::{HttpContext, move_in, response, sign_in};
+use super::{HttpContext, authentication, move_in, response};
 use auth::Caller;
 use axum::Extension;
 use axum::body::Body;
@@ -64,7 +64,7 @@ pub(super) async fn receive(
     mut body: Body,
 ) -> Result<(Caller, Bytes, BytePermit), Response> {
     // Before the body: an unauthorized client must not use memory.
-    let caller = match sign_in::caller(shared, parts).await {
+    let caller = match authentication::caller(shared, parts).await {
         Ok(caller) => Caller {
             reservation: new_reservation(shared, client, &caller),
             ..caller

@@ -150,7 +150,7 @@ impl Protocol for HttpPort {
 
     type ConnectionEnd = HttpEnd;
 
-    /// Each request signs in, not the connection.
+    /// Each request authenticates, not the connection.
     fn allows_anonymous(&self) -> bool {
         true
     }

@@ -374,7 +374,7 @@ async fn clients_that_never_end_their_handshake_are_closed() {
     issue::issue(dir.path(), &["n".to_owned()], &[], false).unwrap();
     let tls = NodeCertificate::open(&dir.path().join("n.pem"), &dir.path().join("n.key")).unwrap();
     let limits = PortLimits {
-        sign_in: Duration::from_millis(500),
+        authentication: Duration::from_millis(500),
         ..PortLimits::default()
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -599,4 +599,4 @@ async fn pages_of_other_sites_cannot_run_scripts() {
     assert_eq!(status, 200);
 }
 
-mod sign_in;
+mod authentication;

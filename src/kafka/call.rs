@@ -2,6 +2,7 @@
 
 #[cfg(doc)]
 use super::access::Access;
+use super::authentication::{Admission, SaslState};
 use super::client_library::ClientLibrary;
 use super::config::KafkaConfig;
 use super::endpoints::Brokers;
@@ -14,7 +15,6 @@ use super::refused_batches::RefusedBatches;
 use super::response::SMALL_RESPONSE;
 use super::response::{RequestError, encode};
 use super::share_sessions::{ShareSessions, SharedRoom};
-use super::sign_in::{Admission, SignIn};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
 use super::watch::CatalogWatch;
@@ -40,8 +40,8 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum size of a frame before sign-in, if the store has users.
-const MAX_FRAME_BEFORE_SIGN_IN: usize = 512 << 10;
+/// Maximum size of a frame before authentication, if the store has users.
+const MAX_FRAME_BEFORE_AUTHENTICATION: usize = 512 << 10;
 
 /// State shared by all connections of the port.
 pub(crate) struct KafkaContext {
@@ -78,13 +78,13 @@ pub(crate) struct KafkaContext {
 }
 
 impl KafkaPeer {
-    /// A connection before sign-in. `session` is the lifetime of a sign-in.
+    /// A connection before authentication. `session` is the lifetime of an authentication.
     pub(crate) fn new(remote: SocketAddr, local: SocketAddr, session: Option<Duration>) -> Self {
         Self {
             remote,
             local,
             listener: Listener::default(),
-            sign_in: SignIn::new(session),
+            authentication: SaslState::new(session),
             ended: CancellationToken::new(),
             disconnected: CancellationToken::new(),
             refusals: RepeatFilter::default(),
@@ -115,14 +115,14 @@ impl KafkaContext {
         ))
     }
 
-    /// True if clients need not sign in.
+    /// True if clients need not authenticate.
     pub(crate) fn is_open(&self) -> bool {
         self.broker.catalog().view().is_open()
     }
 
-    /// True if the client has signed in, or needs not.
+    /// True if the client has authenticated, or needs not.
     pub(crate) fn is_authenticated(&self, peer: &KafkaPeer) -> bool {
-        peer.sign_in.is_user() || self.is_open()
+        peer.authentication.is_user() || self.is_open()
     }
 
     /// Maximum size of a frame that the connection may send now.
@@ -130,7 +130,7 @@ impl KafkaContext {
         if self.is_authenticated(peer) {
             self.config.max_frame
         } else {
-            MAX_FRAME_BEFORE_SIGN_IN
+            MAX_FRAME_BEFORE_AUTHENTICATION
         }
     }
 }
@@ -142,8 +142,8 @@ pub(crate) struct KafkaPeer {
     pub local: SocketAddr,
     /// The listener that it connected to. Answers to forwarded requests name no addresses, so these need none.
     pub listener: Listener,
-    pub sign_in: SignIn,
-    /// Cancelled when the signed-in user is dropped or changed.
+    pub authentication: SaslState,
+    /// Cancelled when the authenticated user is dropped or changed.
     pub ended: CancellationToken,
     /// Cancelled when the client has closed the connection. Its last requests may still be running.
     pub disconnected: CancellationToken,
@@ -205,13 +205,15 @@ impl KafkaCall {
 
     /// Decides whether the connection may send this request now, and as which user.
     pub fn admit(&self) -> Result<Admission, RequestError> {
-        let permissions = auth::permissions_of(&self.view(), &self.peer.sign_in.subject()).map(drop);
-        self.peer.sign_in.admit(self.api.key, permissions, Instant::now())
+        let permissions = auth::permissions_of(&self.view(), &self.peer.authentication.subject()).map(drop);
+        self.peer
+            .authentication
+            .admit(self.api.key, permissions, Instant::now())
     }
 
-    /// Fails if the signed-in user was dropped or changed meanwhile. For slow requests.
+    /// Fails if the authenticated user was dropped or changed meanwhile. For slow requests.
     pub fn check_user(&self) -> Result<(), RequestError> {
-        match auth::permissions_of(&self.view(), &self.peer.sign_in.subject()) {
+        match auth::permissions_of(&self.view(), &self.peer.authentication.subject()) {
             Err(NotAuthenticated::UserChanged) => Err(RequestError::UserChanged),
             _ => Ok(()),
         }

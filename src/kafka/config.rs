@@ -25,8 +25,8 @@ pub struct KafkaConfig {
     pub log_dir: String,
     /// Maximum size of a frame. Default 100 MiB, minimum 1 KiB.
     pub max_frame: usize,
-    /// Lifetime of a sign-in, after which the client must repeat it (KIP-368, `connections.max.reauth.ms`). Default:
-    /// unlimited.
+    /// Lifetime of an authentication, after which the client must repeat it (KIP-368, `connections.max.reauth.ms`).
+    /// Default: unlimited.
     pub session: Option<Duration>,
     /// Limits of the port's connections and of their memory.
     pub port: PortLimits,

@@ -11,8 +11,8 @@
 //! Its response is sent later, in order. Any other request runs when nothing before it is pending, as in
 //! Kafka, where a connection runs one request at a time.
 //!
-//! The user is determined when a request starts to run, so requests pipelined behind a sign-in run as the new user.
-//! Until the required sign-in, requests are read one at a time.
+//! The user is determined when a request starts to run, so requests pipelined behind an authentication run as the new
+//! user. Until the required authentication, requests are read one at a time.
 
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch::{self, RequestProgress};
@@ -144,7 +144,9 @@ where
 
 /// The client's share of the memory for incomplete requests, and of that for complete ones.
 fn request_memory(shared: &KafkaContext, peer: &KafkaPeer) -> [BytePool; 2] {
-    let holder = shared.auth.quota_holder(&peer.sign_in.subject(), peer.remote.ip());
+    let holder = shared
+        .auth
+        .quota_holder(&peer.authentication.subject(), peer.remote.ip());
     [shared.arriving.for_holder(holder), shared.memory.for_holder(holder)]
 }
 
@@ -221,8 +223,11 @@ async fn read<R: AsyncRead + Unpin>(
             // Nothing is ever sent on the channel; it only closes.
             let _ = done.await;
             [arriving, memory] = request_memory(shared, peer);
-            // Clients give up after a failed sign-in, but they connect again after a close.
-            if let Err(full) = activity.share.charge_to(shared.auth.account(&peer.sign_in.subject())) {
+            // Clients give up after a failed authentication, but they connect again after a close.
+            if let Err(full) = activity
+                .share
+                .charge_to(shared.auth.account(&peer.authentication.subject()))
+            {
                 activity.request_arrived();
                 // An error means that the connection is closing already.
                 let _ = queue
@@ -245,7 +250,7 @@ fn decode_header(
     shared: &Arc<KafkaContext>,
     peer: &Arc<KafkaPeer>,
 ) -> Result<Arrival, RequestError> {
-    let bare_token = peer.sign_in.awaits_token();
+    let bare_token = peer.authentication.awaits_token();
     let request = |api, version, correlation, client_id, body, hold| {
         let call = KafkaCall {
             shared: shared.clone(),
@@ -426,7 +431,7 @@ async fn start(request: Box<Request>) -> Pending {
     if !matches!(call.api.key, ApiKey::Produce | ApiKey::Fetch) {
         call.reservation = call
             .shared
-            .new_reservation(&call.peer.sign_in.subject(), call.peer.remote);
+            .new_reservation(&call.peer.authentication.subject(), call.peer.remote);
         hold.reservation = Some(call.reservation.clone());
     }
     let done = if bare_token {

@@ -1,5 +1,6 @@
 //! Routes requests to their handlers.
 
+use super::authentication::Admission;
 use super::barrier;
 use super::call::KafkaCall;
 use super::forwarding;
@@ -12,7 +13,6 @@ use super::handlers::{
 use super::handlers::{produce, producer_ids, quotas, sasl, scram, share};
 use super::response::SMALL_RESPONSE;
 use super::response::{KafkaResponse, RequestError, encode};
-use super::sign_in::Admission;
 use super::table::Api;
 use bytes::{Bytes, BytesMut};
 use connections::BytePermit;
@@ -52,7 +52,7 @@ pub(crate) fn unsupported_api_versions(api: &Api, correlation: i32) -> Result<By
 
 /// Handles a SASL token without a request header.
 pub(crate) async fn bare_token(call: KafkaCall, token: Bytes) -> Result<KafkaResponse, RequestError> {
-    // For a repeated sign-in, the current user must still be valid.
+    // For a repeated authentication, the current user must still be valid.
     call.check_user()?;
     Box::pin(sasl::token(&call, token)).await
 }
@@ -61,7 +61,7 @@ pub(crate) async fn bare_token(call: KafkaCall, token: Bytes) -> Result<KafkaRes
 pub(crate) async fn check(call: &KafkaCall, body: &mut Bytes, held: &mut BytePermit) -> Result<(), InvalidFrame> {
     let checked = guard::check(call.api, call.version, body)?;
     body.truncate(checked.len);
-    // A client that has not signed in gets no request decoded that could be large.
+    // A client that has not authenticated gets no request decoded that could be large.
     if checked.memory > SMALL_REQUEST_BYTES && (call.is_forwarded || call.shared.is_authenticated(&call.peer)) {
         call.shared.memory.grow(held, checked.memory).await;
     }

@@ -11,6 +11,7 @@
 //! follow at once. Any other request runs when all before it are answered.
 
 mod access;
+mod authentication;
 mod barrier;
 mod call;
 mod client_library;
@@ -38,7 +39,6 @@ mod response;
 mod schema;
 mod server;
 mod share_sessions;
-mod sign_in;
 mod subscribed;
 mod table;
 mod throttle;

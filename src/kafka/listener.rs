@@ -19,8 +19,8 @@ pub struct Listener {
 
 impl Listener {
     /// Its name in Kafka's settings. As there, a listener without a name has that of its security protocol.
-    pub(crate) fn kafka_name(&self, needs_sign_in: bool) -> String {
-        let sasl = if needs_sign_in { "SASL_" } else { "" };
+    pub(crate) fn kafka_name(&self, needs_authentication: bool) -> String {
+        let sasl = if needs_authentication { "SASL_" } else { "" };
         match &self.name {
             Some(name) => name.to_ascii_uppercase(),
             None if self.is_tls => format!("{sasl}SSL"),

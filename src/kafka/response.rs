@@ -39,12 +39,12 @@ pub(crate) enum RequestError {
     #[error("can't encode the response: {0}")]
     Encoding(String),
     #[error("{0:?} from a client that has not authenticated")]
-    SignInRequired(ApiKey),
+    AuthenticationRequired(ApiKey),
     #[error("the client uses a SASL mechanism other than PLAIN")]
     Mechanism,
     /// The password is wrong, throttled, or could not be checked.
     #[error("authentication failed")]
-    SignInRefused,
+    AuthenticationRefused,
     #[error("its requests may be stale")]
     Late,
     #[error("an earlier request has ended the connection")]
@@ -63,7 +63,7 @@ pub(crate) enum RequestError {
     NoMemory(#[from] connections::NoMemory),
     #[error("this member has no majority, so the client must try another one")]
     NoMajority,
-    /// The sign-in has expired (KIP-368).
+    /// The authentication has expired (KIP-368).
     #[error("the session has expired without reauthentication")]
     SessionExpired,
     /// A produce with acks=0 failed. Closing makes the client refresh its metadata, as in Kafka.

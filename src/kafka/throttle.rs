@@ -33,7 +33,7 @@ impl KafkaCall {
     /// The connection must close. Every client then sends its unanswered requests again, in their order.
     pub fn charge_arrival(&mut self, bytes: usize) -> Result<(), AboveQuota> {
         if self.api.key == ApiKey::Produce && self.shared.is_authenticated(&self.peer) {
-            let (quotas, subject) = (&self.shared.auth.quotas, self.peer.sign_in.subject());
+            let (quotas, subject) = (&self.shared.auth.quotas, self.peer.authentication.subject());
             let client = self.quota_client(&subject);
             quotas.admit(client, QuotaKind::Write)?;
             self.throttle = quotas.charge(client, QuotaKind::Write, bytes);

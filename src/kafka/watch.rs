@@ -12,10 +12,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
-/// The connections with a signed-in user, and the subscription for catalog changes.
+/// The connections with an authenticated user, and the subscription for catalog changes.
 #[derive(Default)]
 pub(crate) struct CatalogWatch {
-    signed_in: Mutex<HashMap<usize, Weak<KafkaPeer>>>,
+    authenticated: Mutex<HashMap<usize, Weak<KafkaPeer>>>,
     changes: watch::Sender<()>,
 }
 
@@ -27,23 +27,23 @@ impl CatalogWatch {
 
     /// Registers a connection, which will end when its user is dropped or changed.
     pub(crate) fn enter(&self, peer: &Arc<KafkaPeer>) {
-        let mut signed_in = self.signed_in.lock();
-        if signed_in.len() == signed_in.capacity() {
-            signed_in.retain(|_, peer| peer.strong_count() > 0);
+        let mut authenticated = self.authenticated.lock();
+        if authenticated.len() == authenticated.capacity() {
+            authenticated.retain(|_, peer| peer.strong_count() > 0);
         }
         // The key is the address of a live connection. That of a closed one may be reused.
-        signed_in.insert(Arc::as_ptr(peer) as usize, Arc::downgrade(peer));
+        authenticated.insert(Arc::as_ptr(peer) as usize, Arc::downgrade(peer));
     }
 
     /// Ends the connections whose user was dropped or has changed its password.
     fn sweep(&self, view: &CatalogState) {
         let peers: Vec<Arc<KafkaPeer>> = {
-            let mut signed_in = self.signed_in.lock();
-            signed_in.retain(|_, peer| peer.strong_count() > 0);
-            signed_in.values().filter_map(Weak::upgrade).collect()
+            let mut authenticated = self.authenticated.lock();
+            authenticated.retain(|_, peer| peer.strong_count() > 0);
+            authenticated.values().filter_map(Weak::upgrade).collect()
         };
         for peer in peers {
-            if auth::permissions_of(view, &peer.sign_in.subject()).err() == Some(NotAuthenticated::UserChanged) {
+            if auth::permissions_of(view, &peer.authentication.subject()).err() == Some(NotAuthenticated::UserChanged) {
                 peer.ended.cancel();
             }
         }

@@ -206,7 +206,7 @@ metrics! {
     /// Metrics of authentication and quotas.
     AuthMetrics {
         /// Authentication attempts with a password, by outcome.
-        sign_ins: ByLabel<Counter> = counters("outcome", &["good", "refused", "throttled", "busy"]),
+        authentications: ByLabel<Counter> = counters("outcome", &["good", "refused", "throttled", "busy"]),
         /// Requests after which a client was throttled, by the quota that it exceeded.
         throttled_requests: ByLabel<Counter> = counters("quota", &["write", "read"]),
     }
@@ -316,10 +316,10 @@ pub enum CloseReason {
     Address,
     /// Too many of one tenant.
     Share,
-    /// Too many that have not signed in.
+    /// Too many that have not authenticated.
     Unauthenticated,
-    /// No sign-in in time.
-    SignInTime,
+    /// No authentication in time.
+    AuthenticationTimeout,
     /// A listed load balancer sent no valid PROXY header.
     ProxyHeader,
     /// A client without TLS on a port with TLS.

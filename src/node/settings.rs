@@ -193,7 +193,7 @@ pub fn ports(config: &Config) -> PortLimits {
     let limits = &config.limits;
     PortLimits {
         unauthenticated: limits.max_unauthenticated,
-        sign_in: Duration::from_secs(limits.sign_in_seconds),
+        authentication: Duration::from_secs(limits.authentication_seconds),
         idle: Duration::from_secs(limits.idle_seconds),
         stall: Duration::from_secs(limits.stall_seconds),
         send_buffer: Some(limits.send_buffer_bytes as usize).filter(|bytes| *bytes > 0),

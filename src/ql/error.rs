@@ -18,7 +18,7 @@ pub struct Span {
 pub enum Code {
     /// The script is wrong. Repeating it fails again.
     Invalid,
-    /// The client is not signed in.
+    /// The client is not authenticated.
     Unauthenticated,
     /// The user lacks the right.
     Forbidden,
@@ -96,7 +96,7 @@ pub enum ErrorKind {
     #[error("dead letters can't go to the group's own topic")]
     DeadLetterIsTheTopic,
     #[error("authentication required")]
-    NotSignedIn,
+    NotAuthenticated,
     #[error("{user} was not granted {action} on {table}")]
     NotGranted {
         user: String,
@@ -159,7 +159,7 @@ impl ErrorKind {
     /// The class of the error.
     pub fn code(&self) -> Code {
         match self {
-            Self::NotSignedIn => Code::Unauthenticated,
+            Self::NotAuthenticated => Code::Unauthenticated,
             Self::NotGranted { .. } | Self::RoleForbids { .. } | Self::OutsideScope(_) | Self::MovesGroup(_) => {
                 Code::Forbidden
             }

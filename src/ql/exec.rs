@@ -103,8 +103,8 @@ pub trait Scripts: Send + Sync + 'static {
     /// Parses a script and runs it. The caller's permissions are checked for each statement.
     ///
     /// # Errors
-    /// The client is not signed in, the script has a syntax error (nothing was applied), or a statement failed. Earlier
-    /// statements remain applied, except for declarations in an uncommitted group.
+    /// The client is not authenticated, the script has a syntax error (nothing was applied), or a statement failed.
+    /// Earlier statements remain applied, except for declarations in an uncommitted group.
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_>;
 }
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio_util::sync::CancellationToken;
 
-/// Size limits of a command before sign-in, if the store has users.
+/// Size limits of a command before authentication, if the store has users.
 const ANONYMOUS_LIMITS: CommandLimits = CommandLimits {
     bytes: 16 << 10,
     arguments: 32,
@@ -54,7 +54,7 @@ impl RespContext {
         Arc::new(ResponseReservation::new(&self.budget.responses, holder))
     }
 
-    /// True if clients need not sign in.
+    /// True if clients need not authenticate.
     pub fn is_open(&self) -> bool {
         self.view().is_open()
     }
@@ -92,7 +92,7 @@ impl RespPeer {
         self.subject.lock().clone()
     }
 
-    /// True if the client has signed in, or needs not.
+    /// True if the client has authenticated, or needs not.
     pub fn is_authenticated(&self) -> bool {
         matches!(self.subject(), Subject::User(_)) || self.shared.is_open()
     }
@@ -138,7 +138,7 @@ impl RespPeer {
         }
     }
 
-    /// Resolves once the signed-in user is dropped or its password changes.
+    /// Resolves once the authenticated user is dropped or its password changes.
     pub async fn ended(&self) {
         let mut users = self.shared.changes.users.subscribe();
         loop {

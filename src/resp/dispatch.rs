@@ -85,7 +85,7 @@ impl Request {
     pub(crate) fn admit<'c>(&self, peer: &'c RespPeer) -> Result<RespCall<'c>, RespError> {
         let (shared, command) = (&*peer.shared, &self.command);
         // First of all, as an anonymous client must learn nothing.
-        if !self.row.is_some_and(|row| row.kind.is_allowed_before_sign_in()) {
+        if !self.row.is_some_and(|row| row.kind.is_allowed_before_authentication()) {
             auth::permissions_of(&shared.view(), &peer.subject())?;
         }
         let Some(row) = self.row else {
@@ -142,7 +142,7 @@ pub(crate) async fn execute(peer: &RespPeer, session: &mut RespSession, request:
 pub(crate) async fn run(call: &RespCall<'_>, session: &mut RespSession, command: &Command) -> Result<Reply, RespError> {
     barrier::before(call, command).await?;
     match call.row.kind {
-        CommandKind::Auth => session::sign_in(call, command).await,
+        CommandKind::Auth => session::auth(call, command).await,
         CommandKind::Hello => session::hello(call, session, command).await,
         CommandKind::Reset => Ok(session::reset(call, session)),
         CommandKind::Quit => {

@@ -8,7 +8,7 @@
 //! | Fatal | `TRYAGAIN` | use another member |
 
 use auth::topic_names::NameError;
-use auth::{NotAuthenticated, SignInError};
+use auth::{AuthenticationError, NotAuthenticated};
 use broker::queues::QueueError;
 use broker::{AccessError, DeleteError};
 use cluster::raft::ProposeError;
@@ -83,22 +83,23 @@ impl RespError {
 impl From<NotAuthenticated> for RespError {
     fn from(why: NotAuthenticated) -> Self {
         match why {
-            NotAuthenticated::SignInRequired => Self::new(ErrorWord::NoAuth, "Authentication required."),
+            NotAuthenticated::AuthenticationRequired => Self::new(ErrorWord::NoAuth, "Authentication required."),
             NotAuthenticated::UserChanged => Self::new(ErrorWord::NoAuth, why.to_string()),
         }
     }
 }
 
-impl From<SignInError> for RespError {
-    fn from(error: SignInError) -> Self {
+impl From<AuthenticationError> for RespError {
+    fn from(error: AuthenticationError) -> Self {
         match error {
-            SignInError::Refused => Self::new(
+            AuthenticationError::Refused => Self::new(
                 ErrorWord::WrongPass,
                 "invalid username-password pair or user is disabled.",
             ),
-            SignInError::Throttled { .. } | SignInError::Crowded | SignInError::Busy | SignInError::Unconfirmed => {
-                Self::new(ErrorWord::TryAgain, error.to_string())
-            }
+            AuthenticationError::Throttled { .. }
+            | AuthenticationError::Crowded
+            | AuthenticationError::Busy
+            | AuthenticationError::Unconfirmed => Self::new(ErrorWord::TryAgain, error.to_string()),
         }
     }
 }
@@ -192,7 +193,7 @@ mod tests {
             position: 0,
             why: "x".to_owned(),
         };
-        let throttled = SignInError::Throttled {
+        let throttled = AuthenticationError::Throttled {
             wait: Duration::from_secs(2),
         };
         for (refusal, word) in [
@@ -205,16 +206,16 @@ mod tests {
             ),
             (ErrorKind::from(AppendError::Gone).into(), ErrorWord::TryAgain),
             (ErrorKind::NotWritable.into(), ErrorWord::ReadOnly),
-            (ErrorKind::NotSignedIn.into(), ErrorWord::NoAuth),
+            (ErrorKind::NotAuthenticated.into(), ErrorWord::NoAuth),
             (ErrorKind::OutsideScope("ada".to_owned()).into(), ErrorWord::NoPerm),
             (ErrorKind::DuplicateField("a".to_owned()).into(), ErrorWord::Err),
             (AccessError::NotLeader.into(), ErrorWord::TryAgain),
             (AccessError::Read(storage).into(), ErrorWord::Err),
             (DeleteError::Propose(not_leader()).into(), ErrorWord::TryAgain),
-            (SignInError::Refused.into(), ErrorWord::WrongPass),
+            (AuthenticationError::Refused.into(), ErrorWord::WrongPass),
             (throttled.into(), ErrorWord::TryAgain),
-            (SignInError::Busy.into(), ErrorWord::TryAgain),
-            (NotAuthenticated::SignInRequired.into(), ErrorWord::NoAuth),
+            (AuthenticationError::Busy.into(), ErrorWord::TryAgain),
+            (NotAuthenticated::AuthenticationRequired.into(), ErrorWord::NoAuth),
             (NotAuthenticated::UserChanged.into(), ErrorWord::NoAuth),
             (NameError::Invalid.into(), ErrorWord::Err),
         ] {

@@ -7,17 +7,17 @@ use super::keys::shown;
 use super::number::integer;
 use super::reply::{Reply, RespVersion};
 use super::table::{CommandKind, CommandRow, TABLE, find};
-use auth::{SignInError, Subject};
+use auth::{AuthenticationError, Subject};
 use std::time::Duration;
 
 /// The Redis version reported to clients.
 const REDIS_VERSION: &str = "7.2.0";
-/// Delay of the response to a failed sign-in, to slow down guessing.
+/// Delay of the response to a failed authentication, to slow down guessing.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 const MAX_CLIENT_NAME_BYTES: usize = 256;
 
 /// AUTH user password.
-pub(crate) async fn sign_in(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
+pub(crate) async fn auth(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     match (command.get(1), command.get(2)) {
         (Some(user), Some(password)) => authenticate(call, user, password).await,
         _ => Err(RespError::invalid(
@@ -33,21 +33,21 @@ async fn authenticate(call: &RespCall<'_>, user: &[u8], password: &[u8]) -> Resu
         // The store has no users, so credentials are ignored.
         return Ok(());
     }
-    let signed_in = match std::str::from_utf8(user) {
-        Ok(user) => shared.auth.sign_in(user, password, &peer.origin()).await,
+    let authenticated = match std::str::from_utf8(user) {
+        Ok(user) => shared.auth.authenticate(user, password, &peer.origin()).await,
         // User names are UTF-8.
-        Err(_) => Err(SignInError::Refused),
+        Err(_) => Err(AuthenticationError::Refused),
     };
-    if signed_in.is_err() {
+    if authenticated.is_err() {
         let pause = tokio::time::sleep(REFUSAL_PAUSE);
         shared.stopping.run_until_cancelled(pause).await;
     }
     let before = peer.subject();
-    peer.set_subject(Subject::User(signed_in?));
+    peer.set_subject(Subject::User(authenticated?));
     // If the user was dropped meanwhile, the connection would never be notified.
     if auth::permissions_of(&shared.view(), &peer.subject()).is_err() {
         peer.set_subject(before);
-        return Err(SignInError::Refused.into());
+        return Err(AuthenticationError::Refused.into());
     }
     Ok(())
 }

@@ -41,8 +41,8 @@ pub(crate) enum CommandKind {
 }
 
 impl CommandKind {
-    /// True if the command is allowed before sign-in.
-    pub(crate) fn is_allowed_before_sign_in(self) -> bool {
+    /// True if the command is allowed before authentication.
+    pub(crate) fn is_allowed_before_authentication(self) -> bool {
         matches!(self, Self::Auth | Self::Hello | Self::Quit | Self::Reset)
     }
 

@@ -20,13 +20,13 @@ enum NotFormed {
     /// The operator must change the command.
     Refused(String),
     /// The store has users, and the command has no valid credentials. It needs them only to declare members.
-    NotSignedIn(String),
+    NotAuthenticated(String),
 }
 
 impl From<StoreError> for NotFormed {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::NotSignedIn(why) => Self::NotSignedIn(why),
+            StoreError::NotAuthenticated(why) => Self::NotAuthenticated(why),
             // The node may be starting, and a declaration with an unknown outcome is safe to repeat.
             other => Self::Waiting(other.to_string()),
         }
@@ -41,13 +41,13 @@ impl Shell {
         let mut printed = String::new();
         let mut has_declared = false;
         let failure = loop {
-            let (why, is_signed_in) = match self.try_to_form(members, &mut has_declared) {
+            let (why, is_authenticated) = match self.try_to_form(members, &mut has_declared) {
                 Ok(()) => {
                     println!("the store is formed: all members have joined");
                     return ShellOutcome::Done;
                 }
                 Err(NotFormed::Refused(why)) => break why,
-                Err(NotFormed::NotSignedIn(why)) => (why, false),
+                Err(NotFormed::NotAuthenticated(why)) => (why, false),
                 Err(NotFormed::Waiting(why)) => (why, true),
             };
             match self.formation(members) {
@@ -56,7 +56,7 @@ impl Shell {
                     println!("the store is formed: all members have joined before");
                     return ShellOutcome::Done;
                 }
-                Formation::Undeclared if !is_signed_in => break why,
+                Formation::Undeclared if !is_authenticated => break why,
                 _ if Instant::now() >= deadline => break why,
                 _ => {}
             }

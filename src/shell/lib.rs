@@ -48,7 +48,7 @@ use store::{ParameterSources, TEXT};
 use view::View;
 
 /// How often a wrong password can be corrected.
-const MAX_SIGN_IN_ATTEMPTS: usize = 3;
+const MAX_AUTHENTICATION_ATTEMPTS: usize = 3;
 /// How long the first response may take. A frozen node accepts connections, and never answers.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -155,7 +155,7 @@ impl Shell {
         })
     }
 
-    /// Waits until the store answers, and signs in if it wants that.
+    /// Waits until the store answers, and authenticates if it wants that.
     fn contact(&self) -> Result<(), StoreError> {
         let store = self.store.clone();
         match run_within(CONTACT_TIMEOUT, move || {
@@ -169,7 +169,7 @@ impl Shell {
                 );
                 Err(StoreError::Unusable(message))
             }
-            Some(response) => self.signed_in(response, TEXT, "").map(drop),
+            Some(response) => self.authenticated(response, TEXT, "").map(drop),
         }
     }
 
@@ -180,19 +180,21 @@ impl Shell {
 
     /// Runs a script as it is. Asks for a password if the store wants one and there is a terminal.
     fn ask(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
-        self.signed_in(self.send(accept, script), accept, script)
+        self.authenticated(self.send(accept, script), accept, script)
     }
 
-    /// The response to a script, or that to the same script after a sign-in.
-    fn signed_in(
+    /// The response to a script, or that to the same script after an authentication.
+    fn authenticated(
         &self,
         mut response: Result<String, StoreError>,
         accept: &'static str,
         script: &str,
     ) -> Result<String, StoreError> {
-        for _ in 0..MAX_SIGN_IN_ATTEMPTS {
+        for _ in 0..MAX_AUTHENTICATION_ATTEMPTS {
             match &response {
-                Err(StoreError::NotSignedIn(why)) if self.sign_in(why) => response = self.send(accept, script),
+                Err(StoreError::NotAuthenticated(why)) if self.authenticate(why) => {
+                    response = self.send(accept, script)
+                }
                 _ => break,
             }
         }
@@ -211,7 +213,7 @@ impl Shell {
     }
 
     /// Asks for a name, if none is known, and for a password. False if there is no response.
-    fn sign_in(&self, why: &str) -> bool {
+    fn authenticate(&self, why: &str) -> bool {
         let ScriptTarget::Remote(remote) = &self.store else {
             return false;
         };
@@ -223,7 +225,7 @@ impl Shell {
             return false;
         };
         ask_password(&user)
-            .map(|password| remote.sign_in(&user, &password))
+            .map(|password| remote.authenticate(&user, &password))
             .is_some()
     }
 }

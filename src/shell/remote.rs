@@ -26,14 +26,14 @@ pub struct Remote {
     agent: ureq::Agent,
     address: String,
     scheme: &'static str,
-    user: Mutex<SignIn>,
+    user: Mutex<Credentials>,
     /// Whether the node has answered. Until then, the address may be wrong.
     responded: AtomicBool,
 }
 
-/// How requests sign in.
+/// How requests authenticate.
 #[derive(Default)]
-struct SignIn {
+struct Credentials {
     name: Option<String>,
     /// The value of `Authorization` with the password.
     password: Option<Zeroizing<String>>,
@@ -99,7 +99,7 @@ impl Remote {
             responded: AtomicBool::new(false),
         };
         match user {
-            Some((name, Some(password))) => remote.sign_in(name, password),
+            Some((name, Some(password))) => remote.authenticate(name, password),
             Some((name, None)) => remote.user.lock().name = Some(name.to_owned()),
             None => {}
         }
@@ -116,12 +116,12 @@ impl Remote {
     }
 
     /// Sends this name and password from now on.
-    pub fn sign_in(&self, name: &str, password: &str) {
+    pub fn authenticate(&self, name: &str, password: &str) {
         let pair = Zeroizing::new(format!("{name}:{password}"));
-        *self.user.lock() = SignIn {
+        *self.user.lock() = Credentials {
             name: Some(name.to_owned()),
             password: Some(Zeroizing::new(format!("Basic {}", STANDARD.encode(&*pair)))),
-            ..SignIn::default()
+            ..Credentials::default()
         };
     }
 
@@ -210,10 +210,10 @@ impl Remote {
             return Ok(response.text);
         }
         Err(match (response.field("error"), response.field("code").as_deref()) {
-            (Some(error), Some("unauthenticated")) if self.user().is_none() => StoreError::NotSignedIn(format!(
+            (Some(error), Some("unauthenticated")) if self.user().is_none() => StoreError::NotAuthenticated(format!(
                 "{error} (--user NAME, with the password in TESSARIDB_PASSWORD)"
             )),
-            (Some(error), Some("unauthenticated")) => StoreError::NotSignedIn(error),
+            (Some(error), Some("unauthenticated")) => StoreError::NotAuthenticated(error),
             (Some(error), Some("retry" | "unavailable")) => StoreError::Temporary(error),
             (Some(error), _) => StoreError::Failed(error),
             (None, _) => self.unusable(format_args!("not a tessaridb node ({})", response.status)),

@@ -36,9 +36,9 @@ pub enum StoreError {
     /// The same, for a reason that may pass.
     #[error("{0}")]
     Temporary(String),
-    /// The store has users, and none is signed in. Nothing was done.
+    /// The store has users, and none is authenticated. Nothing was done.
     #[error("{0}")]
-    NotSignedIn(String),
+    NotAuthenticated(String),
     /// The store is not accessible.
     #[error("{0}")]
     Unusable(String),

@@ -31,7 +31,7 @@ tests:
       - {series: 'tessaridb_kafka_request_seconds_bucket{job="tessaridb", instance="a", api="Produce", le="1.0"}', values: 0+100x500}
       - {series: 'tessaridb_kafka_request_seconds_bucket{job="tessaridb", instance="a", api="Produce", le="+Inf"}', values: 0+100x500}
       - {series: 'tessaridb_resp_connections_closed_total{job="tessaridb", instance="a", reason="address"}', values: 0+1x500}
-      - {series: 'tessaridb_sign_ins_total{job="tessaridb", instance="a", outcome="refused"}', values: 0+60x500}
+      - {series: 'tessaridb_authentications_total{job="tessaridb", instance="a", outcome="refused"}', values: 0+60x500}
       - {series: 'tessaridb_queue_unwritten_dead_letters{job="tessaridb", instance="a", group="g", topic="t"}', values: 3x500}
       - {series: 'tessaridb_queue_dead_letters{job="tessaridb", instance="a", group="g", topic="t"}', values: 7x500}
     promql_expr_test:
@@ -83,7 +83,7 @@ tests:
       - {series: 'tessaridb_kafka_request_seconds_bucket{job="tessaridb", instance="a", api="Produce", le="0.5"}', values: 0+100x500}
       - {series: 'tessaridb_kafka_request_seconds_bucket{job="tessaridb", instance="a", api="Produce", le="+Inf"}', values: 0+100x500}
       - {series: 'tessaridb_kafka_connections_closed_total{job="tessaridb", instance="a", reason="idle"}', values: 0+60x500}
-      - {series: 'tessaridb_sign_ins_total{job="tessaridb", instance="a", outcome="good"}', values: 0+600x500}
+      - {series: 'tessaridb_authentications_total{job="tessaridb", instance="a", outcome="good"}', values: 0+600x500}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 472m, exp_samples: []}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 8h, exp_samples: []}

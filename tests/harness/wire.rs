@@ -77,16 +77,16 @@ impl Wire {
         self.receive_or_close(key, version, correlation)
     }
 
-    /// Connects and signs in.
-    pub fn signed_in(port: u16, user: &str, password: &str) -> Self {
+    /// Connects and authenticates.
+    pub fn authenticated(port: u16, user: &str, password: &str) -> Self {
         let mut wire = Self::connect(port);
-        let response = wire.sign_in(user, password);
+        let response = wire.authenticate(user, password);
         assert_eq!(response.error_code, 0, "{user}: {:?}", response.error_message);
         wire
     }
 
-    /// Signs in by SASL PLAIN: the response to the token.
-    pub fn sign_in(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
+    /// Authenticates by SASL PLAIN: the response to the token.
+    pub fn authenticate(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
         let agreed: SaslHandshakeResponse = self.call(ApiKey::SaslHandshake, 1, &handshake);
         assert_eq!(agreed.error_code, 0);

@@ -2,10 +2,11 @@
 //!
 //! * [`ecosystem`], [`kafka_tools`]: programs that are built on the clients;
 //! * [`record`]: the records of the tests, in the format of the client programs;
-//! * [`sign_in`]: users, over SASL;
+//! * [`authentication`]: users, over SASL;
 //! * [`stock`]: produces and consumes with each of the clients;
 //! * [`stored`]: the stored batches of a partition.
 
+pub(crate) mod authentication;
 mod consumer_protocol;
 pub(crate) mod ecosystem;
 mod example;
@@ -14,6 +15,5 @@ mod kafka_tools;
 mod pairs;
 mod placement;
 pub(crate) mod record;
-pub(crate) mod sign_in;
 pub(crate) mod stock;
 mod stored;

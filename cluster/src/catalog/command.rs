@@ -4,6 +4,7 @@
 //! the command instead of ignoring the field. A new field must be left out of the encoding until the store version
 //! allows it: see `version.rs`.
 
+use super::authentication_history::Guess;
 use super::backup::BackupCommand;
 use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
@@ -13,7 +14,6 @@ use super::member::MemberCommand;
 use super::model::{Acknowledge, PasswordHash, Role, Topic, User};
 use super::queues::{Queue, QueueRules};
 use super::quotas::{QuotaEntity, QuotaKind};
-use super::sign_ins::Guess;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -116,11 +116,11 @@ impl From<&User> for UserRef {
 pub enum UserChange {
     /// A new role; the scope stays.
     Role(Role),
-    /// A new password. Ends all sessions that signed in with an earlier one.
+    /// A new password. Ends all sessions that authenticated with an earlier one.
     Password(PasswordHash),
     /// A new password. The current one stays valid, as the old one.
     AddPassword(PasswordHash),
-    /// Ends the old password, and the sessions that signed in with it.
+    /// Ends the old password, and the sessions that authenticated with it.
     DiscardOldPassword,
 }
 
@@ -273,9 +273,10 @@ pub enum CatalogCommand {
     },
     /// Resets the count of wrong passwords after a correct one.
     ForgetWrongPasswords { name: String },
-    /// Records that a user signed in from an address, and resets the count of wrong passwords from there.
-    RecordSignIn { name: String, address: IpAddr, now_ms: i64 },
-    /// Counts a wrong password from an address that the user has signed in from. It delays no other address.
+    /// Records that a user authenticated from an address, and resets the count of wrong passwords from there.
+    #[serde(rename = "record_sign_in")]
+    RecordAuthentication { name: String, address: IpAddr, now_ms: i64 },
+    /// Counts a wrong password from an address that the user has authenticated from. It delays no other address.
     CountWrongPasswordFrom {
         guess: Guess,
         name: String,

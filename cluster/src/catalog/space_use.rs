@@ -31,7 +31,7 @@ impl CatalogCommand {
             | Self::CountWrongPassword { .. }
             | Self::CountWrongPasswordFrom { .. }
             | Self::ForgetWrongPasswords { .. }
-            | Self::RecordSignIn { .. } => SpaceUse::Upkeep,
+            | Self::RecordAuthentication { .. } => SpaceUse::Upkeep,
             Self::AllocateProducerIds { .. } => SpaceUse::Update,
             Self::DefineNamespace { .. }
             | Self::DefineDatabase { .. }

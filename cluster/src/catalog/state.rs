@@ -1,6 +1,7 @@
 //! The catalog's state. Its maps are persistent, so a view is a cheap clone and never changes.
 
 use super::accounts::Charges;
+use super::authentication_history::AuthenticationHistory;
 use super::backup::BackupState;
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
@@ -11,7 +12,6 @@ use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, Use
 use super::moves::MoveSettings;
 use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
-use super::sign_ins::SignIns;
 use dropped::Dropped;
 use imbl::{OrdMap, OrdSet};
 use queues::DeclaredQueues;
@@ -84,7 +84,7 @@ pub struct CatalogState {
     /// Whether a statement has declared or changed a user. The first owner from a node's settings does not count.
     has_changed_users: bool,
     pub(super) quotas: OrdMap<QuotaEntity, QuotaRates>,
-    pub(super) sign_ins: SignIns,
+    pub(super) authentication_history: AuthenticationHistory,
     pub(super) next: NextIds,
     first_producer_id: i64,
     version: u64,
@@ -428,15 +428,19 @@ impl CatalogState {
                 grants.into_iter().try_for_each(|grant| self.revoke(&user, grant))?
             }
             CatalogCommand::AlterQuota { entity, changes } => self.alter_quota(entity, changes)?,
-            CatalogCommand::CountWrongPassword { guess, name, now_ms } => self.sign_ins.count(&name, guess, now_ms),
-            CatalogCommand::ForgetWrongPasswords { name } => self.sign_ins.forget(&name),
-            CatalogCommand::RecordSignIn { name, address, now_ms } => self.sign_ins.record(&name, address, now_ms),
+            CatalogCommand::CountWrongPassword { guess, name, now_ms } => {
+                self.authentication_history.count(&name, guess, now_ms)
+            }
+            CatalogCommand::ForgetWrongPasswords { name } => self.authentication_history.forget(&name),
+            CatalogCommand::RecordAuthentication { name, address, now_ms } => {
+                self.authentication_history.record(&name, address, now_ms)
+            }
             CatalogCommand::CountWrongPasswordFrom {
                 guess,
                 name,
                 address,
                 now_ms,
-            } => self.sign_ins.count_from(&name, address, guess, now_ms),
+            } => self.authentication_history.count_from(&name, address, guess, now_ms),
             CatalogCommand::Backup(command) => self.apply_backup_command(*command)?,
             CatalogCommand::Member(command) => return self.change_members(command),
             CatalogCommand::Batch(commands) => {

@@ -64,7 +64,7 @@ impl CatalogState {
         self.admit(self.user_charge(&user))?;
         self.next.user += 1;
         // Earlier wrong passwords for this name don't count against the new user.
-        self.sign_ins.forget(&user.name);
+        self.authentication_history.forget(&user.name);
         self.users.insert(user.name.clone(), Arc::new(user));
         Ok(CatalogReply::Done)
     }
@@ -80,7 +80,7 @@ impl CatalogState {
                 (row.hash, row.old_hash) = (hash, None);
                 row.credential += 1;
                 row.revision += 1;
-                self.sign_ins.forget(&user.name);
+                self.authentication_history.forget(&user.name);
             }
             // A repeated statement would end the password that the clients still use.
             UserChange::AddPassword(_) if row.old_hash.is_some() => {

@@ -120,7 +120,7 @@ impl KafkaProperties {
         Ok(())
     }
 
-    /// Shares a new client, and supplies it with tokens if it signs in with them. `handle` returns its librdkafka
+    /// Shares a new client, and supplies it with tokens if it authenticates with them. `handle` returns its librdkafka
     /// instance.
     pub(crate) fn share<C: Send + Sync + 'static>(&self, client: C, handle: fn(&C) -> *mut rd_kafka_t) -> Arc<C> {
         let client = Arc::new(client);

@@ -16,7 +16,7 @@ const SAMPLED_RECORDS: i64 = 20;
 
 const TRANSACTION_ADVICE: &str =
     "The store refuses transactions: remove transactional.id, and use at_least_once in Kafka Streams";
-const SIGN_IN_ADVICE: &str = "For the store, set sasl.mechanism=PLAIN with the password of a user there";
+const AUTHENTICATION_ADVICE: &str = "For the store, set sasl.mechanism=PLAIN with the password of a user there";
 
 /// A line for each group that has members and reads one of the topics.
 pub(super) fn live_groups(groups: &[KafkaGroup], is_moving: impl Fn(&str) -> bool) -> Vec<String> {
@@ -94,7 +94,7 @@ impl Mover {
     }
 
     /// Warns of ways to authenticate that the store lacks. Not every cluster shows them, so a failed query is no error.
-    pub(super) fn warn_of_sign_in(&self) {
+    pub(super) fn warn_of_sasl_mechanisms(&self) {
         self.report.differs(
             "clients: the store has only SASL PLAIN and TLS 1.3, and refuses a transactional.id. Check each one".into(),
         );
@@ -105,7 +105,7 @@ impl Mover {
         );
         for user in BTreeSet::from_iter(self.kafka.inspector.scram_users().unwrap_or_default()) {
             self.report.differs(format!(
-                "user {user}: it has SCRAM credentials in Kafka. {SIGN_IN_ADVICE}"
+                "user {user}: it has SCRAM credentials in Kafka. {AUTHENTICATION_ADVICE}"
             ));
         }
         let mut mechanisms = self.offered_mechanisms().unwrap_or_default();
@@ -114,7 +114,7 @@ impl Mover {
         mechanisms.remove("PLAIN");
         if !mechanisms.is_empty() {
             self.report.differs(format!(
-                "clients: Kafka accepts {}. {SIGN_IN_ADVICE}",
+                "clients: Kafka accepts {}. {AUTHENTICATION_ADVICE}",
                 listed(mechanisms)
             ));
         }

@@ -43,7 +43,7 @@ impl Mover {
             self.warn_of_expired(&survey, &reader)?;
             self.warn_of_groups(&survey, &groups);
             self.warn_of_transactions(&survey, &reader)?;
-            self.warn_of_sign_in();
+            self.warn_of_sasl_mechanisms();
             self.report.differs(
                 "quotas and group settings do not move. List them with kafka-configs.sh, and set them in the store"
                     .into(),

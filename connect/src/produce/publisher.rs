@@ -4,7 +4,7 @@ use super::response::Persisted;
 use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
 use crate::engine::EngineError;
-use crate::librdkafka::{self, error_message, is_refused_sign_in};
+use crate::librdkafka::{self, error_message, is_authentication_failure};
 use crate::watchdog::Watchdog;
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
@@ -259,7 +259,7 @@ impl ProducerContext for Callbacks {
                 Err(match self.trouble.lock().clone().filter(|_| has_cause) {
                     Some((cause, why))
                         if persisted == Persisted::No
-                            && (EngineError::is_denial(cause) || is_refused_sign_in(cause, &why)) =>
+                            && (EngineError::is_denial(cause) || is_authentication_failure(cause, &why)) =>
                     {
                         PublishError::Denied(why)
                     }

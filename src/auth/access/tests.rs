@@ -222,14 +222,17 @@ fn the_first_user_closes_an_open_store() {
         },
         Role::Viewer,
     );
-    assert_eq!(all(&s, &Subject::Anonymous), Err(NotAuthenticated::SignInRequired));
+    assert_eq!(
+        all(&s, &Subject::Anonymous),
+        Err(NotAuthenticated::AuthenticationRequired)
+    );
     assert_eq!(all(&s, &Subject::LocalShell), Ok(true));
     let ada = subject(&s, "ada");
     assert_eq!(permissions_of(&s, &ada).unwrap().name(), Some("ada"));
 }
 
 #[test]
-fn a_sign_in_ends_with_the_user_its_password_or_its_declaration() {
+fn an_authentication_ends_with_the_user_its_password_or_its_declaration() {
     let ada = UserRef {
         name: "ada".into(),
         id: None,

@@ -77,13 +77,13 @@ async fn the_oldest_idle_unauthenticated_connection_is_evicted() {
     let enter = || enter(&registry, "10.0.0.1", false);
     let first = enter().unwrap();
     let second = enter().unwrap();
-    // Its sign-in is in progress.
+    // Its authentication is in progress.
     first.activity.request_arrived();
     let third = enter().unwrap();
     assert!(second.close.is_cancelled() && !first.close.is_cancelled());
     third.activity.request_arrived();
     assert_eq!(enter().err(), Some(CloseReason::Unauthenticated));
-    // A connection that signs in or closes frees its place without closing another.
+    // A connection that authenticates or closes frees its place without closing another.
     third.activity.admit();
     let fourth = enter().unwrap();
     drop(fourth);
@@ -157,7 +157,7 @@ async fn idle_connections_are_closed_and_counted_once() {
 #[tokio::test(start_paused = true)]
 async fn only_the_largest_database_of_a_namespace_makes_way() {
     let registry = registry(600, 600, 1);
-    let sign_in = |namespace, database| {
+    let authenticate = |namespace, database| {
         let account = Account {
             namespace: Some(NamespaceId(namespace)),
             database: Some(DatabaseId(database)),
@@ -166,10 +166,10 @@ async fn only_the_largest_database_of_a_namespace_makes_way() {
         let entered = enter(&registry, "10.0.0.1", true).ok()?;
         entered.activity.share.charge_to(account).ok().map(|()| entered)
     };
-    let neighbour = sign_in(1, 1).unwrap();
+    let neighbour = authenticate(1, 1).unwrap();
     tokio::time::advance(Duration::from_secs(1)).await;
-    let leaked: Vec<_> = std::iter::from_fn(|| sign_in(1, 2)).collect();
-    let strangers: Vec<_> = std::iter::from_fn(|| sign_in(2, 3)).collect();
+    let leaked: Vec<_> = std::iter::from_fn(|| authenticate(1, 2)).collect();
+    let strangers: Vec<_> = std::iter::from_fn(|| authenticate(2, 3)).collect();
     registry.reap();
     assert!(leaked.iter().any(|one| one.close.is_cancelled()));
     assert!(!strangers.iter().chain([&neighbour]).any(|one| one.close.is_cancelled()));

@@ -1,10 +1,10 @@
 //! SaslHandshake (17), SaslAuthenticate (36), and SASL tokens without a request header.
 
+use crate::authentication::Admission;
 use crate::call::KafkaCall;
 use crate::plain;
 use crate::response::{KafkaResponse, RequestError};
-use crate::sign_in::Admission;
-use auth::{SignInError, Subject};
+use auth::{AuthenticationError, Subject};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The only mechanism: the store keeps Argon2id hashes, and SCRAM would need a second secret per password.
 const PLAIN: &str = "PLAIN";
-/// Delay of the response to a failed sign-in (`connection.failed.authentication.delay.ms`).
+/// Delay of the response to a failed authentication (`connection.failed.authentication.delay.ms`).
 const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Accepts PLAIN. For any other mechanism, the response lists PLAIN, and the connection closes, as in Kafka.
@@ -25,10 +25,10 @@ pub(crate) fn handshake(call: &KafkaCall, request: &SaslHandshakeRequest) -> Res
     let mechanisms = vec![StrBytes::from_static_str(PLAIN)];
     let response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
     if &*request.mechanism == PLAIN {
-        call.peer.sign_in.agreed(call.version >= 1, Instant::now());
+        call.peer.authentication.agreed(call.version >= 1, Instant::now());
         return call.encode(&response).map(KafkaResponse::Whole);
     }
-    call.peer.sign_in.failed();
+    call.peer.authentication.failed();
     let response = response.with_error_code(ResponseError::UnsupportedSaslMechanism.code());
     let bytes = call.encode(&response)?;
     Ok(KafkaResponse::Last(bytes, RequestError::Mechanism))
@@ -52,7 +52,7 @@ pub(crate) async fn authenticate(
                 .with_error_code(ResponseError::SaslAuthenticationFailed.code())
                 .with_error_message(Some(StrBytes::from_string(why)));
             let bytes = call.encode(&response)?;
-            Ok(KafkaResponse::Last(bytes, RequestError::SignInRefused))
+            Ok(KafkaResponse::Last(bytes, RequestError::AuthenticationRefused))
         }
     }
 }
@@ -60,19 +60,21 @@ pub(crate) async fn authenticate(
 /// Checks a token without a request header (after a handshake of version 0). The response to PLAIN is empty.
 /// After an error, the connection closes without one.
 pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaResponse, RequestError> {
-    check(call, token).await?.map_err(|_| RequestError::SignInRefused)?;
+    check(call, token)
+        .await?
+        .map_err(|_| RequestError::AuthenticationRefused)?;
     // A frame of length 0.
     Ok(KafkaResponse::Whole(BytesMut::zeroed(4)))
 }
 
-/// Checks a token. Returns the lifetime of the sign-in in milliseconds, or the message of the refusal. That also covers
-/// temporary errors, after which the client should retry.
+/// Checks a token. Returns the lifetime of the authentication in milliseconds, or the message of the refusal. That also
+/// covers temporary errors, after which the client should retry.
 ///
 /// Clients take a refusal as final. So if this member may not know the password yet, the connection closes instead.
 async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
-    let sign_in = &call.peer.sign_in;
-    // Wrong passwords are answered with a delay. Sign-ins that were not checked are not: they have waited already, or
-    // there are too many of them.
+    let authentication = &call.peer.authentication;
+    // Wrong passwords are answered with a delay. Authentications that were not checked are not: they have waited
+    // already, or there are too many of them.
     let mut guessed = true;
     let outcome = match plain::parse(&token) {
         Err(why) => Err(why.to_owned()),
@@ -81,33 +83,36 @@ async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, Re
         Ok(plain) => {
             let origin = call.peer.origin();
             let auth = &call.shared.auth;
-            let again = matches!(sign_in.subject(), Subject::User(user) if &*user.name == plain.name);
-            let signed_in = if again {
-                auth.sign_in_again(plain.name, plain.password, &origin).await
+            let again = matches!(authentication.subject(), Subject::User(user) if &*user.name == plain.name);
+            let authenticated = if again {
+                auth.reauthenticate(plain.name, plain.password, &origin).await
             } else {
-                auth.sign_in(plain.name, plain.password, &origin).await
+                auth.authenticate(plain.name, plain.password, &origin).await
             };
-            if matches!(signed_in, Err(SignInError::Unconfirmed)) {
-                sign_in.failed();
-                return Err(RequestError::SignInRefused);
+            if matches!(authenticated, Err(AuthenticationError::Unconfirmed)) {
+                authentication.failed();
+                return Err(RequestError::AuthenticationRefused);
             }
-            signed_in.map(Subject::User).map_err(|error| {
-                guessed = matches!(error, SignInError::Refused | SignInError::Throttled { .. });
+            authenticated.map(Subject::User).map_err(|error| {
+                guessed = matches!(
+                    error,
+                    AuthenticationError::Refused | AuthenticationError::Throttled { .. }
+                );
                 error.to_string()
             })
         }
     };
     drop(token);
     let outcome = outcome.and_then(|subject| {
-        sign_in
+        authentication
             .succeeded(subject, Instant::now())
             .ok_or_else(|| "a connection can't change its user; open a new one".to_owned())
     });
-    if outcome.is_ok() && sign_in.is_user() {
+    if outcome.is_ok() && authentication.is_user() {
         call.shared.watch.enter(&call.peer);
     }
     if outcome.is_err() {
-        sign_in.failed();
+        authentication.failed();
         if guessed {
             tokio::select! {
                 () = tokio::time::sleep(REFUSAL_DELAY) => {}
@@ -133,7 +138,9 @@ pub(crate) fn illegal_state(call: &KafkaCall, admission: &Admission) -> Result<K
         _ => call.encode(&ApiVersionsResponse::default().with_error_code(code)),
     }?;
     Ok(match admission {
-        Admission::IllegalStateAndClose => KafkaResponse::Last(bytes, RequestError::SignInRequired(call.api.key)),
+        Admission::IllegalStateAndClose => {
+            KafkaResponse::Last(bytes, RequestError::AuthenticationRequired(call.api.key))
+        }
         _ => KafkaResponse::Whole(bytes),
     })
 }

@@ -41,8 +41,8 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
     let subject = match &user {
         None => Subject::LocalShell,
         Some((name, password)) => {
-            let signing_in = node.auth.sign_in(name, password.as_bytes(), &origin);
-            match runtime.block_on(signing_in) {
+            let authenticating = node.auth.authenticate(name, password.as_bytes(), &origin);
+            match runtime.block_on(authenticating) {
                 Ok(principal) => Subject::User(principal),
                 Err(refused) => {
                     runtime.block_on(node.close());

@@ -129,7 +129,7 @@ impl From<BackupError> for ErrorKind {
 
 impl From<NotAuthenticated> for ErrorKind {
     fn from(_: NotAuthenticated) -> Self {
-        Self::NotSignedIn
+        Self::NotAuthenticated
     }
 }
 

@@ -3,7 +3,7 @@
 //! * [`kafka_connect`], [`kafka_streams`], [`mirror_maker`], [`schema_registry`]: one scenario for each tool, with
 //!   kills;
 //! * [`quickstart`], [`debezium`], [`with_kafka`]: tools with their own sample settings;
-//! * [`hosted`]: the connector signs in to Apache Kafka as to hosted clusters;
+//! * [`hosted`]: the connector authenticates to Apache Kafka as to hosted clusters;
 //! * [`store`]: a store of one or three members; [`topics`]: creates, writes and reads its topics;
 //! * [`worker`]: runs a tool's process.
 

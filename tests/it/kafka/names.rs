@@ -1,6 +1,6 @@
 //! Names with hyphens, on every port and with stock clients.
 
-use crate::clients::sign_in::{PASSWORD, check, python, step};
+use crate::clients::authentication::{PASSWORD, check, python, step};
 use crate::resp::python::Python;
 use futures::executor::block_on;
 use harness::process::Process;
@@ -65,8 +65,8 @@ fn payment_events_is_a_topic_on_every_port() {
     }
 
     let mut redis = Python::start(&node, None);
-    let signed_in = redis.connect("r", json!({"username": SERVICE, "password": PASSWORD}));
-    assert_eq!(signed_in, json!({"ok": true}));
+    let authenticated = redis.connect("r", json!({"username": SERVICE, "password": PASSWORD}));
+    assert_eq!(authenticated, json!({"ok": true}));
     for topic in [CREATED, DEFINED] {
         let id = redis.ok("r", "xadd", json!([topic, {"total": "1"}]));
         assert_eq!(

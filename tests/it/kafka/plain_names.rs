@@ -157,7 +157,7 @@ fn the_flags_add_no_permissions() {
          DEFINE USER guest ROLE viewer PASSWORD '{PASSWORD}';
          DEFINE USER granted ROLE none PASSWORD '{PASSWORD}'; GRANT write ON bank.accounts.loans TO granted"
     ));
-    let wire = |user| Wire::signed_in(node.kafka, user, PASSWORD);
+    let wire = |user| Wire::authenticated(node.kafka, user, PASSWORD);
     let creates_nothing = || {
         for user in ["tenant", "guest", "granted"] {
             assert_eq!(

@@ -195,7 +195,7 @@ fn configure(node: &Process, user: &str, key: &'static str, value: &'static str)
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response: IncrementalAlterConfigsResponse =
-        KafkaWire::signed_in(node.kafka, user, "p").call(ApiKey::IncrementalAlterConfigs, 1, &request);
+        KafkaWire::authenticated(node.kafka, user, "p").call(ApiKey::IncrementalAlterConfigs, 1, &request);
     response.responses[0].error_code
 }
 
@@ -224,7 +224,7 @@ fn copies_in_dead_letters_need_the_permission_to_read_topics_that_the_group_gets
 /// Rejects the first record of a topic, as a new member of the share group `g`.
 fn reject_first(node: &Process, name: &'static str) {
     const REJECTED: i8 = 3;
-    let mut wire = KafkaWire::signed_in(node.kafka, "root", "p");
+    let mut wire = KafkaWire::authenticated(node.kafka, "root", "p");
     let id = topic_id(&mut wire, name);
     let join = ShareGroupHeartbeatRequest::default()
         .with_group_id(GroupId("g".into()))

@@ -1,4 +1,4 @@
-//! Sign-in, the permissions of each user, and the handling of passwords.
+//! Authentication, the permissions of each user, and the handling of passwords.
 
 use super::python::Python;
 use super::wire::Wire;
@@ -36,7 +36,7 @@ fn closed(arguments: &[&str]) -> Process {
     process
 }
 
-fn signed_in(node: &Process, user: &str, password: &str) -> Wire<TcpStream> {
+fn authenticated(node: &Process, user: &str, password: &str) -> Wire<TcpStream> {
     let mut wire = Wire::connect(node.resp);
     assert_eq!(wire.ask(&["AUTH", user, password]), "+OK", "{user}");
     wire
@@ -44,7 +44,7 @@ fn signed_in(node: &Process, user: &str, password: &str) -> Wire<TcpStream> {
 
 #[test]
 #[ignore = "needs Python"]
-fn redis_py_signs_in_and_learns_by_its_usual_exceptions_what_it_may_not() {
+fn redis_py_authenticates_and_learns_by_its_usual_exceptions_what_it_may_not() {
     let node = closed(&[]);
     let mut python = Python::start(&node, None);
     for protocol in [2, 3] {
@@ -101,7 +101,7 @@ fn commands_enforce_permissions_and_hide_topics() {
         ("writer", ADAS, false, true, true, false),
         ("tenant", ADAS, false, false, false, false),
     ] {
-        let mut wire = signed_in(&node, user, password);
+        let mut wire = authenticated(&node, user, password);
         let mut judge = |commands: &[&[&str]], may: bool| {
             for command in commands {
                 let response = wire.ask(command);
@@ -155,7 +155,7 @@ fn users_that_go_take_their_connections_along_and_the_first_one_closes_the_store
     let node = node();
     let mut before = Wire::connect(node.resp);
     assert_eq!(before.ask(&["PING"]), "+PONG");
-    // The store has no users: a client that signs in is as anonymous as the others.
+    // The store has no users: a client that authenticates is as anonymous as the others.
     assert_eq!(before.ask(&["AUTH", "anybody", "anything"]), "+OK");
     let mut waiting = Wire::connect(node.resp);
     waiting
@@ -172,11 +172,11 @@ fn users_that_go_take_their_connections_along_and_the_first_one_closes_the_store
         ROOTS,
         &format!("DEFINE USER ada ON shop.orders ROLE editor PASSWORD '{ADAS}'; DEFINE USER eve ON shop.orders ROLE editor PASSWORD '{ADAS}';"),
     );
-    let (mut idle, mut reads) = (signed_in(&node, "ada", ADAS), signed_in(&node, "ada", ADAS));
+    let (mut idle, mut reads) = (authenticated(&node, "ada", ADAS), authenticated(&node, "ada", ADAS));
     reads
         .send(&["XREAD", "BLOCK", "0", "STREAMS", "t", "$"])
         .expect("taken");
-    let mut stays = signed_in(&node, "eve", ADAS);
+    let mut stays = authenticated(&node, "eve", ADAS);
     node.script_as("root", ROOTS, "DROP USER ada;");
     assert!(idle.is_closed() && reads.is_closed());
     assert_eq!(stays.ask(&["PING"]), "+PONG");
@@ -207,7 +207,7 @@ fn wrong_passwords_make_a_name_wait_on_every_port_and_strangers_have_little_room
         "-ERR Protocol error: the command is too large: it may have 16384 bytes"
     );
     assert!(stranger.is_closed());
-    let mut user = signed_in(&node, "ada", ADAS);
+    let mut user = authenticated(&node, "ada", ADAS);
     assert_eq!(user.ask(&["ECHO", &large]), large);
 }
 
@@ -227,7 +227,7 @@ fn passwords_are_never_logged_and_users_are() {
             .expect("taken");
         reported += &wire.next().expect("an answer");
     }
-    let mut reader = signed_in(&node, "reader", ADAS);
+    let mut reader = authenticated(&node, "reader", ADAS);
     reported += &reader.ask(&["XADD", "t", "*", "a", "1"]);
     reported += &reader.ask(&["CLIENT", "INFO"]);
     reported += &node.script_as("root", ROOTS, "INFO FOR USERS;");

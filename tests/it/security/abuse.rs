@@ -216,7 +216,7 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
         let define = format!("DEFINE USER {late} ROLE viewer PASSWORD '{password}'");
         node.script_as("owner", password, &define);
     }
-    let mut good = Wire::signed_in(node.kafka, "owner", password);
+    let mut good = Wire::authenticated(node.kafka, "owner", password);
     measure("quiet", &mut good);
     let (sender, begun) = std::sync::mpsc::channel();
     let reported = std::thread::scope(|scope| {
@@ -226,7 +226,7 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
                 scope.spawn(move || {
                     let mut wire = Wire::connect(port);
                     // Different names, so that the throttle does not skip the password check.
-                    let response = wire.sign_in(&format!("user{n}"), "wrong");
+                    let response = wire.authenticate(&format!("user{n}"), "wrong");
                     assert_eq!(response.error_code, 58);
                     assert!(wire.is_closed());
                     let _ = sender.send(());
@@ -235,10 +235,10 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
             })
             .collect();
         begun.recv_timeout(TIMEOUT).expect("one of the flood is answered");
-        // From the same address: a user that signed in before, and a new one.
+        // From the same address: a user that authenticated before, and a new one.
         for user in ["owner", "late"] {
             let start = Instant::now();
-            let mut wire = Wire::signed_in(node.kafka, user, password);
+            let mut wire = Wire::authenticated(node.kafka, user, password);
             println!("{user} signs in among them: {:.0?}", start.elapsed());
             assert_eq!(
                 produce_one(&mut wire, "t", batch(1)).0,

@@ -45,7 +45,7 @@ const PASSWORD: &str = "correct horse";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Caller {
-    /// Not signed in.
+    /// Not authenticated.
     Anonymous,
     /// Viewer of the topic's namespace.
     Viewer,
@@ -57,7 +57,7 @@ enum Caller {
     Reader,
     /// Granted write on the topic.
     Writer,
-    /// Had read and write on the topic when it signed in on this connection; both were revoked.
+    /// Had read and write on the topic when it authenticated on this connection; both were revoked.
     Revoked,
 }
 
@@ -84,7 +84,7 @@ impl Caller {
 struct Node {
     process: Process,
     topic: Uuid,
-    /// The connection of `Revoked`, which signed in while it had its permissions.
+    /// The connection of `Revoked`, which authenticated while it had its permissions.
     revoked: Option<Wire>,
 }
 
@@ -153,7 +153,7 @@ impl Node {
         match caller {
             Anonymous => Wire::connect(self.process.kafka),
             Revoked if self.revoked.is_some() => self.revoked.take().expect("there"),
-            _ => Wire::signed_in(self.process.kafka, caller.name(), PASSWORD),
+            _ => Wire::authenticated(self.process.kafka, caller.name(), PASSWORD),
         }
     }
 }

@@ -57,7 +57,7 @@ fn limits_and_the_audit_log_see_the_real_client() {
         200
     );
     let mut kafka = connect(&node, &version_2(3)).expect("another client");
-    assert_ne!(kafka.sign_in("ada", "wrong").error_code, 0);
+    assert_ne!(kafka.authenticate("ada", "wrong").error_code, 0);
     let mut redis = TcpStream::connect(("127.0.0.1", node.resp)).expect("the node listens");
     redis
         .write_all((version_1(4) + "*3\r\n$4\r\nAUTH\r\n$3\r\nbob\r\n$1\r\nx\r\n").as_bytes())

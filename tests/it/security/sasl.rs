@@ -143,7 +143,7 @@ fn unknown_users_and_wrong_passwords_get_the_same_response() {
     let node = node(&[]);
     let refuse = |user: &str| {
         let mut wire = Wire::connect(node.kafka);
-        let response = wire.sign_in(user, &uuid::Uuid::new_v4().to_string());
+        let response = wire.authenticate(user, &uuid::Uuid::new_v4().to_string());
         assert!(wire.is_closed());
         (
             response.error_code,
@@ -159,18 +159,18 @@ fn unknown_users_and_wrong_passwords_get_the_same_response() {
     while waits(&refuse("billing").1).is_none_or(|seconds| seconds < 4) {}
     // The right password is delayed now, too.
     let mut wire = Wire::connect(node.kafka);
-    let response = wire.sign_in("billing", PASSWORD);
+    let response = wire.authenticate("billing", PASSWORD);
     assert_eq!(response.error_code, 58);
     let why = response.error_message.expect("a sentence").to_string();
     assert!(waits(&why).is_some(), "{why}");
     assert!(wire.is_closed());
     // Other users are not affected.
-    let mut other = Wire::signed_in(node.kafka, "other", PASSWORD);
+    let mut other = Wire::authenticated(node.kafka, "other", PASSWORD);
     assert!(is_in(&mut other));
 }
 
 #[test]
-fn before_sign_in_only_api_versions_and_sasl_get_a_response() {
+fn before_authentication_only_api_versions_and_sasl_get_a_response() {
     let node = node(&[]);
     let versions = ApiVersionsRequest::default();
     // An unsupported version gets the usual answer, and does not count as the request.
@@ -194,7 +194,7 @@ fn before_sign_in_only_api_versions_and_sasl_get_a_response() {
 
     let mut wire = Wire::connect(node.kafka);
     let _: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &versions);
-    let response = wire.sign_in("billing", PASSWORD);
+    let response = wire.authenticate("billing", PASSWORD);
     assert_eq!(response.error_code, 0);
     let _: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &versions);
     assert!(is_in(&mut wire));
@@ -210,7 +210,7 @@ fn before_sign_in_only_api_versions_and_sasl_get_a_response() {
 }
 
 #[test]
-fn frames_are_small_until_one_has_signed_in() {
+fn frames_are_small_until_one_has_authenticated() {
     let node = node(&[]);
     let mut wire = Wire::connect(node.kafka);
     // The length alone is enough to close the connection.
@@ -218,7 +218,7 @@ fn frames_are_small_until_one_has_signed_in() {
     wire.raw(&[0; 8]);
     assert!(wire.is_closed());
 
-    let mut wire = Wire::signed_in(node.kafka, "billing", PASSWORD);
+    let mut wire = Wire::authenticated(node.kafka, "billing", PASSWORD);
     let topics = (0..40_000).map(|n| {
         let name = StrBytes::from_string(format!("shop.orders.topic_{n}"));
         metadata_request::MetadataRequestTopic::default().with_name(Some(TopicName(name)))
@@ -248,9 +248,9 @@ fn inside_the_exchange_other_requests_end_it() {
 }
 
 #[test]
-fn a_second_sign_in_is_refused_where_sessions_do_not_end() {
+fn a_second_authentication_is_refused_where_sessions_do_not_end() {
     let node = node(&[]);
-    let mut wire = Wire::signed_in(node.kafka, "billing", PASSWORD);
+    let mut wire = Wire::authenticated(node.kafka, "billing", PASSWORD);
     assert_eq!(handshake(&mut wire, 1, "PLAIN").0, 34);
     assert_eq!(
         authenticate(&mut wire, 2, token("", "billing", PASSWORD)).error_code,
@@ -260,7 +260,7 @@ fn a_second_sign_in_is_refused_where_sessions_do_not_end() {
 }
 
 #[test]
-fn requests_sent_behind_a_sign_in_are_judged_after_it() {
+fn requests_sent_behind_an_authentication_are_judged_after_it() {
     let node = node(&[]);
     for (password, right) in [(PASSWORD, true), ("wrong", false)] {
         let mut wire = Wire::connect(node.kafka);
@@ -296,13 +296,13 @@ fn requests_sent_behind_a_sign_in_are_judged_after_it() {
 #[test]
 fn a_session_that_ends_is_renewed_by_its_own_user_or_closed() {
     let node = node(&["--kafka-session-seconds", "2"]);
-    let sign_in = |user: &str| {
+    let connect = |user: &str| {
         let mut wire = Wire::connect(node.kafka);
-        let response = wire.sign_in(user, PASSWORD);
+        let response = wire.authenticate(user, PASSWORD);
         assert_eq!((response.error_code, response.session_lifetime_ms), (0, 2000));
         wire
     };
-    let (mut idle, mut renewed, mut stranger) = (sign_in("billing"), sign_in("billing"), sign_in("billing"));
+    let (mut idle, mut renewed, mut stranger) = (connect("billing"), connect("billing"), connect("billing"));
     let beyond = Duration::from_millis(2100);
     std::thread::sleep(beyond);
     assert!(!is_in(&mut idle));

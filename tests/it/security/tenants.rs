@@ -50,17 +50,17 @@ impl SharedStore {
     }
 
     fn wire(&self, user: &str) -> Wire {
-        Wire::signed_in(self.node.kafka, user, PASSWORD)
+        Wire::authenticated(self.node.kafka, user, PASSWORD)
     }
 
-    /// A Redis connection, if the node accepts it and its sign-in.
+    /// A Redis connection, if the node accepts it and its authentication.
     fn try_redis(&self, user: &str) -> Option<RespWire<TcpStream>> {
         let mut redis = RespWire::connect(self.node.resp);
         redis.send(&["AUTH", user, PASSWORD]).ok()?;
         (redis.next()? == "+OK").then_some(redis)
     }
 
-    /// Declares a user, and signs in. `permissions`: what follows its name.
+    /// Declares a user, and authenticates. `permissions`: what follows its name.
     fn user(&self, name: &str, permissions: &str) -> Wire {
         self.own(&format!("DEFINE USER {name} {permissions} PASSWORD '{PASSWORD}'"));
         self.wire(name)

@@ -1,4 +1,4 @@
-//! Users, sign-in over HTTP and from the shell, and the handling of passwords.
+//! Users, authentication over HTTP and from the shell, and the handling of passwords.
 
 use harness::paths;
 use harness::process::{Process, http, http_get};
@@ -87,7 +87,7 @@ fn the_first_owner_comes_from_the_environment_and_closes_the_store() {
 }
 
 #[test]
-fn the_shell_says_how_to_sign_in_to_a_closed_store() {
+fn the_shell_says_how_to_authenticate_to_a_closed_store() {
     let node = Process::start_in(&[], &FIRST);
     let address = format!("127.0.0.1:{}", node.http);
     let (_, _, error) = shell(&["--at", &address, "-e", "INFO FOR STORE"], None);
@@ -119,7 +119,7 @@ fn half_a_first_owner_or_a_user_without_password_is_one_sentence_and_status_2() 
 }
 
 #[test]
-fn open_connections_need_a_sign_in_after_the_first_user() {
+fn open_connections_need_an_authentication_after_the_first_user() {
     let node = Process::start(&[]);
     let mut stream = TcpStream::connect(("127.0.0.1", node.http)).unwrap();
     let mut ask = || {
@@ -274,7 +274,7 @@ fn passwords_are_never_logged_but_their_changes_are() {
         reported += &body;
     }
     assert!(
-        reported.contains("tessaridb_sign_ins_total{outcome=\"refused\"} 2"),
+        reported.contains("tessaridb_authentications_total{outcome=\"refused\"} 2"),
         "{reported}"
     );
     assert!(node.terminate().success());

@@ -31,7 +31,7 @@ impl CatalogState {
             store_version: _,
             retired_term: _,
             dropped: _,
-            sign_ins: _,
+            authentication_history: _,
             next: _,
             first_producer_id: _,
             version: _,

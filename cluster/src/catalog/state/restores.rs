@@ -274,7 +274,7 @@ impl CatalogState {
             backup: _,
             dropped: _,
             has_changed_users: _,
-            sign_ins: _,
+            authentication_history: _,
             first_producer_id: _,
             version: _,
             permissions_version: _,

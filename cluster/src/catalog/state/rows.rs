@@ -4,13 +4,13 @@ use super::dropped::Dropped;
 use super::queues::DeclaredQueues;
 use super::{CatalogState, NextIds};
 use crate::catalog::accounts::Charges;
+use crate::catalog::authentication_history::AuthenticationHistory;
 use crate::catalog::backup::BackupState;
 use crate::catalog::group_settings::GroupSettings;
 use crate::catalog::member::Member;
 use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User};
 use crate::catalog::moves::MoveSettings;
 use crate::catalog::quotas::{QuotaEntity, QuotaRates};
-use crate::catalog::sign_ins::SignIns;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -39,7 +39,8 @@ pub(crate) struct Rows {
     users: Vec<Arc<User>>,
     has_changed_users: bool,
     quotas: Vec<(QuotaEntity, QuotaRates)>,
-    sign_ins: SignIns,
+    #[serde(rename = "sign_ins")]
+    authentication_history: AuthenticationHistory,
     next: NextIds,
     first_producer_id: i64,
     version: u64,
@@ -70,7 +71,7 @@ impl From<&CatalogState> for Rows {
             users: s.users.values().cloned().collect(),
             has_changed_users: s.has_changed_users,
             quotas: s.quotas.clone().into_iter().collect(),
-            sign_ins: s.sign_ins.clone(),
+            authentication_history: s.authentication_history.clone(),
             next: s.next,
             first_producer_id: s.first_producer_id,
             version: s.version,
@@ -110,7 +111,7 @@ impl From<Rows> for CatalogState {
             users: index(&r.users, |u| u.name.clone()),
             has_changed_users: r.has_changed_users,
             quotas: r.quotas.into_iter().collect(),
-            sign_ins: r.sign_ins,
+            authentication_history: r.authentication_history,
             next: r.next,
             first_producer_id: r.first_producer_id,
             version: r.version,

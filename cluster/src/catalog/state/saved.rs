@@ -10,7 +10,7 @@ use std::sync::Arc;
 use storage::ids::RangeId;
 use uuid::Uuid;
 
-/// The declarations of a store, without its members, ranges and sign-ins. Cheap to clone.
+/// The declarations of a store, without its members, ranges and authentications. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, derive_more::Deref)]
 #[serde(from = "Rows", into = "Rows")]
 #[deref(forward)]
@@ -147,7 +147,7 @@ impl CatalogState {
             backup: _,
             dropped: _,
             has_changed_users: _,
-            sign_ins: _,
+            authentication_history: _,
             first_producer_id: _,
             version: _,
             permissions_version: _,

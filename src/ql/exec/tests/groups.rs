@@ -138,9 +138,9 @@ async fn groups_that_read_hidden_topics_are_hidden() {
                  DEFINE USER eve ON shop.hr ROLE viewer PASSWORD 'a third one'; COMMIT";
     store.done(users).await;
     let info = "USE NAMESPACE shop; INFO FOR GROUP 'kafka:billing'";
-    let ada = store.auth.sign_in("ada", b"another", &ORIGIN).await.unwrap();
+    let ada = store.auth.authenticate("ada", b"another", &ORIGIN).await.unwrap();
     assert!(store.run_as(Subject::User(ada), info).await.is_ok());
-    let eve = store.auth.sign_in("eve", b"a third one", &ORIGIN).await.unwrap();
+    let eve = store.auth.authenticate("eve", b"a third one", &ORIGIN).await.unwrap();
     let refused = store.run_as(Subject::User(eve), info).await.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::NoSuchGroup("kafka:billing".to_owned()));
 }
@@ -203,8 +203,9 @@ async fn moving_the_position_of_a_kafka_group_takes_more_than_reading() {
                  DEFINE USER eve ON shop.orders ROLE viewer PASSWORD 'a third one'; \
                  DEFINE USER bob ON shop.orders ROLE none PASSWORD 'a fourth one'; COMMIT";
     store.done(users).await;
-    let user =
-        async |name: &str, password: &[u8]| Subject::User(store.auth.sign_in(name, password, &ORIGIN).await.unwrap());
+    let user = async |name: &str, password: &[u8]| {
+        Subject::User(store.auth.authenticate(name, password, &ORIGIN).await.unwrap())
+    };
     let root = user("root", b"a long one").await;
     let grant = "USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO bob; GRANT read ON GROUP 'reports' TO bob; \
                  GRANT read ON GROUP 'reports' TO eve";

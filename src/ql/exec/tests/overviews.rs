@@ -79,7 +79,7 @@ async fn groups_are_listed_with_what_they_have_not_read() {
     let users = "USE NAMESPACE shop; DEFINE DATABASE hr; BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
                  DEFINE USER eve ON shop.hr ROLE viewer PASSWORD 'another'; COMMIT";
     store.done(users).await;
-    let eve = Subject::User(store.auth.sign_in("eve", b"another", &ORIGIN).await.unwrap());
+    let eve = Subject::User(store.auth.authenticate("eve", b"another", &ORIGIN).await.unwrap());
     let listed = last(store.run_as(eve, "INFO FOR GROUPS").await.unwrap());
     assert!(!listed.contains("billing"), "{listed}");
 }

@@ -112,7 +112,7 @@ async fn groups_of_other_homes_appear_in_the_topics_they_read_with_their_full_na
     let users = "BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
                  DEFINE USER ada ON NAMESPACE shop ROLE editor PASSWORD 'another'; COMMIT";
     store.done(users).await;
-    let ada = Subject::User(store.auth.sign_in("ada", b"another", &ORIGIN).await.unwrap());
+    let ada = Subject::User(store.auth.authenticate("ada", b"another", &ORIGIN).await.unwrap());
     let outcomes = store.run_as(ada, "INFO FOR TOPIC shop.orders.plain").await.unwrap();
     let reported = outcomes[0].to_string();
     let seen = groups.map(|(name, _)| reported.contains(&format!("'kafka:{name}'")));

@@ -123,13 +123,13 @@ async fn a_viewer_may_only_preview_a_reset() {
                  DEFINE USER eve ON shop.orders ROLE viewer PASSWORD 'another'; \
                  DEFINE USER ada ON shop.orders ROLE editor PASSWORD 'a third one'; COMMIT";
     store.done(users).await;
-    let eve = Subject::User(store.auth.sign_in("eve", b"another", &ORIGIN).await.unwrap());
+    let eve = Subject::User(store.auth.authenticate("eve", b"another", &ORIGIN).await.unwrap());
     let reset = "RESET GROUP 'billing' ON orders TO LATEST";
     store.run_as(eve.clone(), &format!("{reset} PREVIEW")).await.unwrap();
     let refused = store.run_as(eve, reset).await.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::MovesGroup("billing".to_owned()));
     assert_eq!(positions(&store).await, [1, 3]);
-    let ada = Subject::User(store.auth.sign_in("ada", b"a third one", &ORIGIN).await.unwrap());
+    let ada = Subject::User(store.auth.authenticate("ada", b"a third one", &ORIGIN).await.unwrap());
     store.run_as(ada, reset).await.unwrap();
     assert_eq!(positions(&store).await, [4, 0, 3]);
 }

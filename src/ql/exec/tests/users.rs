@@ -3,13 +3,13 @@
 use super::*;
 use crate::ErrorKind;
 use auth::Action;
-use auth::{Principal, SignInError};
+use auth::{AuthenticationError, Principal};
 
 /// Argon2id hash of `password`, made by the reference implementation.
 const HASH: &str = "$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc";
 
 impl Store {
-    /// The identity of a user that signs in now.
+    /// The identity of a user that authenticates now.
     pub(super) fn subject(&self, name: &str) -> Subject {
         let view = self.broker.catalog().view();
         let user = view.user(name).unwrap_or_else(|| panic!("no user {name}"));
@@ -71,7 +71,7 @@ async fn the_first_user_closes_the_store_within_the_script_that_declares_it() {
     let store = Store::with_topic().await;
     let script = format!("DEFINE USER root ROLE owner PASSHASH '{HASH}'; INFO FOR STORE");
     let error = store.run(&script).await.unwrap_err();
-    assert_eq!(error.kind, ErrorKind::NotSignedIn);
+    assert_eq!(error.kind, ErrorKind::NotAuthenticated);
     assert!(
         error
             .span
@@ -80,7 +80,7 @@ async fn the_first_user_closes_the_store_within_the_script_that_declares_it() {
     for script in ["", "INFO FOR STORE", "BEGIN; COMMIT", "nonsense"] {
         assert_eq!(
             store.run(script).await.unwrap_err().kind,
-            ErrorKind::NotSignedIn,
+            ErrorKind::NotAuthenticated,
             "{script}"
         );
     }
@@ -513,21 +513,21 @@ async fn users_are_declared_together_with_their_grants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_is_its_users_to_change_and_ends_what_was_signed_in_before() {
+async fn a_password_is_its_users_to_change_and_ends_what_was_authenticated_before() {
     let store = Store::with_root().await;
-    let sign_in = async |password: &str| store.auth.sign_in("ada", password.as_bytes(), &ORIGIN).await;
+    let authenticate = async |password: &str| store.auth.authenticate("ada", password.as_bytes(), &ORIGIN).await;
     store
         .as_user("root", "DEFINE USER ada ON shop.orders ROLE viewer PASSWORD 'first'")
         .await;
-    let ada = Subject::User(sign_in("first").await.unwrap());
+    let ada = Subject::User(authenticate("first").await.unwrap());
     store
         .run_as(ada.clone(), "READ FROM plain; ALTER USER ada SET PASSWORD 'second'")
         .await
         .unwrap();
     let ended = store.run_as(ada, "READ FROM plain").await.unwrap_err();
-    assert_eq!(ended.kind, ErrorKind::NotSignedIn);
-    assert_eq!(sign_in("first").await, Err(SignInError::Refused));
-    let ada = Subject::User(sign_in("second").await.unwrap());
+    assert_eq!(ended.kind, ErrorKind::NotAuthenticated);
+    assert_eq!(authenticate("first").await, Err(AuthenticationError::Refused));
+    let ada = Subject::User(authenticate("second").await.unwrap());
     for script in [
         "ALTER USER ada SET PASSWORD 'a\\0b'",
         "DEFINE USER eve ROLE viewer PASSWORD 'a\\0b'",
@@ -549,7 +549,7 @@ async fn a_password_is_its_users_to_change_and_ends_what_was_signed_in_before() 
     store.as_user("root", "DROP USER ada").await;
     assert_eq!(
         store.run_as(ada, "READ FROM plain").await.unwrap_err().kind,
-        ErrorKind::NotSignedIn
+        ErrorKind::NotAuthenticated
     );
 }
 
@@ -587,7 +587,7 @@ async fn only_one_concurrent_first_user_wins() {
     let outcomes = futures::future::join_all(tries).await;
     let refused = outcomes
         .iter()
-        .filter(|outcome| matches!(outcome, Err(ErrorKind::NotSignedIn)));
+        .filter(|outcome| matches!(outcome, Err(ErrorKind::NotAuthenticated)));
     assert_eq!(refused.count(), 5, "{outcomes:?}");
     assert_eq!(store.broker.catalog().view().users().count(), 1);
 }

@@ -1,4 +1,5 @@
-//! Subjects whose clients sign in over TLS, or connect through haproxy. Each is one node that runs for one workload.
+//! Subjects whose clients authenticate over TLS, or connect through haproxy. Each is one node that runs for one
+//! workload.
 
 use super::Compare;
 use super::subject::{Kind, Subject};
@@ -110,9 +111,9 @@ fn tls(tessaridb: &Path, dir: &Path, port: u16) -> Result<Settings> {
         port + 1000,
         trust.join("\n"),
     );
-    let sign_in = dir.join("client.properties");
+    let authentication = dir.join("client.properties");
     fs::write(
-        &sign_in,
+        &authentication,
         format!(
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config={LOGIN};\n{}\n",
             trust.join("\n")
@@ -126,7 +127,7 @@ fn tls(tessaridb: &Path, dir: &Path, port: u16) -> Result<Settings> {
             ("TESSARIDB_INITIAL_PASSWORD", "bench".to_owned()),
         ],
         kafka,
-        client: vec![format!("--java-config={}", sign_in.display())],
+        client: vec![format!("--java-config={}", authentication.display())],
         balancer: None,
     })
 }

@@ -25,7 +25,7 @@ const TOKEN_SECONDS: u64 = 8;
 /// One test, because Kafka takes long to start.
 #[test]
 #[ignore = "needs Java, user namespaces"]
-fn each_documented_mechanism_signs_in_and_an_oidc_token_is_refreshed() {
+fn each_documented_mechanism_authenticates_and_an_oidc_token_is_refreshed() {
     run(scenario, 1);
 }
 
@@ -99,8 +99,8 @@ impl HostedCluster {
         }
     }
 
-    /// A connector with the `[kafka]` of a section, and this cluster's addresses. It finds the authority in the system's
-    /// store.
+    /// A connector with the `[kafka]` of a section, and this cluster's addresses. It finds the authority in the
+    /// system's store.
     fn connector(&self, title: &str, password: &str, more: &str) -> ConnectorFile {
         let page = page("connect/hosted.md");
         let (_, section) = sections(&page).find(|(found, _)| *found == title).expect(title);

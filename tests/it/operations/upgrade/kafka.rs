@@ -26,7 +26,7 @@ const EARLIEST: i64 = -2;
 pub fn send(node: &Process, user: &str, words: &[&str]) -> Outcome {
     let mut connection = Wire::connect(node.kafka);
     let wire = &mut connection;
-    check(wire.sign_in(user, PASSWORD).error_code)?;
+    check(wire.authenticate(user, PASSWORD).error_code)?;
     match *words {
         ["produce", topic, count, "x", bytes] => {
             let batch = zeros(BatchBuilder::new(), bytes.parse().expect("a size"));

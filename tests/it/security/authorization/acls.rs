@@ -14,7 +14,7 @@ fn start(arguments: &[&str]) -> (Process, Wire) {
         PASSWORD,
         &format!("DEFINE USER app ROLE none PASSWORD '{PASSWORD}'"),
     );
-    let wire = Wire::signed_in(node.kafka, "owner", PASSWORD);
+    let wire = Wire::authenticated(node.kafka, "owner", PASSWORD);
     (node, wire)
 }
 
@@ -117,7 +117,7 @@ fn the_owner_of_a_database_manages_only_its_own_users_and_topics() {
         create_acls(&mut owner, vec![acl("app", Read, Topic, LITERAL, TOPIC)]),
         0
     );
-    let mut boss = Wire::signed_in(node.kafka, "boss", PASSWORD);
+    let mut boss = Wire::authenticated(node.kafka, "boss", PASSWORD);
     assert_eq!(
         create_acls(&mut boss, vec![acl("app", Write, Topic, LITERAL, TOPIC)]),
         42
@@ -127,7 +127,7 @@ fn the_owner_of_a_database_manages_only_its_own_users_and_topics() {
         42
     );
     assert_eq!(create_acls(&mut boss, vec![acl("clerk", All, Topic, LITERAL, "*")]), 0);
-    let mut clerk = Wire::signed_in(node.kafka, "clerk", PASSWORD);
+    let mut clerk = Wire::authenticated(node.kafka, "clerk", PASSWORD);
     assert_eq!([TOPIC, "bank.db.t"].map(|name| create_topic(&mut clerk, name)), [0, 29]);
     assert_eq!(delete_acls(&mut boss, TOPIC), 0);
     assert_eq!((described(&mut boss).len(), described(&mut owner).len()), (0, 1));

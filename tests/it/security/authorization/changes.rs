@@ -148,10 +148,10 @@ fn dropping_a_user_or_changing_its_password_ends_its_connections() {
         assert!(idle.is_closed(), "{change}");
         assert_eq!(list_offsets(&mut other, TOPIC), 0, "{change}: others stay");
         let mut again = Wire::connect(node.process.kafka);
-        assert_eq!(again.sign_in(caller.name(), PASSWORD).error_code, 58);
+        assert_eq!(again.authenticate(caller.name(), PASSWORD).error_code, 58);
         assert!(again.is_closed());
     }
-    let mut editor = Wire::signed_in(node.process.kafka, "editor", "another one");
+    let mut editor = Wire::authenticated(node.process.kafka, "editor", "another one");
     assert_eq!(list_offsets(&mut editor, TOPIC), 0);
 }
 
@@ -161,14 +161,14 @@ fn the_first_user_closes_anonymous_connections() {
     process.script("USE NAMESPACE shop DATABASE orders; DEFINE TOPIC orders");
     let mut unsigned = Wire::connect(process.kafka);
     // An open store accepts any credentials, and treats the user as anonymous.
-    let mut signed = Wire::signed_in(process.kafka, "anyone", "anything");
+    let mut signed = Wire::authenticated(process.kafka, "anyone", "anything");
     for wire in [&mut unsigned, &mut signed] {
         assert_eq!(produce(wire, TOPIC), 0);
     }
     process.script(&format!("DEFINE USER owner ROLE owner PASSWORD '{PASSWORD}'"));
     assert_eq!(produce(&mut unsigned, TOPIC), CLOSED);
     assert_eq!(produce(&mut signed, TOPIC), CLOSED);
-    let mut owner = Wire::signed_in(process.kafka, "owner", PASSWORD);
+    let mut owner = Wire::authenticated(process.kafka, "owner", PASSWORD);
     assert_eq!(produce(&mut owner, TOPIC), 0);
 }
 

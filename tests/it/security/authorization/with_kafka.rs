@@ -81,7 +81,7 @@ fn verdicts(mut admin: Wire, port: u16) -> BTreeMap<(String, String), &'static s
     let (id, mut verdicts) = (topic_id(&mut admin, TOPIC), BTreeMap::new());
     for user in users().iter().map(|permissions| user_name(permissions)) {
         assert_eq!(offset_commit(&mut admin, &user, TOPIC), 0);
-        let mut wire = Wire::signed_in(port, &user, PASSWORD);
+        let mut wire = Wire::authenticated(port, &user, PASSWORD);
         // The topic is still needed.
         for (key, what, ask, _) in MATRIX
             .iter()
@@ -99,7 +99,7 @@ fn verdicts(mut admin: Wire, port: u16) -> BTreeMap<(String, String), &'static s
             };
             verdicts.insert((format!("{key:?} {what}").trim().to_owned(), user.clone()), verdict);
             if code == CLOSED || matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
-                wire = Wire::signed_in(port, &user, PASSWORD);
+                wire = Wire::authenticated(port, &user, PASSWORD);
             }
         }
     }
@@ -121,7 +121,7 @@ fn each_permission_allows_what_it_allows_in_kafka_or_differs_for_a_reason() {
             ),
         );
     }
-    let ours = verdicts(Wire::signed_in(node.kafka, "owner", PASSWORD), node.kafka);
+    let ours = verdicts(Wire::authenticated(node.kafka, "owner", PASSWORD), node.kafka);
     let port = harness::daemon::free_port();
     let kafka = start_kafka(port);
     let mut differences: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -16,7 +16,7 @@ fn a_client_that_repeats_an_old_password_locks_out_no_other() {
     let store = SharedStore::start(&[]);
     for _ in 0..6 {
         let why = Wire::connect(store.node.kafka)
-            .sign_in("root", "outdated")
+            .authenticate("root", "outdated")
             .error_message;
         assert!(why.is_some_and(|why| why.contains("wrong user name or password")));
     }
@@ -102,7 +102,7 @@ fn fifty_clients_behind_a_balancer_notice_no_change_of_their_password() {
     own("ALTER USER app DISCARD OLD PASSWORD");
     // One client was forgotten.
     for _ in 0..10 {
-        assert_eq!(Wire::connect(port).sign_in("app", "old").error_code, 58);
+        assert_eq!(Wire::connect(port).authenticate("app", "old").error_code, 58);
     }
     clients.push(client("new"));
     write(&clients);

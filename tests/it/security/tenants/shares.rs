@@ -26,7 +26,7 @@ fn teams(arguments: &[&str]) -> SharedStore {
     store
 }
 
-/// A Kafka connection, if the node serves it after its sign-in.
+/// A Kafka connection, if the node serves it after its authentication.
 fn try_kafka(store: &SharedStore, user: &str) -> Option<Connection> {
     let mut kafka = Connection::open(([127, 0, 0, 1], store.node.kafka).into(), TIMEOUT).ok()?;
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));

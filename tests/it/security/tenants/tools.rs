@@ -14,10 +14,10 @@ for line in sys.stdin:
     print(json.dumps({'id': json.loads(line)['id'], 'status': 202}))";
 
 fn java_settings(store: &SharedStore, user: &str) -> String {
-    let sign_in = documented("operate/security.md", "Authenticate a client", "properties")
+    let authentication = documented("operate/security.md", "Authenticate a client", "properties")
         .replace("root", user)
         .replace("a long password", PASSWORD);
-    format!("bootstrap.servers={}\n{sign_in}", store.node.bootstrap())
+    format!("bootstrap.servers={}\n{authentication}", store.node.bootstrap())
 }
 
 fn kafka_acls(store: &SharedStore, owner: &str, arguments: &str) -> String {

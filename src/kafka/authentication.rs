@@ -2,16 +2,17 @@
 //!
 //! ```text
 //!                  SaslHandshake                  right password
-//!   anonymous ---------------------> exchange -------------------------> signed in
+//!   anonymous ---------------------> exchange -------------------------> authenticated
 //!                                    |      ^                               |
 //!                          any error |      +--- SaslHandshake again -------+
 //!                                    v           (if sessions expire, KIP-368)
 //!                                  over
 //! ```
 //!
-//! As in Apache Kafka: before sign-in, the client may send one ApiVersions and then SASL requests; anything else closes
-//! the connection. An error within the exchange is answered, then the connection closes. Once signed in, SASL requests
-//! get ILLEGAL_SASL_STATE (34) unless sessions expire. A store without users needs no sign-in and accepts any.
+//! As in Apache Kafka: before authentication, the client may send one ApiVersions and then SASL requests; anything else
+//! closes the connection. An error within the exchange is answered, then the connection closes. Once authenticated,
+//! SASL requests get ILLEGAL_SASL_STATE (34) unless sessions expire. A store without users needs no authentication and
+//! accepts any.
 
 use super::response::RequestError;
 use auth::{NotAuthenticated, Principal, Subject};
@@ -20,19 +21,19 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum interval between two sign-ins of a connection, as in Kafka (KIP-368).
-const MIN_SIGN_IN_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between two authentications of a connection, as in Kafka (KIP-368).
+const MIN_AUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct SignIn {
+pub(crate) struct SaslState {
     stage: Mutex<Stage>,
-    /// Lifetime of a sign-in; `None`: as long as the connection.
+    /// Lifetime of an authentication; `None`: as long as the connection.
     session: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Not signed in.
+    /// Not authenticated.
     Anonymous {
         /// The client has sent its one ApiVersions request.
         requested: bool,
@@ -41,11 +42,11 @@ enum Stage {
     Exchange {
         /// The token comes in SaslAuthenticate. Otherwise it is a frame of its own (after a handshake of version 0).
         in_request: bool,
-        /// The current user, if it signs in again.
+        /// The current user, if it authenticates again.
         again: Option<Principal>,
         began: Instant,
     },
-    /// Signed in; as anonymous if the store has no users.
+    /// Authenticated; as anonymous if the store has no users.
     In {
         subject: Subject,
         began: Instant,
@@ -59,7 +60,7 @@ enum Stage {
 pub(crate) enum Admission {
     /// Run it as this user.
     Run(Subject),
-    /// A SaslHandshake: see [`SignIn::agreed`].
+    /// A SaslHandshake: see [`SaslState::agreed`].
     Handshake,
     /// A SaslAuthenticate with a token.
     Authenticate,
@@ -69,8 +70,8 @@ pub(crate) enum Admission {
     IllegalStateAndClose,
 }
 
-impl SignIn {
-    /// Not signed in. `session` is the lifetime of a sign-in.
+impl SaslState {
+    /// Not authenticated. `session` is the lifetime of an authentication.
     pub(crate) fn new(session: Option<Duration>) -> Self {
         Self {
             stage: Mutex::new(Stage::Anonymous { requested: false }),
@@ -95,7 +96,7 @@ impl SignIn {
         matches!(*self.stage.lock(), Stage::Exchange { in_request: false, .. })
     }
 
-    /// Decides how to handle the next request. `permissions` is the current result for [`SignIn::subject`].
+    /// Decides how to handle the next request. `permissions` is the current result for [`SaslState::subject`].
     pub(crate) fn admit(
         &self,
         key: ApiKey,
@@ -127,7 +128,7 @@ impl SignIn {
         };
     }
 
-    /// The token was valid. Returns the lifetime of the sign-in in milliseconds, 0 if unlimited. `None`: the
+    /// The token was valid. Returns the lifetime of the authentication in milliseconds, 0 if unlimited. `None`: the
     /// connection belongs to another user and must close.
     pub(crate) fn succeeded(&self, subject: Subject, now: Instant) -> Option<i64> {
         let mut stage = self.stage.lock();
@@ -159,28 +160,28 @@ fn decide(
     sessions_end: bool,
     now: Instant,
 ) -> Result<Admission, RequestError> {
-    let wants_sign_in = permissions == Err(NotAuthenticated::SignInRequired);
+    let wants_authentication = permissions == Err(NotAuthenticated::AuthenticationRequired);
     match stage {
         Stage::Closed => Err(RequestError::AfterEnd),
         // The user was dropped or has changed its password.
         _ if permissions == Err(NotAuthenticated::UserChanged) => Err(RequestError::UserChanged),
         Stage::Anonymous { .. } if key == ApiKey::SaslHandshake => Ok(Admission::Handshake),
-        Stage::Anonymous { requested } if wants_sign_in => match key {
+        Stage::Anonymous { requested } if wants_authentication => match key {
             ApiKey::ApiVersions if !std::mem::replace(requested, true) => Ok(Admission::Run(Subject::Anonymous)),
-            _ => Err(RequestError::SignInRequired(key)),
+            _ => Err(RequestError::AuthenticationRequired(key)),
         },
         Stage::Exchange { in_request, .. } => match key {
             ApiKey::SaslAuthenticate if *in_request => Ok(Admission::Authenticate),
             ApiKey::SaslHandshake | ApiKey::ApiVersions => Ok(Admission::IllegalStateAndClose),
-            _ => Err(RequestError::SignInRequired(key)),
+            _ => Err(RequestError::AuthenticationRequired(key)),
         },
-        // The client signed in before the store had users.
-        Stage::In { .. } if wants_sign_in => match key {
+        // The client authenticated before the store had users.
+        Stage::In { .. } if wants_authentication => match key {
             ApiKey::SaslHandshake => Ok(Admission::Handshake),
-            _ => Err(RequestError::SignInRequired(key)),
+            _ => Err(RequestError::AuthenticationRequired(key)),
         },
         Stage::In { began, .. } if key == ApiKey::SaslHandshake => {
-            if sessions_end && now.duration_since(*began) >= MIN_SIGN_IN_INTERVAL {
+            if sessions_end && now.duration_since(*began) >= MIN_AUTHENTICATION_INTERVAL {
                 Ok(Admission::Handshake)
             } else {
                 Ok(Admission::IllegalState)

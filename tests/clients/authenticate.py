@@ -1,6 +1,6 @@
 """Does what each line of standard input says, by one stock client, as the user it names.
 
-    sign_in.py CLIENT BOOTSTRAP [AUTHORITY]
+    authenticate.py CLIENT BOOTSTRAP [AUTHORITY]
 
 With an authority's certificate (PEM), under TLS. A line: ACTION, USER, PASSWORD, MECHANISM, TOPIC, GROUP, separated by tabs; the action is produce, consume, or try (to produce,
 for what will not come to be: kafka-python tries on until its time is over). Prints `ok` with the value consumed, or the error's

@@ -81,7 +81,9 @@ pub(crate) fn check(command: &mut Command, steps: &[Step]) {
 
 fn java(node: &Process) -> Command {
     let mut command = install::java();
-    command.arg(install::program("java/SignIn.java")).arg(node.bootstrap());
+    command
+        .arg(install::program("java/Authenticate.java"))
+        .arg(node.bootstrap());
     command
 }
 
@@ -153,7 +155,7 @@ fn java_clients_do_what_they_may_and_see_the_usual_exceptions() {
 
 #[test]
 #[ignore = "needs Java"]
-fn a_java_producer_signs_in_again_while_it_produces() {
+fn a_java_producer_reauthenticates_while_it_produces() {
     let node = node(&["--kafka-session-seconds", "2"]);
     let mut java = java(&node);
     check(
@@ -165,7 +167,7 @@ fn a_java_producer_signs_in_again_while_it_produces() {
 pub(crate) fn python(node: &Process, client: &str) -> Command {
     let mut command = Command::new(install::python());
     command
-        .arg(install::program("sign_in.py"))
+        .arg(install::program("authenticate.py"))
         .args([client, &node.bootstrap()]);
     command
 }
@@ -225,7 +227,7 @@ fn python_clients_do_what_they_may_and_say_why_not() {
 
 #[test]
 #[ignore = "needs Python, Java"]
-fn clients_sign_in_under_tls() {
+fn clients_authenticate_under_tls() {
     let node = closed(Process::start_tls(&["--require-client-tls"]));
     let authority = node.certificates().path("ca.pem");
     let steps = |refused, topic| {

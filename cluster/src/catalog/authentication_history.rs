@@ -1,7 +1,7 @@
 //! Wrong passwords, counted for the whole store.
 //!
-//! An address that a user has signed in from has a count of its own. All other addresses share one count for each name.
-//! Unknown names are counted, too, which hides who exists.
+//! An address that a user has authenticated from has a count of its own. All other addresses share one count for each
+//! name. Unknown names are counted, too, which hides who exists.
 
 use super::names::MAX_NAME;
 use super::state::CatalogState;
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 /// Most names. The one with the lowest count is evicted; to force that, an attacker must give all others more wrong
 /// passwords.
 pub const MAX_NAMES: usize = 10_000;
-/// Most known clients. The one that signed in longest ago is evicted.
+/// Most known clients. The one that authenticated longest ago is evicted.
 const MAX_CLIENTS: usize = 10_000;
 /// A count expires after this time without a wrong password. Milliseconds.
 const EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -53,23 +53,24 @@ impl WrongPasswords {
     }
 }
 
-/// A user at an address that it has signed in from.
+/// A user at an address that it has authenticated from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownClient {
-    /// Its last recorded sign-in, in milliseconds since the epoch.
-    pub signed_in_ms: i64,
+    /// Its last recorded authentication, in milliseconds since the epoch.
+    #[serde(rename = "signed_in_ms")]
+    pub authenticated_ms: i64,
     /// Its wrong passwords since.
     pub wrong: Option<WrongPasswords>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct SignIns {
+pub(super) struct AuthenticationHistory {
     names: OrdMap<String, WrongPasswords>,
     /// By [`client_key`].
     clients: OrdMap<String, KnownClient>,
 }
 
-impl SignIns {
+impl AuthenticationHistory {
     pub(super) fn count(&mut self, name: &str, guess: Guess, now_ms: i64) {
         let name = key(name);
         let wrong = counted(self.names.get(name).copied(), guess, now_ms);
@@ -82,11 +83,11 @@ impl SignIns {
         self.names.remove(key(name));
     }
 
-    pub(super) fn record(&mut self, name: &str, address: IpAddr, signed_in_ms: i64) {
+    pub(super) fn record(&mut self, name: &str, address: IpAddr, authenticated_ms: i64) {
         self.put(
             client_key(name, address),
             KnownClient {
-                signed_in_ms,
+                authenticated_ms,
                 wrong: None,
             },
         );
@@ -94,10 +95,10 @@ impl SignIns {
 
     pub(super) fn count_from(&mut self, name: &str, address: IpAddr, guess: Guess, now_ms: i64) {
         let key = client_key(name, address);
-        // The proposer knows of a sign-in, but its record may have been lost.
+        // The proposer knows of an authentication, but its record may have been lost.
         let before = self.clients.get(&key);
         let client = KnownClient {
-            signed_in_ms: before.map_or(now_ms, |before| before.signed_in_ms),
+            authenticated_ms: before.map_or(now_ms, |before| before.authenticated_ms),
             wrong: Some(counted(before.and_then(|before| before.wrong), guess, now_ms)),
         };
         self.put(key, client);
@@ -105,7 +106,7 @@ impl SignIns {
 
     fn put(&mut self, key: String, client: KnownClient) {
         insert(&mut self.clients, key, client, MAX_CLIENTS, |client| {
-            client.signed_in_ms
+            client.authenticated_ms
         });
     }
 }
@@ -142,13 +143,16 @@ fn client_key(name: &str, address: IpAddr) -> String {
 }
 
 impl CatalogState {
-    /// Consecutive wrong passwords for a name, from addresses that it has not signed in from.
+    /// Consecutive wrong passwords for a name, from addresses that it has not authenticated from.
     pub fn wrong_passwords(&self, name: &str) -> Option<WrongPasswords> {
-        self.sign_ins.names.get(key(name)).copied()
+        self.authentication_history.names.get(key(name)).copied()
     }
 
     /// What is recorded of a user at an address.
     pub fn known_client(&self, name: &str, address: IpAddr) -> Option<KnownClient> {
-        self.sign_ins.clients.get(&client_key(name, address)).copied()
+        self.authentication_history
+            .clients
+            .get(&client_key(name, address))
+            .copied()
     }
 }

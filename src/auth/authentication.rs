@@ -1,11 +1,11 @@
-//! Signing in with a name and a password, for every port.
+//! Authenticating with a name and a password, for every port.
 
 use super::attempts::Attempts;
 use super::audit::Audit;
 use super::hasher::Hasher;
 use super::password::{self, Cost, HashError, MAX_PASSWORD, burn, cost, verify};
 use super::principal::{Origin, Principal, Subject, Surface};
-use super::queue::{ClientClass, SignInClient};
+use super::queue::{AuthClient, ClientClass};
 use super::quotas::Quotas;
 use super::sessions::Sessions;
 use super::verified::VerifiedPasswords;
@@ -33,10 +33,10 @@ pub struct AuthConfig {
     /// Passwords hashed in parallel. Each occupies a core for tens of milliseconds and takes 19 MiB. Default: half the
     /// cores, at least one, so that the others keep serving.
     pub parallel: usize,
-    /// Maximum number of waiting sign-ins by clients without a recent sign-in. Clients with one have
+    /// Maximum number of waiting authentications by clients without a recent authentication. Clients with one have
     /// a queue eight times as long. Default 1,024.
     pub waiting: usize,
-    /// How long a client that has signed in before waits for its check. Default 60 s: most clients give up for
+    /// How long a client that has authenticated before waits for its check. Default 60 s: most clients give up for
     /// good after a refusal, and a store may have many of them.
     pub known_timeout: Duration,
     /// How long all others wait. Default 20 s.
@@ -58,9 +58,9 @@ impl Default for AuthConfig {
     }
 }
 
-/// Why a sign-in failed.
+/// Why an authentication failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SignInError {
+pub enum AuthenticationError {
     /// Unknown user or wrong password.
     #[error("authentication failed: wrong user name or password")]
     Refused,
@@ -70,7 +70,7 @@ pub enum SignInError {
         /// Time until a password is checked again.
         wait: Duration,
     },
-    /// The queue is full, most of it with sign-ins from one address. This password was not checked.
+    /// The queue is full, most of it with authentications from one address. This password was not checked.
     #[error("too many clients are authenticating from the same address; try again in a moment")]
     Crowded,
     /// The queue was too long. This password was not checked in time.
@@ -88,7 +88,7 @@ fn seconds(wait: Duration) -> u64 {
     wait.as_millis().div_ceil(1000) as u64
 }
 
-impl SignInError {
+impl AuthenticationError {
     /// Seconds until the next try makes sense, if known.
     pub fn retry_after(&self) -> Option<u64> {
         match self {
@@ -114,7 +114,7 @@ pub struct Auth {
     audit: Audit,
 }
 
-/// The outcome of a sign-in with a password that is still valid, but has a successor.
+/// The outcome of an authentication with a password that is still valid, but has a successor.
 const OLD_PASSWORD: &str = "old_password";
 /// Most different hash costs whose time is added to a wrong password.
 const MAX_COSTS: usize = 4;
@@ -168,53 +168,58 @@ impl Auth {
         }
     }
 
-    /// Signs in by name and password. Takes tens of milliseconds, most of it on another thread, whether or not the user
-    /// exists. Under load it waits longer, in the order of `queue.rs`.
+    /// Authenticates by name and password. Takes tens of milliseconds, most of it on another thread, whether or not the
+    /// user exists. Under load it waits longer, in the order of `queue.rs`.
     ///
     /// # Errors
-    /// See [`SignInError`]. Only `Refused` and `Unconfirmed` count as a wrong password.
-    pub async fn sign_in(
+    /// See [`AuthenticationError`]. Only `Refused` and `Unconfirmed` count as a wrong password.
+    pub async fn authenticate(
         self: &Arc<Self>,
         name: &str,
         password: &[u8],
         origin: &Origin,
-    ) -> Result<Principal, SignInError> {
-        self.sign_in_as(ClientClass::Stranger, name, password, origin).await
+    ) -> Result<Principal, AuthenticationError> {
+        self.authenticate_as(ClientClass::Stranger, name, password, origin)
+            .await
     }
 
-    /// The same for a client that is signed in under this name already: it does not wait behind others.
+    /// The same for a client that is authenticated under this name already: it does not wait behind others.
     ///
     /// # Errors
-    /// See [`SignInError`].
-    pub async fn sign_in_again(
+    /// See [`AuthenticationError`].
+    pub async fn reauthenticate(
         self: &Arc<Self>,
         name: &str,
         password: &[u8],
         origin: &Origin,
-    ) -> Result<Principal, SignInError> {
-        self.sign_in_as(ClientClass::Known, name, password, origin).await
+    ) -> Result<Principal, AuthenticationError> {
+        self.authenticate_as(ClientClass::Known, name, password, origin).await
     }
 
-    /// A client that has signed in before counts as known, whatever `class` says.
-    async fn sign_in_as(
+    /// A client that has authenticated before counts as known, whatever `class` says.
+    async fn authenticate_as(
         self: &Arc<Self>,
         class: ClientClass,
         name: &str,
         password: &[u8],
         origin: &Origin,
-    ) -> Result<Principal, SignInError> {
+    ) -> Result<Principal, AuthenticationError> {
         let address = origin.remote.map(|remote| remote.ip());
-        let client = SignInClient::new(address, truncated(name)).charged_to(self.account_of(name));
+        let client = AuthClient::new(address, truncated(name)).charged_to(self.account_of(name));
         let result = self.check(name, password, &client, class).await;
         let (outcome, logged) = match &result {
             Ok(principal) if self.is_old(principal) => (OLD_PASSWORD, OLD_PASSWORD),
             Ok(_) => ("good", "good"),
-            Err(SignInError::Refused | SignInError::Unconfirmed) => ("refused", "refused"),
-            Err(SignInError::Throttled { .. }) => ("throttled", "throttled"),
-            Err(SignInError::Crowded | SignInError::Busy) => ("busy", "not looked at"),
+            Err(AuthenticationError::Refused | AuthenticationError::Unconfirmed) => ("refused", "refused"),
+            Err(AuthenticationError::Throttled { .. }) => ("throttled", "throttled"),
+            Err(AuthenticationError::Crowded | AuthenticationError::Busy) => ("busy", "not looked at"),
         };
-        self.metrics.sign_ins.get_or_create(&[("outcome", outcome)]).inc();
-        self.audit.sign_in(truncated(name), origin, logged, result.is_ok());
+        self.metrics
+            .authentications
+            .get_or_create(&[("outcome", outcome)])
+            .inc();
+        self.audit
+            .authentication(truncated(name), origin, logged, result.is_ok());
         result
     }
 
@@ -222,9 +227,9 @@ impl Auth {
         self: &Arc<Self>,
         name: &str,
         password: &[u8],
-        client: &SignInClient,
+        client: &AuthClient,
         mut class: ClientClass,
-    ) -> Result<Principal, SignInError> {
+    ) -> Result<Principal, AuthenticationError> {
         self.attempts.admit(client)?;
         if self.attempts.is_known(client) {
             class = ClientClass::Known;
@@ -235,7 +240,7 @@ impl Auth {
         let password = copy(&password[..password.len().min(MAX_PASSWORD + 1)]);
         let (auth, from) = (self.clone(), client.clone());
         let check = move || {
-            // Other sign-ins may have failed in the meantime.
+            // Other authentications may have failed in the meantime.
             let count = auth.attempts.admit(&from)?;
             let checked = auth.check_password(&owned, &password);
             if checked.is_ok() {
@@ -254,9 +259,9 @@ impl Auth {
             Err(None) => {}
         }
         if checked.is_err() && !self.catalog.confirms_denial(permissions_version).await {
-            return Err(SignInError::Unconfirmed);
+            return Err(AuthenticationError::Unconfirmed);
         }
-        checked.map_err(|_| SignInError::Refused)
+        checked.map_err(|_| AuthenticationError::Refused)
     }
 
     /// The user, if the password is right. Occupies the thread for tens of milliseconds, whether or not the user
@@ -287,7 +292,7 @@ impl Auth {
         is_current.then_some(principal).ok_or(None)
     }
 
-    /// Whether the user has a newer password than that of this sign-in.
+    /// Whether the user has a newer password than that of this authentication.
     fn is_old(&self, principal: &Principal) -> bool {
         self.view()
             .user(&principal.name)
@@ -321,7 +326,7 @@ impl Auth {
         if password.contains(&0) {
             return Err(HashError::Nul);
         }
-        let (password, here) = (copy(password), SignInClient::new(None, "").charged_to(account));
+        let (password, here) = (copy(password), AuthClient::new(None, "").charged_to(account));
         let hash = self
             .hasher
             .run(ClientClass::Known, &here, move || password::hash(&password));

@@ -4,7 +4,7 @@
 
 use super::server::HttpClient;
 use super::{HttpContext, rebinding, response};
-use auth::{Caller, Origin, Principal, SignInError, Subject, Surface, permissions_of};
+use auth::{AuthenticationError, Caller, Origin, Principal, Subject, Surface, permissions_of};
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
@@ -109,8 +109,8 @@ async fn basic(shared: &HttpContext, pair: &[u8], origin: &Origin) -> Result<Pri
         return Err(unauthenticated("invalid Basic credentials: they must be name:password"));
     };
     let name = String::from_utf8_lossy(name);
-    let signed_in = shared.auth.sign_in(&name, password, origin).await;
-    signed_in.map_err(|error| refusal(&error))
+    let authenticated = shared.auth.authenticate(&name, password, origin).await;
+    authenticated.map_err(|error| refusal(&error))
 }
 
 /// `POST /session`: exchanges a name and a password for a token.
@@ -145,14 +145,14 @@ pub(super) async fn end(State(shared): State<Arc<HttpContext>>, headers: HeaderM
     }
 }
 
-fn refusal(error: &SignInError) -> Response {
+fn refusal(error: &AuthenticationError) -> Response {
     let message = error.to_string();
     let mut response = match error {
-        SignInError::Refused => return unauthenticated(&message),
-        SignInError::Throttled { .. } | SignInError::Crowded => {
+        AuthenticationError::Refused => return unauthenticated(&message),
+        AuthenticationError::Throttled { .. } | AuthenticationError::Crowded => {
             response::failure(StatusCode::TOO_MANY_REQUESTS, &message, "throttled")
         }
-        SignInError::Busy | SignInError::Unconfirmed => response::refusal(Code::Unavailable, &message),
+        AuthenticationError::Busy | AuthenticationError::Unconfirmed => response::refusal(Code::Unavailable, &message),
     };
     if let Some(seconds) = error.retry_after() {
         response.headers_mut().insert(header::RETRY_AFTER, seconds.into());

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_store_with_users_serves_signed_in_clients() {
+async fn a_store_with_users_serves_authenticated_clients() {
     let node = start().await;
     node.auth.declare_first("ada", b"pass:word").await.unwrap();
     for authorization in [

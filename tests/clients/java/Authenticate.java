@@ -22,9 +22,9 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /**
  * Does what each line of standard input says, as the user it names, and prints `ok` with what came, or the exception's name.
  *
- * <p>java SignIn.java BOOTSTRAP [AUTHORITY]; with an authority's certificate (PEM), under TLS. A line: ACTION, USER, PASSWORD, MECHANISM, TOPIC, GROUP, separated by tabs.
+ * <p>java Authenticate.java BOOTSTRAP [AUTHORITY]; with an authority's certificate (PEM), under TLS. A line: ACTION, USER, PASSWORD, MECHANISM, TOPIC, GROUP, separated by tabs.
  */
-public class SignIn {
+public class Authenticate {
     private static final Duration TIMEOUT = Duration.ofSeconds(60);
 
     public static void main(String[] arguments) throws Exception {
