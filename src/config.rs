@@ -124,8 +124,8 @@ pub struct Listen {
     #[arg(long = "resp", value_name = "HOST:PORT", env = "TESSARIDB_RESP", value_parser = address)]
     pub resp: Option<String>,
 
-    /// Addresses or networks of load balancers, such as 10.0.0.5,10.1.0.0/24. Their connections to the client ports must
-    /// begin with a PROXY header (version 1 or 2), which names the real client.
+    /// Addresses or networks of load balancers, such as 10.0.0.5,10.1.0.0/24. Their connections to the client ports
+    /// must begin with a PROXY header (version 1 or 2), which names the real client.
     #[arg(long, value_name = "ADDRESS,..", env = "TESSARIDB_PROXY_PROTOCOL_FROM", value_delimiter = ',',
           value_parser = values::network)]
     pub proxy_protocol_from: Vec<ipnet::IpNet>,
@@ -151,11 +151,12 @@ pub struct SchemaRegistry {
     /// CA certificates of the registry, instead of the system's.
     #[arg(
         long,
+        alias = "registry-authority",
         value_name = "FILE",
-        env = "TESSARIDB_REGISTRY_AUTHORITY",
+        env = "TESSARIDB_REGISTRY_CA",
         requires = "registry"
     )]
-    pub registry_authority: Option<PathBuf>,
+    pub registry_ca: Option<PathBuf>,
 }
 
 /// Settings of the Kafka port.

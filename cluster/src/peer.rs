@@ -7,8 +7,8 @@
 //!   one connection per peer and class  ---- TLS ---->  server: checks the caller, its store, and the intended node
 //! ```
 //!
-//! Trust: a node that holds a key certified by the store's authority is a node of the store. It states its own node id
-//! in the metadata of every call, so the authority must serve this store only. A caller also names the node that it
+//! Trust: a node that holds a key certified by the store's CA is a node of the store. It states its own node id
+//! in the metadata of every call, so the CA must serve this store only. A caller also names the node that it
 //! wants to reach, and any other node refuses. An address that was reassigned to a new node therefore does no harm.
 //! `proto/` has the other rules.
 //!

@@ -8,7 +8,7 @@
 //! A request for groups of several coordinators is split, and the responses are merged. A forwarded request is
 //! never forwarded again. A former coordinator answers NOT_COORDINATOR (16), a new one that is still loading
 //! answers 14. Both nodes check the caller's permissions. The coordinator trusts the caller's identity because the
-//! other node has a certificate of the store's authority.
+//! other node has a certificate of the store's CA.
 
 mod requests;
 

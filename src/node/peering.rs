@@ -66,7 +66,7 @@ impl PeerPort {
         claimed: Option<Uuid>,
         tenures: Tenures,
     ) -> anyhow::Result<Option<(Self, MemberCertificate)>> {
-        let (Some(address), Some(credential), Some(key), Some(authority)) = (
+        let (Some(address), Some(credential), Some(key), Some(ca)) = (
             &config.cluster_address,
             &config.cluster_credential,
             &config.cluster_key,
@@ -74,7 +74,7 @@ impl PeerPort {
         ) else {
             return Ok(None);
         };
-        let certificate = MemberCertificate::open(credential, key, authority)?;
+        let certificate = MemberCertificate::open(credential, key, ca)?;
         let listener = bind(address).await?.into_std()?;
         let transport = certificate.transport();
         let port = Self {

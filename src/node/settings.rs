@@ -96,7 +96,7 @@ pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
     let registry = flags.registry.clone().map(|url| RegistryConfig {
         url,
         auth: flags.registry_auth_file.clone().map(|file| Secret::File { file }),
-        ca: flags.registry_authority.clone(),
+        ca: flags.registry_ca.clone(),
         validate: None,
     });
     let decoder = registry.map(|registry| RecordDecoder::new(&registry, names(config)));

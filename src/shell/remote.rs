@@ -68,25 +68,21 @@ impl NodeResponse {
 }
 
 impl Remote {
-    /// The node whose HTTP port is at `address`, `host:port`. With `authority`, a PEM file, it uses TLS, and the node's
-    /// certificate must be issued by an authority in it. `user`: a name, and a password if it is known.
+    /// The node whose HTTP port is at `address`, `host:port`. With `ca`, a PEM file, it uses TLS, and the node's
+    /// certificate must be issued by a CA in it. `user`: a name, and a password if it is known.
     ///
     /// # Errors
     /// The file contains no certificate.
-    pub fn new(
-        address: &str,
-        authority: Option<&Path>,
-        user: Option<(&str, Option<&str>)>,
-    ) -> Result<Self, CertificateError> {
+    pub fn new(address: &str, ca: Option<&Path>, user: Option<(&str, Option<&str>)>) -> Result<Self, CertificateError> {
         let mut config = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .timeout_connect(Some(Duration::from_secs(10)))
             .user_agent(concat!("tessaridb/", env!("CARGO_PKG_VERSION")))
             // Connect directly: a proxy can't know the node's address.
             .proxy(None);
-        if let Some(authority) = authority {
-            let authorities = tls::read_certificates(authority)?;
-            let roots = authorities
+        if let Some(ca) = ca {
+            let ca_certificates = tls::read_certificates(ca)?;
+            let roots = ca_certificates
                 .iter()
                 .map(|der| ureq::tls::Certificate::from_der(der).to_owned());
             config = config.tls_config(TlsConfig::builder().root_certs(RootCerts::from(roots)).build());
@@ -94,7 +90,7 @@ impl Remote {
         let remote = Self {
             agent: config.build().into(),
             address: address.to_owned(),
-            scheme: if authority.is_some() { "https" } else { "http" },
+            scheme: if ca.is_some() { "https" } else { "http" },
             user: Mutex::default(),
             responded: AtomicBool::new(false),
         };

@@ -55,7 +55,7 @@ pub struct CertificatePaths {
 /// What is made of a set of PEM files.
 pub(super) trait FromFiles: Sized + Send + Sync + 'static {
     /// `contents` has an item for each path. The first is a certificate chain, the second its key, and any other an
-    /// authority.
+    /// CA.
     fn parse(paths: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError>;
 
     /// Checks that it may replace one that works.
@@ -81,7 +81,7 @@ impl FromFiles for PeerCredentials {
         Ok(Self::new(&contents[0], &contents[1], &contents[2])?)
     }
 
-    /// If the authority is replaced before the certificate, the node keeps both old ones until they fit again.
+    /// If the CA is replaced before the certificate, the node keeps both old ones until they fit again.
     fn check_replacement(&self) -> Result<(), CertificateError> {
         Ok(self.verify()?)
     }

@@ -17,12 +17,12 @@ impl Expiry {
         expiry
     }
 
-    /// A chain needs all of its certificates. An authority needs any one: its file may still have a former one.
+    /// A chain needs all of its certificates. A CA needs any one: its file may still have a former one.
     pub(super) fn update(&self, contents: &[Vec<u8>]) {
         let ends =
             |pem: &[u8]| Vec::from_iter(CertificateDer::pem_slice_iter(pem).filter_map(|der| not_after(&der.ok()?)));
-        let authorities = contents.iter().skip(2).filter_map(|pem| ends(pem).into_iter().max());
-        let first = ends(&contents[0]).into_iter().chain(authorities).min();
+        let ca_certificates = contents.iter().skip(2).filter_map(|pem| ends(pem).into_iter().max());
+        let first = ends(&contents[0]).into_iter().chain(ca_certificates).min();
         self.0.store(first.unwrap_or(i64::MAX), Relaxed);
     }
 
@@ -67,8 +67,7 @@ mod tests {
     fn the_first_certificate_that_is_needed_decides() {
         let (early, late) = (expiring_in(2030), expiring_in(2060));
         let both = [early.clone(), late.clone()].concat();
-        let expiry =
-            |chain: &[u8], authority: &[u8]| Expiry::of(&[chain.to_vec(), Vec::new(), authority.to_vec()]).seconds();
+        let expiry = |chain: &[u8], ca: &[u8]| Expiry::of(&[chain.to_vec(), Vec::new(), ca.to_vec()]).seconds();
         assert_eq!(expiry(&both, &late), 1_893_456_000);
         assert_eq!(expiry(&late, &early), 1_893_456_000);
         assert_eq!(expiry(&late, &both), 2_840_140_800);

@@ -1,7 +1,7 @@
 //! `tessaridb certs`: a certificate authority for development and tests, and node certificates signed by it.
 //!
 //! ```text
-//!   DIR/ca.pem  DIR/ca.key        the authority; an existing one is reused
+//!   DIR/ca.pem  DIR/ca.key        the CA; an existing one is reused
 //!   DIR/NAME.pem  DIR/NAME.key    a node's certificate and key, for its client ports and its peer port
 //! ```
 
@@ -20,9 +20,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-const AUTHORITY: &str = "tessaridb development authority";
-/// Validity in years of the authority and of a node's certificate.
-const AUTHORITY_YEARS: i16 = 10;
+const CA: &str = "tessaridb development authority";
+/// Validity in years of the CA and of a node's certificate.
+const CA_YEARS: i16 = 10;
 const NODE_YEARS: i16 = 2;
 
 /// Why certificates were not issued, or only some.
@@ -31,19 +31,19 @@ pub enum IssueError {
     /// Not a valid node name.
     #[error("{0:?} is not a valid node name: use letters, digits, dots and hyphens, or an IP address")]
     Name(String),
-    /// The authority's own name.
+    /// The CA's own name.
     #[error("a node can't be named ca: ca.pem and ca.key are the CA's files")]
     Reserved,
-    /// Only the first of the authority's two files exists.
+    /// Only the first of the CA's two files exists.
     #[error("{} exists, but {} is missing: restore it, or remove both to create a new CA", .0.display(), .1.display())]
-    IncompleteAuthority(PathBuf, PathBuf),
+    IncompleteCa(PathBuf, PathBuf),
     /// The node has a key or certificate already, which may be in use.
     #[error("{} already exists: use --renew to replace a node's key and certificate", .0.display())]
     Exists(PathBuf),
-    /// The authority can't be read.
+    /// The CA can't be read.
     #[error(transparent)]
-    Authority(#[from] CertificateError),
-    /// The authority's certificate does not verify what its key signs.
+    CertificateAuthority(#[from] CertificateError),
+    /// The CA's certificate does not verify what its key signs.
     #[error(
         "{} is not a CA that `tessaridb certs` created, or {} is not its key",
         .0.certificate.display(),
@@ -58,7 +58,7 @@ pub enum IssueError {
     Library(#[from] rcgen::Error),
 }
 
-/// Creates an authority in `folder`, unless there is one, and issues a certificate to each node. Returns the files
+/// Creates a CA in `folder`, unless there is one, and issues a certificate to each node. Returns the files
 /// written. If a node has a key or certificate already and `renew` is false, it writes nothing.
 ///
 /// A certificate is valid for the node's name, those in `also`, `localhost`, 127.0.0.1 and ::1, as server and as
@@ -80,11 +80,11 @@ pub fn issue(folder: &Path, nodes: &[String], also: &[String], renew: bool) -> R
     }
     fs::create_dir_all(folder).map_err(|error| IssueError::Write(folder.to_owned(), error))?;
     let mut written = Vec::new();
-    let authority = Authority::load_or_create(folder, &mut written)?;
+    let ca = CertificateAuthority::load_or_create(folder, &mut written)?;
     for node in nodes {
         let key = KeyPair::generate()?;
-        let certificate = node_params(node, also)?.signed_by(&key, &authority.issuer)?;
-        authority.verify(certificate.der(), node)?;
+        let certificate = node_params(node, also)?.signed_by(&key, &ca.issuer)?;
+        ca.verify(certificate.der(), node)?;
         // The key first: a node that reads the files in between sees a mismatch and reads them again.
         written.push(write(&folder.join(format!("{node}.key")), &key.serialize_pem(), 0o600)?);
         written.push(write(&folder.join(format!("{node}.pem")), &certificate.pem(), 0o644)?);
@@ -92,14 +92,14 @@ pub fn issue(folder: &Path, nodes: &[String], also: &[String], renew: bool) -> R
     Ok(written)
 }
 
-struct Authority {
+struct CertificateAuthority {
     files: CertificatePaths,
     der: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
-    /// Loads the authority in `folder`, or creates it.
+impl CertificateAuthority {
+    /// Loads the CA in `folder`, or creates it.
     fn load_or_create(folder: &Path, written: &mut Vec<PathBuf>) -> Result<Self, IssueError> {
         let files = CertificatePaths {
             certificate: folder.join("ca.pem"),
@@ -117,22 +117,22 @@ impl Authority {
             }
             (false, false) => {
                 let pair = KeyPair::generate()?;
-                let new = authority_params().self_signed(&pair)?;
+                let new = ca_params().self_signed(&pair)?;
                 written.push(write(key, &pair.serialize_pem(), 0o600)?);
                 written.push(write(certificate, &new.pem(), 0o644)?);
                 (new.der().clone(), pair)
             }
-            (true, false) => return Err(IssueError::IncompleteAuthority(certificate.clone(), key.clone())),
-            (false, true) => return Err(IssueError::IncompleteAuthority(key.clone(), certificate.clone())),
+            (true, false) => return Err(IssueError::IncompleteCa(certificate.clone(), key.clone())),
+            (false, true) => return Err(IssueError::IncompleteCa(key.clone(), certificate.clone())),
         };
         Ok(Self {
             files,
             der,
-            issuer: Issuer::new(authority_params(), pair),
+            issuer: Issuer::new(ca_params(), pair),
         })
     }
 
-    /// Verifies a certificate as a client does that trusts this authority only.
+    /// Verifies a certificate as a client does that trusts this CA only.
     fn verify(&self, certificate: &CertificateDer<'_>, node: &str) -> Result<(), IssueError> {
         let proven = || -> Result<(), Box<dyn std::error::Error>> {
             let mut roots = RootCertStore::empty();
@@ -158,11 +158,11 @@ fn check_name(name: &str) -> Result<(), IssueError> {
     Ok(())
 }
 
-fn authority_params() -> CertificateParams {
+fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::default();
-    set_validity(&mut params, AUTHORITY_YEARS);
+    set_validity(&mut params, CA_YEARS);
     params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, AUTHORITY);
+    params.distinguished_name.push(DnType::CommonName, CA);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

@@ -49,11 +49,11 @@ pub struct Watched<T> {
 
 /// The certificate of a node. All client ports share it.
 pub type NodeCertificate = Watched<CertifiedKey>;
-/// The certificate and the authority for connections between members.
+/// The certificate and the CA for connections between members.
 pub type MemberCertificate = Watched<PeerCredentials>;
 
 impl<T> Watched<T> {
-    /// When the certificate or the authority expires.
+    /// When the certificate or the CA expires.
     pub fn expiry(&self) -> Expiry {
         self.certificates.expiry.clone()
     }
@@ -89,12 +89,12 @@ impl NodeCertificate {
 }
 
 impl MemberCertificate {
-    /// Reads a certificate chain, its key and the store's authority, all PEM.
+    /// Reads a certificate chain, its key and the store's CA, all PEM.
     ///
     /// # Errors
     /// They can't be used now.
-    pub fn open(certificate: &Path, key: &Path, authority: &Path) -> Result<Self, CertificateError> {
-        Certificates::open(&[certificate, key, authority]).map(watched)
+    pub fn open(certificate: &Path, key: &Path, ca: &Path) -> Result<Self, CertificateError> {
+        Certificates::open(&[certificate, key, ca]).map(watched)
     }
 
     /// Mutual TLS with whatever is current.

@@ -24,8 +24,8 @@ fn open(dir: &Path, node: &str) -> Result<NodeCertificate, CertificateError> {
 
 fn client(dir: &Path, versions: &[&'static SupportedProtocolVersion]) -> TlsConnector {
     let mut roots = RootCertStore::empty();
-    let authority = dir.join("ca.pem");
-    for der in certificates::chain(&authority, &fs::read(&authority).unwrap()).unwrap() {
+    let ca = dir.join("ca.pem");
+    for der in certificates::chain(&ca, &fs::read(&ca).unwrap()).unwrap() {
         roots.add(der).unwrap();
     }
     let config = ClientConfig::builder_with_provider(provider())
@@ -187,13 +187,13 @@ async fn a_pair_that_does_not_match_is_refused_at_the_start() {
 }
 
 #[test]
-fn an_authority_that_is_there_is_used_again_and_keys_are_private() {
+fn a_ca_that_is_there_is_used_again_and_keys_are_private() {
     let dir = issued(&["a"]);
     let read = |name: &str| fs::read(dir.path().join(name)).unwrap();
-    let (authority, first) = (read("ca.pem"), read("a.pem"));
+    let (ca, first) = (read("ca.pem"), read("a.pem"));
     let written = issue::issue(dir.path(), &["a".to_owned(), "10.0.0.7".to_owned()], &[], true).unwrap();
     assert_eq!(written.len(), 4);
-    assert_eq!(read("ca.pem"), authority);
+    assert_eq!(read("ca.pem"), ca);
     assert_ne!(read("a.pem"), first);
     for key in ["ca.key", "a.key", "10.0.0.7.key"] {
         let mode = fs::metadata(dir.path().join(key)).unwrap().permissions().mode();
@@ -221,7 +221,7 @@ fn existing_keys_are_kept_without_renew() {
 }
 
 #[test]
-fn wrong_names_and_foreign_authorities_are_refused() {
+fn wrong_names_and_foreign_cas_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     for name in ["", "a/b", "..", "ca", "CA", "a b", "-"] {
         assert!(
@@ -235,8 +235,5 @@ fn wrong_names_and_foreign_authorities_are_refused() {
     assert!(matches!(refused, issue::IssueError::Foreign { .. }), "{refused}");
     fs::remove_file(other.path().join("ca.key")).unwrap();
     let refused = issue::issue(other.path(), &["a".to_owned()], &[], false).unwrap_err();
-    assert!(
-        matches!(refused, issue::IssueError::IncompleteAuthority { .. }),
-        "{refused}"
-    );
+    assert!(matches!(refused, issue::IssueError::IncompleteCa { .. }), "{refused}");
 }

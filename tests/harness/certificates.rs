@@ -14,7 +14,7 @@ use tempfile::TempDir;
 /// The client side of a TLS connection.
 pub type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 
-/// An authority and a node certificate, created with `tessaridb certs`.
+/// A CA and a node certificate, created with `tessaridb certs`.
 #[derive(Clone)]
 pub struct Certificates {
     dir: Arc<TempDir>,
@@ -22,13 +22,13 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Creates an authority, and a certificate for a node named `node`.
+    /// Creates a CA, and a certificate for a node named `node`.
     pub fn make() -> Self {
         let dir = Arc::new(tempfile::tempdir().expect("a temporary folder"));
         issue(dir.path(), "node");
         let mut roots = RootCertStore::empty();
-        let authority = CertificateDer::from_pem_file(dir.path().join("ca.pem")).expect("an authority");
-        roots.add(authority).expect("a root");
+        let ca = CertificateDer::from_pem_file(dir.path().join("ca.pem")).expect("an authority");
+        roots.add(ca).expect("a root");
         let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_protocol_versions(&[&version::TLS13])
             .expect("TLS 1.3")

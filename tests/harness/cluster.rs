@@ -26,12 +26,12 @@ pub fn alone() -> MutexGuard<'static, ()> {
 }
 
 /// Certificates for processes on this machine.
-pub struct Authority {
+pub struct CertificateAuthority {
     dir: TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let key = KeyPair::generate().expect("a key");
@@ -39,12 +39,12 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).expect("an authority").pem();
         std::fs::write(dir.path().join("authority.pem"), pem).expect("a file");
-        let authority = Self {
+        let ca = Self {
             dir,
             issuer: Issuer::new(params, key),
         };
-        authority.issue(YEAR);
-        authority
+        ca.issue(YEAR);
+        ca
     }
 
     /// Replaces the certificate that all members use. Returns when it expires, in seconds since the epoch.
@@ -74,7 +74,7 @@ pub struct Cluster {
     /// Whether the nodes have the ids from [`node_id`].
     numbered: bool,
     /// Signs the members' certificate.
-    pub authority: Authority,
+    pub ca: CertificateAuthority,
 }
 
 /// The cluster flags of the nodes.
@@ -131,12 +131,12 @@ impl Cluster {
 
     /// Nodes that have never run, with these ports for each other and with `extra` arguments.
     pub fn stopped(peers: Vec<u16>, flags: ClusterFlags, extra: &[&str]) -> Self {
-        let authority = Authority::new();
+        let ca = CertificateAuthority::new();
         let addresses: Vec<String> = peers.iter().map(|peer| format!("127.0.0.1:{peer}")).collect();
         let members = addresses.join(",");
         let node = |(number, address): (usize, &String)| {
             let id = node_id(number);
-            let paths = ["node.pem", "node.key", "authority.pem"].map(|name| authority.path(name));
+            let paths = ["node.pem", "node.key", "authority.pem"].map(|name| ca.path(name));
             let mut arguments = vec![
                 "--cluster-address",
                 address,
@@ -161,7 +161,7 @@ impl Cluster {
             nodes,
             peers,
             numbered: matches!(flags, ClusterFlags::IdAndMembers),
-            authority,
+            ca,
         }
     }
 

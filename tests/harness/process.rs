@@ -73,7 +73,7 @@ impl Process {
         Self::prepare(arguments, &[], None, None)
     }
 
-    /// Starts a node with TLS. Its certificate is from the test's own authority.
+    /// Starts a node with TLS. Its certificate is from the test's own CA.
     pub fn start_tls(arguments: &[&str]) -> Self {
         let certificates = Certificates::make();
         let (certificate, key) = (certificates.path("node.pem"), certificates.path("node.key"));

@@ -3,9 +3,9 @@
 //! The broker is a tessaridb node started by the test. If `CONNECT_PROPERTIES` names a file with `name=value` lines for
 //! librdkafka, the tests of [`order`], [`topics`] and [`trouble`] use that cluster instead, such as Apache Kafka.
 
-mod authorities;
 mod blame;
 mod broker;
+mod ca_certificates;
 mod connector;
 mod console;
 pub mod file;

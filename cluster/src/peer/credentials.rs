@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-/// Invalid: the certificate, the key or the authority can't be used.
+/// Invalid: the certificate, the key or the CA can't be used.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid certificate, key or CA certificate for peer connections: {0}")]
 pub struct CredentialsError(String);
@@ -30,18 +30,18 @@ pub struct PeerCredentials {
 
 impl PeerCredentials {
     /// Reads three PEM texts: the node's certificate chain, for server and client use; its private key; and the
-    /// certificates of the authority.
+    /// certificates of the CA.
     ///
     /// # Errors
     /// One of them is malformed, or the key belongs to another certificate.
-    pub fn new(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, CredentialsError> {
+    pub fn new(certificate: &[u8], key: &[u8], ca: &[u8]) -> Result<Self, CredentialsError> {
         let parse = |pem| {
             CertificateDer::pem_slice_iter(pem)
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(invalid)
         };
         let (chain, mut roots) = (parse(certificate)?, RootCertStore::empty());
-        roots.add_parsable_certificates(parse(authority)?);
+        roots.add_parsable_certificates(parse(ca)?);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
         let verifier = verifier.build().map_err(invalid)?;
@@ -53,7 +53,7 @@ impl PeerCredentials {
             .map_err(invalid)?;
         server.alpn_protocols = vec![b"h2".to_vec()];
         let client = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(authority))
+            .ca_certificate(Certificate::from_pem(ca))
             .identity(Identity::from_pem(certificate, key));
         let server = Arc::new(server);
         Ok(Self {
@@ -64,10 +64,10 @@ impl PeerCredentials {
         })
     }
 
-    /// Checks that a member with the same authority would accept the certificate now.
+    /// Checks that a member with the same CA would accept the certificate now.
     ///
     /// # Errors
-    /// It is from another authority, has expired, or is not valid yet.
+    /// It is from another CA, has expired, or is not valid yet.
     pub fn verify(&self) -> Result<(), CredentialsError> {
         let (own, intermediates) = self.chain.split_first().ok_or_else(|| invalid("no certificate"))?;
         let verified = self.verifier.verify_client_cert(own, intermediates, UnixTime::now());

@@ -11,12 +11,12 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 /// A certificate authority that issues certificates for localhost.
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     pub fn new() -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -75,11 +75,11 @@ async fn node(id: u128, transport: Transport, store: Option<Uuid>) -> Node {
 }
 
 #[tokio::test]
-async fn nodes_of_one_authority_greet_each_other() {
-    let authority = Authority::new();
+async fn nodes_of_one_ca_greet_each_other() {
+    let ca = CertificateAuthority::new();
     let store = Uuid::new_v4();
-    let one = node(1, authority.credentials(), Some(store)).await;
-    let two = node(2, authority.credentials(), None).await;
+    let one = node(1, ca.credentials(), Some(store)).await;
+    let two = node(2, ca.credentials(), None).await;
     let greeting = two.peers.hello(&one.address, Some(one.id)).await.unwrap();
     assert_eq!(
         (greeting.node, greeting.store, greeting.store_version),
@@ -109,8 +109,8 @@ async fn a_call_meant_for_another_node_is_refused() {
 }
 
 #[tokio::test]
-async fn another_authority_and_plain_text_are_refused() {
-    let (ours, theirs) = (Authority::new(), Authority::new());
+async fn another_ca_and_plain_text_are_refused() {
+    let (ours, theirs) = (CertificateAuthority::new(), CertificateAuthority::new());
     let one = node(1, ours.credentials(), None).await;
     for stranger in [theirs.credentials(), Transport::Plain] {
         let two = node(2, stranger, None).await;

@@ -32,13 +32,13 @@ pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) ->
         .tcp_nodelay(true);
     if let Some(path) = ca {
         let pem = std::fs::read(path).map_err(|e| invalid(&format!("cannot read {}: {e}", path.display())))?;
-        let authorities = Certificate::from_pem_bundle(&pem).map_err(|e| invalid(&e))?;
-        if authorities.is_empty() {
+        let ca_certificates = Certificate::from_pem_bundle(&pem).map_err(|e| invalid(&e))?;
+        if ca_certificates.is_empty() {
             return Err(invalid(&format!("{} holds no certificate in PEM form", path.display())));
         }
-        builder = builder.tls_certs_only(authorities);
+        builder = builder.tls_certs_only(ca_certificates);
     } else if url.scheme() == "http" {
-        // The system may have no authorities, and none are needed.
+        // The system may have no CAs, and none are needed.
         builder = builder.tls_certs_only([]);
     }
     let advice = "name a file of CA certificates, or install the system's";

@@ -168,7 +168,7 @@ impl KafkaProperties {
         config
             .set("client.id", "tessaridb-connect")
             .set("topic.metadata.refresh.interval.ms", "30000");
-        // The OpenSSL in this program does not know where the system keeps its authorities. It reads these variables.
+        // The OpenSSL in this program does not know where the system keeps its CAs. It reads these variables.
         let is_named = |variable| std::env::var_os(variable).is_some();
         if !is_named("SSL_CERT_FILE") && !is_named("SSL_CERT_DIR") {
             config.set("ssl.ca.location", "probe");

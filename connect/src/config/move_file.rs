@@ -23,7 +23,7 @@ pub struct MoveConfig {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MoveSection {
-    /// The HTTP port of any member, as `HOST:PORT`. With `https://` before it, the system's authorities are trusted.
+    /// The HTTP port of any member, as `HOST:PORT`. With `https://` before it, the system's CAs are trusted.
     pub to: String,
     /// The store's certificate authority in PEM form. It turns TLS on.
     pub authority: Option<PathBuf>,
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_never_ignored() {
+    fn a_ca_is_never_ignored() {
         let url = |text: &str| toml::from_str::<MoveSection>(text).unwrap().url().map(String::from);
         assert_eq!(url("to = 'db:1'").unwrap(), "http://db:1/move");
         assert_eq!(url("to = 'db:1'\nauthority = 'ca'").unwrap(), "https://db:1/move");

@@ -222,7 +222,7 @@ async fn addresses_that_cannot_work_are_refused_at_the_start() {
 }
 
 #[tokio::test]
-async fn only_a_registry_of_the_given_authority_is_trusted() {
+async fn only_a_registry_of_the_given_ca_is_trusted() {
     let server = RegistryServer::start().await;
     let id = server.register("s", "AVRO", "\"long\"", &[]);
     let certified = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();

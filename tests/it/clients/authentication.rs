@@ -229,7 +229,7 @@ fn python_clients_do_what_they_may_and_say_why_not() {
 #[ignore = "needs Python, Java"]
 fn clients_authenticate_under_tls() {
     let node = closed(Process::start_tls(&["--require-client-tls"]));
-    let authority = node.certificates().path("ca.pem");
+    let ca = node.certificates().path("ca.pem");
     let steps = |refused, topic| {
         [
             Step {
@@ -248,7 +248,7 @@ fn clients_authenticate_under_tls() {
     ] {
         // The group resumes where the previous client stopped.
         eprintln!("{client}");
-        check(python(&node, client).arg(&authority), &steps(refused, topic));
+        check(python(&node, client).arg(&ca), &steps(refused, topic));
     }
     let steps = [
         Step {
@@ -261,5 +261,5 @@ fn clients_authenticate_under_tls() {
         step("produce-plainly", "reader", TOPIC, "", "TopicAuthorizationException"),
     ];
     let mut java = java(&node);
-    check(java.arg(&authority), &steps);
+    check(java.arg(&ca), &steps);
 }

@@ -48,7 +48,7 @@ pub(crate) struct Members {
 impl Members {
     pub(crate) fn form(advertised: u16) -> Self {
         let certificates = Certificates::make();
-        let [credential, key, authority] = ["node.pem", "node.key", "ca.pem"].map(|name| certificates.path(name));
+        let [credential, key, ca] = ["node.pem", "node.key", "ca.pem"].map(|name| certificates.path(name));
         let peers: Vec<u16> = (0..3).map(|_| free_port()).collect();
         let nodes: Vec<Process> = peers
             .iter()
@@ -66,7 +66,7 @@ impl Members {
                     "--cluster-key",
                     &key,
                     "--cluster-authority",
-                    &authority,
+                    &ca,
                 ])
             })
             .collect();

@@ -17,12 +17,12 @@ fn members_warn_of_their_certificate_and_take_a_new_one_while_they_run() {
         });
     };
     // An expired certificate is not taken, so it must outlast the reload.
-    let short = cluster.authority.issue(Duration::from_secs(20));
+    let short = cluster.ca.issue(Duration::from_secs(20));
     until_in_use(&cluster, short);
     cluster.wait_for("a warning", &[0], "INFO FOR HEALTH", |health| {
         health.contains("a certificate of m2 expire")
     });
-    until_in_use(&cluster, cluster.authority.issue(YEAR));
+    until_in_use(&cluster, cluster.ca.issue(YEAR));
     until("the former one has expired", || {
         SystemTime::UNIX_EPOCH.elapsed().expect("a clock").as_secs() > short
     });

@@ -170,10 +170,10 @@ fn a_store_with_users_asks_for_a_password_and_does_not_show_it() {
 #[test]
 fn the_shell_says_why_it_cannot_connect() {
     let (plain, tls) = (Process::start(&[]), Process::start_tls(&[]));
-    let authority = tls.certificates().path("ca.pem");
+    let ca = tls.certificates().path("ca.pem");
     let unused_port = free_port();
     for (port, flags, says) in [
-        (plain.http, &["--tls-authority", &authority][..], "does not speak HTTPS"),
+        (plain.http, &["--tls-authority", &ca][..], "does not speak HTTPS"),
         (unused_port, &[], "nothing is listening there"),
         (plain.kafka, &[], "does not speak HTTP"),
         (plain.resp, &[], "does not speak HTTP"),

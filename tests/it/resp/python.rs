@@ -13,11 +13,11 @@ pub(crate) struct Python {
 }
 
 impl Python {
-    pub(crate) fn start(process: &Process, authority: Option<&str>) -> Self {
+    pub(crate) fn start(process: &Process, ca: Option<&str>) -> Self {
         let mut child = Command::new(install::python())
             .arg(install::program("streams.py"))
             .arg(process.resp.to_string())
-            .args(authority)
+            .args(ca)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

@@ -14,8 +14,8 @@ use std::io::Write;
 fn tls_port_serves_redis_py_and_refuses_plain_clients() {
     let node = Process::start_tls(&["--kafka-database", "shop.orders", "--require-client-tls"]);
     declare(&node, None);
-    let authority = node.certificates().path("ca.pem");
-    let mut python = Python::start(&node, Some(&authority));
+    let ca = node.certificates().path("ca.pem");
+    let mut python = Python::start(&node, Some(&ca));
     assert_eq!(python.connect("a", json!({"protocol": 3})), json!({"ok": true}));
     // More than one TLS record in each direction.
     let large = "x".repeat(100_000);

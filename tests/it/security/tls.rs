@@ -52,9 +52,9 @@ except OSError as error:
     print(type(error).__name__)
 ";
 
-fn shake(port: u16, authority: &str, version: &str) -> String {
+fn shake(port: u16, ca: &str, version: &str) -> String {
     let mut python = Command::new("python3");
-    python.args(["-W", "ignore", "-c", SHAKE, &port.to_string(), authority, version]);
+    python.args(["-W", "ignore", "-c", SHAKE, &port.to_string(), ca, version]);
     let out = python.output().expect("python3 runs");
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     String::from_utf8_lossy(&out.stdout).trim().to_owned()
@@ -64,12 +64,12 @@ fn shake(port: u16, authority: &str, version: &str) -> String {
 #[ignore = "needs Python"]
 fn tls_is_1_3_and_nothing_older_gets_more_than_an_alert() {
     let node = node();
-    let authority = node.certificates().path("ca.pem");
+    let ca = node.certificates().path("ca.pem");
     let strange = Certificates::make();
     let stranger = strange.path("ca.pem");
     for port in [node.kafka, node.http] {
-        assert_eq!(shake(port, &authority, "TLSv1_3"), "TLSv1.3");
-        assert_eq!(shake(port, &authority, "TLSv1_2"), "TLSV1_ALERT_PROTOCOL_VERSION");
+        assert_eq!(shake(port, &ca, "TLSv1_3"), "TLSv1.3");
+        assert_eq!(shake(port, &ca, "TLSv1_2"), "TLSV1_ALERT_PROTOCOL_VERSION");
         assert_eq!(shake(port, &stranger, "TLSv1_3"), "CERTIFICATE_VERIFY_FAILED");
     }
     assert_eq!(node.get("/health").map(|response| response.0), Some(200));
@@ -79,14 +79,14 @@ fn tls_is_1_3_and_nothing_older_gets_more_than_an_alert() {
 #[ignore = "needs Python"]
 fn stock_clients_produce_and_consume_under_tls() {
     let mut node = node();
-    let authority = node.certificates().path("ca.pem");
+    let ca = node.certificates().path("ca.pem");
     let bootstrap = node.bootstrap();
     let clients = ["confluent-kafka", "kafka-python", "aiokafka"];
     let topic = |client: &str| client.replace('-', "_");
     let exchange = |client: &str, verb: &str| {
         let mut python = Command::new(install::python());
         python.arg(install::program("encrypted.py"));
-        python.args([client, verb, &bootstrap, &authority, &topic(client), "40"]);
+        python.args([client, verb, &bootstrap, &ca, &topic(client), "40"]);
         let out = python.output().expect("python runs");
         let error = String::from_utf8_lossy(&out.stderr);
         assert!(out.status.success(), "{client} {verb}: {error}");
@@ -130,9 +130,9 @@ fn clients_without_tls_get_an_error_and_are_closed() {
 fn tls_clients_on_ports_without_tls_are_recognised_and_closed() {
     let node = Process::start(&["--max-request-bytes", "1073741824"]);
     let certificates = Certificates::make();
-    let authority = certificates.path("ca.pem");
+    let ca = certificates.path("ca.pem");
     for port in [node.kafka, node.http] {
-        let seen = shake(port, &authority, "TLSv1_3");
+        let seen = shake(port, &ca, "TLSv1_3");
         assert!(!seen.starts_with("TLS"), "{seen}");
     }
     until("a line of each port in the log", || {
@@ -244,7 +244,7 @@ fn a_node_that_must_encrypt_does_not_start_in_the_clear() {
 }
 
 #[test]
-fn the_shell_speaks_tls_to_a_node_its_authority_vouches_for() {
+fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
     let node = node();
     let folder = tempfile::tempdir().expect("a folder");
     let stranger = Certificates::make();

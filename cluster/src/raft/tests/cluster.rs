@@ -2,7 +2,7 @@
 
 use super::{MachineHistory, small};
 use crate::forward::{Forward, ForwardParts};
-use crate::peer::tests::Authority;
+use crate::peer::tests::CertificateAuthority;
 use crate::peer::{NodeStatus, PeerServer, Peers, Serving, Transport};
 use crate::raft::{ChangeError, HostConfig, ProposeError, Range, RangeHost, Start};
 use crate::routes::Routes;
@@ -113,7 +113,7 @@ pub(crate) struct Alive {
 
 pub(crate) struct RaftCluster {
     config: HostConfig,
-    authority: Option<Authority>,
+    ca: Option<CertificateAuthority>,
     pub store: Uuid,
     pub members: BTreeMap<NodeId, RaftMember>,
     pub relays: BTreeMap<(NodeId, NodeId), Relay>,
@@ -144,7 +144,7 @@ pub(crate) async fn until(what: &str, mut check: impl FnMut() -> bool) {
 }
 
 impl RaftCluster {
-    pub async fn new(count: u128, config: HostConfig, authority: Option<Authority>) -> Self {
+    pub async fn new(count: u128, config: HostConfig, ca: Option<CertificateAuthority>) -> Self {
         let ids: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let mut relays = BTreeMap::new();
         for from in &ids {
@@ -167,7 +167,7 @@ impl RaftCluster {
         let members = ids.iter().map(|id| (*id, member(*id))).collect();
         Self {
             config,
-            authority,
+            ca,
             store: Uuid::new_v4(),
             members,
             relays,
@@ -177,8 +177,8 @@ impl RaftCluster {
     }
 
     /// Members 1 to `count`, all voters.
-    pub async fn formed(count: u128, config: HostConfig, authority: Option<Authority>) -> Self {
-        let mut cluster = Self::new(count, config, authority).await;
+    pub async fn formed(count: u128, config: HostConfig, ca: Option<CertificateAuthority>) -> Self {
+        let mut cluster = Self::new(count, config, ca).await;
         cluster.start(1, Start::Bootstrap).await;
         for id in 2..=count {
             cluster.start(id, Start::Join).await;
@@ -202,7 +202,10 @@ impl RaftCluster {
 
     pub async fn start(&mut self, id: u128, how: Start) {
         let id = NodeId(id);
-        let transport = self.authority.as_ref().map_or(Transport::Plain, Authority::credentials);
+        let transport = self
+            .ca
+            .as_ref()
+            .map_or(Transport::Plain, CertificateAuthority::credentials);
         let node_status = watch::Sender::new(NodeStatus {
             store: Some(self.store),
             ..NodeStatus::default()

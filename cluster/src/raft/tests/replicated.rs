@@ -2,7 +2,7 @@
 
 use super::MachineHistory;
 use super::cluster::{RANGE, RaftCluster, Way, config, numbers, until};
-use crate::peer::tests::Authority;
+use crate::peer::tests::CertificateAuthority;
 use crate::raft::synthetic::skip_to_term;
 use crate::raft::{ChangeError, HostConfig, ProposeError, RangeHost, Start};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ async fn with_third_behind_the_log() -> RaftCluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_form_from_one_over_tls_and_hold_the_same() {
-    let mut cluster = RaftCluster::new(3, config(), Some(Authority::new())).await;
+    let mut cluster = RaftCluster::new(3, config(), Some(CertificateAuthority::new())).await;
     cluster.start(1, Start::Bootstrap).await;
     cluster.write(50, 100).await;
     for id in [2, 3] {

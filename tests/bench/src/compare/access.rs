@@ -95,12 +95,12 @@ fn tls(tessaridb: &Path, dir: &Path, port: u16) -> Result<Settings> {
         .args(["--node", "node"])
         .output()?;
     ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let [certificate, key, both, authority] =
+    let [certificate, key, both, ca] =
         ["node.pem", "node.key", "both.pem", "ca.pem"].map(|name| dir.join(name).display().to_string());
     fs::write(&both, fs::read_to_string(&key)? + &fs::read_to_string(&certificate)?)?;
     let trust = [
         "ssl.truststore.type=PEM".to_owned(),
-        format!("ssl.truststore.location={authority}"),
+        format!("ssl.truststore.location={ca}"),
     ];
     let kafka = format!(
         "listeners=CLIENTS://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\nadvertised.listeners=CLIENTS://127.0.0.1:{port}\n\

@@ -64,7 +64,7 @@ struct HostedCluster {
 impl HostedCluster {
     fn start() -> Self {
         let (certificates, sasl_port, tls_port) = (Certificates::make(), free_port(), free_port());
-        let (keystore, authority) = (certificates.path("keystore.pem"), certificates.path("ca.pem"));
+        let (keystore, ca) = (certificates.path("keystore.pem"), certificates.path("ca.pem"));
         let read = |name| std::fs::read_to_string(certificates.path(name)).expect("a file");
         std::fs::write(&keystore, read("node.key") + &read("node.pem")).expect("a file");
         let module = "org.apache.kafka.common.security";
@@ -75,7 +75,7 @@ impl HostedCluster {
                 .replace("map=", "map=HOSTED:SASL_SSL,SSL:SSL,");
             format!(
                 "{usual}ssl.keystore.type=PEM\nssl.keystore.location={keystore}
-                 ssl.truststore.type=PEM\nssl.truststore.location={authority}\nssl.client.auth=required
+                 ssl.truststore.type=PEM\nssl.truststore.location={ca}\nssl.client.auth=required
                  sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER
                  connections.max.reauth.ms=60000
                  listener.name.hosted.plain.sasl.jaas.config={module}.plain.PlainLoginModule required user_API_KEY=\"{PASSWORD}\";
@@ -99,7 +99,7 @@ impl HostedCluster {
         }
     }
 
-    /// A connector with the `[kafka]` of a section, and this cluster's addresses. It finds the authority in the
+    /// A connector with the `[kafka]` of a section, and this cluster's addresses. It finds the CA in the
     /// system's store.
     fn connector(&self, title: &str, password: &str, more: &str) -> ConnectorFile {
         let page = page("connect/hosted.md");
@@ -115,7 +115,7 @@ impl HostedCluster {
             &format!("bootstrap.servers = \"localhost:{port}\" #"),
         );
         let file = format!("{kafka}{more}\n[produce]\nlisten = \"127.0.0.1:0\"\ntopics = [\"payments\"]");
-        let mut connector = ConnectorFile::with_text(&file).with_system_authority(&self.certificates.path("ca.pem"));
+        let mut connector = ConnectorFile::with_text(&file).with_system_ca(&self.certificates.path("ca.pem"));
         for (from, to) in [
             ("ca.pem", "ca.pem"),
             ("node.pem", "service.cert"),

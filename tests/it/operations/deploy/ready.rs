@@ -45,11 +45,11 @@ fn a_node_is_ready_until_it_stops() {
 }
 
 #[test]
-fn ready_needs_the_authority_of_a_node_with_tls() {
+fn ready_needs_the_ca_of_a_node_with_tls() {
     let node = Process::start_tls(&[]);
     let address = format!("localhost:{}", node.http);
-    let authority = node.certificates().path("ca.pem");
-    let out = ready(&["ready", &address, "--tls-authority", &authority]);
+    let ca = node.certificates().path("ca.pem");
+    let out = ready(&["ready", &address, "--tls-authority", &ca]);
     assert_eq!(out.status.code(), Some(0), "{}", error(&out));
     assert_eq!(ready(&["ready", &address]).status.code(), Some(1));
     let out = ready(&["ready", &address, "--tls-authority", "nothing.pem"]);

@@ -6,10 +6,10 @@ use harness::process::Process;
 
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_broker_is_trusted_by_the_authorities_of_the_system() {
+fn a_broker_is_trusted_by_the_cas_of_the_system() {
     let node = Process::start_tls(&[]);
     let connector = ConnectorFile::new(&node, "security.protocol = \"SSL\"\n[produce]\ntopics = [\"a.b.c\"]");
-    let connector = connector.with_system_authority(&node.certificates().path("ca.pem"));
+    let connector = connector.with_system_ca(&node.certificates().path("ca.pem"));
     let output = connector.run("check", &[], "");
     assert!(
         output.out.contains("ok      cluster"),
@@ -20,7 +20,7 @@ fn a_broker_is_trusted_by_the_authorities_of_the_system() {
 }
 
 #[test]
-fn an_http_run_needs_no_authorities() {
+fn an_http_run_needs_no_cas() {
     let (broker, run) = (Broker::own(), Run::start());
     let topic = broker.topic("plain", 1);
     broker.produce(&topic, [("k", "1")]);
