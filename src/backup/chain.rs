@@ -7,8 +7,8 @@ use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result, separate_damage};
 use crate::history::History;
 use crate::manifest::{DATA, Header, MANIFESTS, Manifest, ManifestId, PartitionUpdate, manifest_name, mirror_name};
-use crate::point::Point;
 use crate::proto::{Keep, UploadContext};
+use crate::restore_point::RestorePoint;
 use crate::{blocking, mirror};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
@@ -21,8 +21,8 @@ use tokio::time::Instant;
 /// The end of a store's manifests.
 pub(crate) struct Chain {
     pub bucket: Bucket,
-    /// The last confirmed point, with the staged updates and the pending manifest.
-    pub point: Point,
+    /// The last confirmed restore point, with the staged updates and the pending manifest.
+    pub point: RestorePoint,
     pub confirmed: ManifestId,
     /// Set if the next manifest must not depend on earlier ones.
     pub needs_full: bool,
@@ -34,7 +34,7 @@ pub(crate) struct Chain {
     pub is_broken: bool,
     /// When the chain was opened, and the elapsed time of its last manifest then.
     opened: (Instant, i64),
-    /// The time of that manifest. After damage, the point is an earlier one.
+    /// The time of that manifest. After damage, the restore point is an earlier one.
     last_time_ms: i64,
 }
 
@@ -86,7 +86,7 @@ impl Chain {
         elapsed_ms + at.elapsed().as_millis() as i64
     }
 
-    /// Asks for a full manifest if one is missing on which the next point would depend.
+    /// Asks for a full manifest if one is missing on which the next restore point would depend.
     pub async fn check_links(&mut self) -> Result<()> {
         let listed = self.bucket.list(MANIFESTS).await?;
         let names: BTreeSet<_> = listed.into_iter().map(|object| object.name).collect();
@@ -141,7 +141,7 @@ impl Chain {
         }
     }
 
-    /// How long points are kept under the schedule of this catalog.
+    /// How long restore points are kept under the schedule of this catalog.
     pub fn keep(&self, catalog: &CatalogState) -> Keep {
         let oldest_ms = self.point.kept.first().map_or(0, |oldest| oldest.elapsed_ms);
         let scheduled_ms = catalog.last_backup_schedule().keep_ms;
@@ -151,8 +151,8 @@ impl Chain {
             .changed_to(scheduled_ms, oldest_ms, self.elapsed_ms())
     }
 
-    /// Writes the changes of a round, or all of the point if a full manifest is needed. [`Self::settle`] must have
-    /// succeeded.
+    /// Writes the changes of a round, or all of the restore point if a full manifest is needed. [`Self::settle`] must
+    /// have succeeded.
     pub async fn append(&mut self, mut changes: Manifest) -> Result<()> {
         self.assert_continued_by(&changes);
         let mut point = std::mem::take(&mut self.point);
@@ -225,7 +225,7 @@ impl Chain {
     }
 }
 
-/// Writes the first manifest, which has no point yet, unless the store has begun a backup there.
+/// Writes the first manifest, which has no restore point yet, unless the store has begun a backup there.
 pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) -> Result<()> {
     if History::find(bucket).await?.is_none() {
         // The clean-up would delete them.
@@ -236,9 +236,9 @@ pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) 
             )));
         }
         check_conditions(bucket).await?;
-        let mut point = Point {
+        let mut point = RestorePoint {
             header: first_header(catalog, now_ms),
-            ..Point::default()
+            ..RestorePoint::default()
         };
         let parts = vec![point.make_full().to_object()?];
         if bucket.put(&manifest_name(1), parts.clone(), WriteMode::Create).await? {

@@ -1,4 +1,4 @@
-//! Reads and verifies all that the kept points need, and repairs it.
+//! Reads and verifies all that the kept restore points need, and repairs it.
 
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, separate_damage};
@@ -15,10 +15,10 @@ const PARALLEL_OBJECTS: usize = 4;
 /// Most damaged objects that an error names.
 const MAX_NAMED: usize = 10;
 
-/// The newest of the points that were verified.
+/// The newest of the restore points that were verified.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckReport {
-    /// The time of the point, in milliseconds since the epoch.
+    /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
     /// The number of its objects with records.
     pub objects: u64,
@@ -33,10 +33,11 @@ struct Damage {
 }
 
 impl Backup {
-    /// Verifies all kept points. If this store's backup runs, it repairs what is damaged.
+    /// Verifies all kept restore points. If this store's backup runs, it repairs what is damaged.
     ///
     /// # Errors
-    /// There is no point, or the bucket can't be read. `Invalid` names the damaged objects, even if they are repaired.
+    /// There is no restore point, or the bucket can't be read. `Invalid` names the damaged objects, even if they are
+    /// repaired.
     pub async fn check(&self) -> Result<CheckReport> {
         let bucket = self.bucket()?;
         let history = History::read(bucket).boxed().await?;

@@ -1,9 +1,9 @@
-//! Deletes what no kept point needs, and repairs what is missing from the bucket's lists.
+//! Deletes what no kept restore point needs, and repairs what is missing from the bucket's lists.
 
 use crate::bucket::{Bucket, StoredObject};
 use crate::error::{Result, separate_damage};
 use crate::manifest::{DATA, MANIFESTS, MIRRORS, Manifest, ObjectId, manifest_name, mirror_name, number_in};
-use crate::point::Point;
+use crate::restore_point::RestorePoint;
 use crate::{Backup, mirror, repair};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,19 +15,19 @@ const PARALLEL_PROBES: usize = 16;
 /// Up to this many objects are looked up one by one. For more, a list of all is quicker.
 const MAX_PROBES: usize = 512;
 
-/// What a clean-up needs to know of the last confirmed point.
+/// What a clean-up needs to know of the last confirmed restore point.
 pub(crate) struct CleanUp {
     /// The first of these manifests is full.
     kept: RangeInclusive<u64>,
     /// After damage, the list of kept manifests may lack earlier ones that have not expired.
     may_delete: bool,
     base: u64,
-    /// The point's objects, with the sizes of their runs.
+    /// The restore point's objects, with the sizes of their runs.
     needed: BTreeMap<ObjectId, u64>,
     adopted: Vec<ObjectId>,
 }
 
-/// What the point needs, and the clean-up could not repair.
+/// What the restore point needs, and the clean-up could not repair.
 #[derive(Default)]
 pub(crate) struct Losses {
     pub objects: BTreeSet<ObjectId>,
@@ -35,7 +35,7 @@ pub(crate) struct Losses {
 }
 
 impl CleanUp {
-    pub fn new(point: &Point, horizon_ms: i64) -> Self {
+    pub fn new(point: &RestorePoint, horizon_ms: i64) -> Self {
         let oldest = point.kept.first();
         Self {
             kept: oldest.map_or(point.header.base, |oldest| oldest.number)..=point.header.number,

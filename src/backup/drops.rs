@@ -1,7 +1,7 @@
 //! Saves dropped topics up to their last records.
 //!
 //! The catalog keeps such a topic. A round closes it in its ranges, and then uploads it like any other. Once a
-//! confirmed point has all of it, the backup leader releases it, and its logs are deleted.
+//! confirmed restore point has all of it, the backup leader releases it, and its logs are deleted.
 
 mod closed;
 mod lookup;
@@ -9,11 +9,11 @@ mod lookup;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, within};
 use crate::peers::SILENCE_TIMEOUT;
-use crate::point::Point;
 use crate::proto::{
     CloseRequest, CloseResponse, ClosedTopic, Manifest, ObjectId, PartitionAddress, QueueStart, SavedReader,
     TopicCommittedOffsets, Uploaded,
 };
+use crate::restore_point::RestorePoint;
 use crate::{Backup, cleanup, declarations};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, KeptTopic, SavedRows, Scope};
@@ -71,8 +71,9 @@ impl Drops {
         kept.ranges().is_subset(&self.closed)
     }
 
-    /// Adds the changes of the point's closed topics. It may raise the time of the manifest by a few milliseconds.
-    pub fn add_to(&mut self, changes: &mut Manifest, point: &Point, catalog: &CatalogState) {
+    /// Adds the changes of the restore point's closed topics. It may raise the time of the manifest by a few
+    /// milliseconds.
+    pub fn add_to(&mut self, changes: &mut Manifest, point: &RestorePoint, catalog: &CatalogState) {
         for (id, closed) in &point.closed {
             if catalog.kept_topic(*id).is_none_or(|kept| !closed.is(&kept.topic)) {
                 changes.released.push(id.0);
@@ -126,8 +127,8 @@ impl Drops {
         }
     }
 
-    /// The topics that `point` has in full. That must be the confirmed point of this round.
-    fn saved_in(&self, point: &Point) -> BTreeSet<TopicId> {
+    /// The topics that `point` has in full. That must be the confirmed restore point of this round.
+    fn saved_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
         let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
         closed
             .map(|kept| kept.topic.id)
@@ -136,14 +137,19 @@ impl Drops {
     }
 
     /// The objects of the saved topics that the bucket has lost. Only the kept logs can still replace them.
-    pub async fn find_lost(&self, bucket: &Bucket, point: &Point) -> Result<BTreeSet<ObjectId>> {
+    pub async fn find_lost(&self, bucket: &Bucket, point: &RestorePoint) -> Result<BTreeSet<ObjectId>> {
         let runs = self.saved_in(point).into_iter().flat_map(|id| point.runs_of(id));
         let needed = runs.map(|run| (run.object, run.object_bytes)).collect();
         cleanup::find_lost(bucket, needed).await
     }
 
     /// Releases the saved topics that need none of the `damaged` objects.
-    pub async fn release_saved(&self, backup: &Backup, point: &Point, damaged: &BTreeSet<ObjectId>) -> Result<()> {
+    pub async fn release_saved(
+        &self,
+        backup: &Backup,
+        point: &RestorePoint,
+        damaged: &BTreeSet<ObjectId>,
+    ) -> Result<()> {
         let mut saved = self.saved_in(point);
         saved.retain(|id| point.runs_of(*id).all(|run| !damaged.contains(&run.object)));
         if saved.is_empty() {
@@ -159,7 +165,7 @@ impl Drops {
 }
 
 /// The encoded declarations that a restore of a kept topic needs, even if its namespace is dropped.
-fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &Point, catalog: &CatalogState) -> Bytes {
+fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &RestorePoint, catalog: &CatalogState) -> Bytes {
     let mut group_settings = kept.group_settings.clone();
     for reader in readers {
         let Some(group) = group_of_reader(&reader.name) else {

@@ -1,4 +1,5 @@
-//! Decides which points have expired. All times here are elapsed times, so no wrong clock can delete a point.
+//! Decides which restore points have expired. All times here are elapsed times, so no wrong clock can delete a restore
+//! point.
 
 use crate::proto::{FullManifest, Keep};
 
@@ -6,7 +7,7 @@ use crate::proto::{FullManifest, Keep};
 const MIN_GRACE_MS: u64 = 60_000;
 
 impl Keep {
-    /// How far back points are kept at this time.
+    /// How far back restore points are kept at this time.
     pub fn duration_ms(self, now_ms: i64) -> u64 {
         if now_ms < self.grace_end_ms {
             self.grace_ms.max(self.scheduled_ms)
@@ -20,8 +21,8 @@ impl Keep {
         now_ms.saturating_sub_unsigned(self.duration_ms(now_ms))
     }
 
-    /// Follows the schedule. A shorter `KEEP` may be an operator error, so the points from `oldest_ms` on still expire no
-    /// faster than they were made. It takes effect when they are gone.
+    /// Follows the schedule. A shorter `KEEP` may be an operator error, so the restore points from `oldest_ms` on still
+    /// expire no faster than they were made. It takes effect when they are gone.
     pub fn changed_to(self, scheduled_ms: u64, oldest_ms: i64, now_ms: i64) -> Self {
         if scheduled_ms >= self.scheduled_ms {
             return Self { scheduled_ms, ..self };
@@ -39,7 +40,7 @@ impl Keep {
 }
 
 /// How many of the kept full manifests have expired. The last one up to the horizon stays, as the base of that time's
-/// point. `needed`: the oldest manifest that a restore reads.
+/// restore point. `needed`: the oldest manifest that a restore reads.
 pub(crate) fn expired(kept: &[FullManifest], horizon_ms: i64, needed: u64) -> usize {
     let old = kept
         .iter()
@@ -54,7 +55,7 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     #[test]
-    fn the_base_of_each_point_within_keep_and_of_a_restore_stays() {
+    fn the_base_of_each_restore_point_within_keep_and_of_a_restore_stays() {
         let full = |(number, elapsed_ms)| FullManifest {
             number,
             elapsed_ms,
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_keep_takes_effect_when_the_earlier_points_have_expired_at_their_pace() {
+    fn a_shorter_keep_takes_effect_when_the_earlier_restore_points_have_expired_at_their_pace() {
         let long = Keep::default().changed_to(72 * HOUR as u64, 0, 0);
         let short = long.changed_to(1000, 0, 10 * HOUR);
         let horizons = [10, 11, 19, 20].map(|hours| short.horizon_ms(hours * HOUR));

@@ -1,10 +1,10 @@
-//! Finds points in the bucket. It only reads.
+//! Finds restore points in the bucket. It only reads.
 
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result};
 use crate::manifest::{Header, MANIFESTS, MIRRORS, Manifest, ManifestId, manifest_name, mirror_name, number_in};
-use crate::point::Point;
+use crate::restore_point::RestorePoint;
 use futures::future::try_join;
 use futures::{StreamExt, stream};
 use std::ops::RangeInclusive;
@@ -15,7 +15,7 @@ const PARALLEL_READS: usize = 16;
 /// Clocks that are right differ by fewer milliseconds.
 pub(crate) const MAX_SKEW_MS: i64 = 120_000;
 
-/// The time up to which a point is wanted.
+/// The time up to which a restore point is wanted.
 #[derive(Clone, Copy)]
 struct Until {
     time_ms: i64,
@@ -24,8 +24,8 @@ struct Until {
 }
 
 impl Until {
-    /// The times of points never fall, so they stay in the future after a clock was ahead. A search for a past time
-    /// finds such points by what the clock showed.
+    /// The times of restore points never fall, so they stay in the future after a clock was ahead. A search for a past
+    /// time finds such restore points by what the clock showed.
     fn includes(self, time_ms: i64, clock_ms: i64) -> bool {
         if self.time_ms < self.future_ms && self.future_ms < time_ms {
             clock_ms <= self.time_ms
@@ -35,22 +35,22 @@ impl Until {
     }
 }
 
-/// A point that was read from the bucket.
+/// A restore point that was read from the bucket.
 #[derive(Default)]
-pub(crate) struct ReadPoint {
-    pub point: Point,
+pub(crate) struct LoadedRestorePoint {
+    pub point: RestorePoint,
     pub id: ManifestId,
-    /// Set if the wanted point may be a later one, which can't be read.
+    /// Set if the wanted restore point may be a later one, which can't be read.
     pub damage: Option<BackupError>,
 }
 
-impl ReadPoint {
-    pub fn undamaged(self) -> Result<Point> {
+impl LoadedRestorePoint {
+    pub fn undamaged(self) -> Result<RestorePoint> {
         self.check()?;
         Ok(self.point)
     }
 
-    /// The time before which the point has everything.
+    /// The time before which the restore point has everything.
     pub fn complete_ms(&self) -> Result<i64> {
         let none = || {
             BackupError::Invalid("no backup round was complete by then; SKIP DAMAGED restores what it has".to_owned())
@@ -73,15 +73,15 @@ impl ReadPoint {
     }
 }
 
-/// The points of a bucket.
+/// The restore points of a bucket.
 pub(crate) struct History {
     bucket: Bucket,
     /// The highest number of a manifest.
     pub last_number: u64,
     /// Of the last manifest that is not damaged.
     pub last_header: Header,
-    /// The last point that can be read. It is empty if there is none.
-    pub newest: ReadPoint,
+    /// The last restore point that can be read. It is empty if there is none.
+    pub newest: LoadedRestorePoint,
 }
 
 impl History {
@@ -106,7 +106,7 @@ impl History {
             return Ok(None);
         };
         let mut last_header = None;
-        let mut newest = ReadPoint::default();
+        let mut newest = LoadedRestorePoint::default();
         while let Some(number) = numbers.pop() {
             let attempt = async {
                 let header = Manifest::read(bucket, number).await?.1.header;
@@ -117,7 +117,7 @@ impl History {
             };
             match attempt.await {
                 Ok(read) => {
-                    newest = ReadPoint {
+                    newest = LoadedRestorePoint {
                         damage: read.damage.or(newest.damage),
                         ..read
                     };
@@ -147,8 +147,8 @@ impl History {
         oldest.map_or(self.last_header.base, |oldest| oldest.number)..=self.last_number
     }
 
-    /// The last point up to a time, or else the newest.
-    pub async fn at(mut self, time_ms: Option<i64>) -> Result<ReadPoint> {
+    /// The last restore point up to a time, or else the newest.
+    pub async fn at(mut self, time_ms: Option<i64>) -> Result<LoadedRestorePoint> {
         let newest = &self.newest.point;
         let future_ms = storage::clock::own_ms() + MAX_SKEW_MS;
         let until = time_ms.map(|time_ms| Until { time_ms, future_ms });
@@ -174,18 +174,18 @@ impl History {
     }
 }
 
-/// The point of one manifest.
-pub(crate) async fn read_point(bucket: &Bucket, number: u64) -> Result<ReadPoint> {
+/// The restore point of one manifest.
+pub(crate) async fn read_restore_point(bucket: &Bucket, number: u64) -> Result<LoadedRestorePoint> {
     let base = Manifest::read(bucket, number).await?.1.header.base;
     replay(bucket, base, number, None).await
 }
 
 /// Applies the manifests from a full one up to `last`, and up to a time. Damage after the first one ends the replay.
-async fn replay(bucket: &Bucket, base: u64, last: u64, until: Option<Until>) -> Result<ReadPoint> {
+async fn replay(bucket: &Bucket, base: u64, last: u64, until: Option<Until>) -> Result<LoadedRestorePoint> {
     let mut manifests = stream::iter(base..=last)
         .map(|number| Manifest::read(bucket, number))
         .buffered(PARALLEL_READS);
-    let mut read = ReadPoint::default();
+    let mut read = LoadedRestorePoint::default();
     while let Some(next) = manifests.next().await {
         let (id, manifest) =
             match next.and_then(|(id, manifest)| check_link(read.id, &manifest.header).map(|()| (id, manifest))) {

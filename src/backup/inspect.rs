@@ -13,13 +13,13 @@ use storage::ids::PartitionId;
 /// The records of a partition that a backup has.
 #[derive(Clone, Debug)]
 pub struct SavedOffsets {
-    /// The time of the point, as TessariQL writes it.
+    /// The time of the restore point, as TessariQL writes it.
     pub point: String,
     /// In ascending order.
     pub offsets: Vec<Range<i64>>,
 }
 
-/// Finds those of the `wanted` offsets whose batches are in the newest point. It reads and verifies them.
+/// Finds those of the `wanted` offsets whose batches are in the newest restore point. It reads and verifies them.
 ///
 /// # Errors
 /// The bucket has no backup, or can't be read. An object with these offsets is damaged.

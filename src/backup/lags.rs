@@ -1,13 +1,13 @@
-//! What the point of a partial round lacks.
+//! What the restore point of a partial round lacks.
 
-use crate::point::{Point, SavedPartition};
 use crate::proto::{Lags, NamespaceLag, PartitionLag};
+use crate::restore_point::{RestorePoint, SavedPartition};
 use cluster::catalog::{CatalogState, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
 
-/// Offsets of a partition that a point does not have.
+/// Offsets of a partition that a restore point does not have.
 pub(crate) struct Lack {
     pub partition: u32,
     pub from: i64,
@@ -17,10 +17,10 @@ pub(crate) struct Lack {
 }
 
 impl Lags {
-    /// The lags of the point that follows `point`, at the elapsed time `now_ms`. A dropped topic does not make its
-    /// namespace wait: it may lag for good, and no restored store has it.
+    /// The lags of the restore point that follows `point`, at the elapsed time `now_ms`. A dropped topic does not make
+    /// its namespace wait: it may lag for good, and no restored store has it.
     pub(crate) fn after(
-        point: &Point,
+        point: &RestorePoint,
         catalog: &CatalogState,
         topics: &BTreeMap<TopicId, Arc<Topic>>,
         mut partitions: Vec<PartitionLag>,
@@ -74,14 +74,14 @@ impl Lags {
     }
 }
 
-impl Point {
-    /// The time before which the point has all records of a topic. `None` if no round has saved them all.
+impl RestorePoint {
+    /// The time before which the restore point has all records of a topic. `None` if no round has saved them all.
     pub fn complete_ms(&self, topic: &Topic) -> Option<i64> {
         let times = self.lags.of_topic(topic.id).iter().map(|lag| lag.complete_ms);
         times.min().unwrap_or(Some(self.header.time_ms))
     }
 
-    /// The offsets of a topic that the store had, and the point has not.
+    /// The offsets of a topic that the store had, and the restore point has not.
     pub fn lacks(&self, topic: &Topic) -> Vec<Lack> {
         let id = |index| PartitionId::new(topic.id.0, index);
         let mut lacks = Vec::new();
@@ -117,7 +117,7 @@ impl Point {
         lacks
     }
 
-    /// Whether the point has no committed offset in a topic, while a home that could not be read may have some.
+    /// Whether the restore point has no committed offset in a topic, while a home that could not be read may have some.
     pub fn may_lack_all_offsets(&self, topic: TopicId) -> bool {
         let ids = || PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
         let mut committed_offsets = self
@@ -127,7 +127,7 @@ impl Point {
         !self.lags.homes.is_empty() && committed_offsets.next().is_none()
     }
 
-    /// Whether committed offsets in a topic may be missing, or older than the point.
+    /// Whether committed offsets in a topic may be missing, or older than the restore point.
     pub fn has_old_offsets(&self, topic: &Topic) -> bool {
         let own_homes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::storage_id);
         let mut unread = self

@@ -105,7 +105,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
             // The statement may have ended.
             let _ = sender.send(result.clone());
         }
-        backup.note_point().boxed().await;
+        backup.note_restore_point().boxed().await;
         let mut interval = Duration::from_millis(schedule.every_ms);
         if result.is_ok() {
             retry_delay = RETRY_DELAY;
@@ -123,7 +123,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
     }
 }
 
-/// Returns the time of the new point, if that is complete.
+/// Returns the time of the new restore point, if that is complete.
 async fn make_round(
     backup: &Arc<Backup>,
     slot: &mut Option<BackupLeader>,
@@ -239,7 +239,7 @@ impl BackupLeader {
         Ok(time_ms)
     }
 
-    /// Decides whether the next manifest is full. Such a one also gives up the points that have expired.
+    /// Decides whether the next manifest is full. Such a one also gives up the restore points that have expired.
     fn plan_full(&mut self, next: &Header) {
         let horizon_ms = self.horizon_ms();
         let interval_ms = FULL_AFTER_MS.min(next.keep.duration_ms(next.elapsed_ms) / 4);

@@ -3,7 +3,7 @@
 //! ```text
 //!   catalog's leader    ----------round---> members: upload what is new --> data/<n>-<random>
 //!                          |
-//!                          +--chain--> manifest/<n> --history--> point --restore--> ranges
+//!                          +--chain--> manifest/<n> --history--> restore point --restore--> ranges
 //! ```
 //!
 //! The bucket is one more copy of every partition. It knows nothing of ranges or members.
@@ -26,11 +26,11 @@ mod mirror;
 mod object;
 mod pack;
 mod peers;
-mod point;
 mod proto;
 mod provider;
 mod repair;
 mod restore;
+mod restore_point;
 mod rewrites;
 mod round;
 mod status;
@@ -57,7 +57,7 @@ use std::time::Duration;
 use storage::ids::SYSTEM_RANGE;
 use tokio::time::{sleep, timeout};
 
-/// How long [`Backup::save`] waits for a complete point.
+/// How long [`Backup::save`] waits for a complete restore point.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a step that failed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -67,7 +67,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub enum IfDiverged {
     /// Stop: the backup may have the only copy of some records.
     Refuse,
-    /// Save the store as it is now. Earlier points stay.
+    /// Save the store as it is now. Earlier restore points stay.
     Overwrite,
 }
 
@@ -117,7 +117,8 @@ impl Backup {
         chain::claim(self.bucket()?, &self.broker.catalog().view(), self.broker.now_ms()).await
     }
 
-    /// Waits until all earlier writes are in the bucket. Returns the time of that point, in milliseconds since the epoch.
+    /// Waits until all earlier writes are in the bucket. Returns the time of that restore point, in milliseconds since
+    /// the epoch.
     ///
     /// # Errors
     /// The backup is off or has stopped, or no round was complete within 30 s.

@@ -111,7 +111,8 @@ impl Manifest {
 }
 
 impl Header {
-    /// Refuses a point whose declarations or positions may have forms that a store of this version must not hold yet.
+    /// Refuses a restore point whose declarations or positions may have forms that a store of this version must not
+    /// hold yet.
     pub(crate) fn check_restorable(&self, store_version: u32) -> Result<()> {
         if self.store_version > store_version.max(FIRST_STORE_VERSION) {
             return Err(BackupError::Invalid(format!(
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_is_restored_only_into_a_store_of_at_least_its_version() {
+    fn a_restore_point_is_restored_only_into_a_store_of_at_least_its_version() {
         let header = Header {
             store_version: 2,
             ..Header::default()

@@ -42,7 +42,7 @@ calls! {
     Rewrite(RewriteRequest) -> Uploaded;
     Run(RunQuery) -> Bytes;
     Close(CloseRequest) -> CloseResponse;
-    // The response is the time of the new point.
+    // The response is the time of the new restore point.
     Save(SaveRequest) -> i64;
     Status(StatusQuery) -> Status;
     Repair(RepairRequest) -> ();

@@ -1,4 +1,5 @@
-//! Each manifest is stored twice, because later points depend on it. This module compares and repairs the two copies.
+//! Each manifest is stored twice, because later restore points depend on it. This module compares and repairs the two
+//! copies.
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result, separate_damage};

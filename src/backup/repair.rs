@@ -1,4 +1,5 @@
-//! Repairs damaged objects in place. A run gets the very bytes that it had, so all points that name it are intact again.
+//! Repairs damaged objects in place. A run gets the very bytes that it had, so all restore points that name it are
+//! intact again.
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{Result, separate_damage};

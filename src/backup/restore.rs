@@ -1,11 +1,12 @@
 //! Restores a topic or a store.
 //!
 //! ```text
-//!   any member         finds the point           --> BeginRestore: the topics exist, but are not served
+//!   any member         finds the restore point           --> BeginRestore: the topics exist, but are not served
 //!   catalog's leader   records, then positions   --> FinishRestore: topics, users and groups appear at once
 //! ```
 //!
-//! Each step may be repeated, so the next leader of the catalog simply begins again. It skips the records that are stored.
+//! Each step may be repeated, so the next leader of the catalog simply begins again. It skips the records that are
+//! stored.
 
 mod differences;
 mod download;
@@ -17,9 +18,9 @@ mod space;
 pub(crate) use readers::restored_readers;
 
 use crate::error::{BackupError, Result, within};
-use crate::history::{datetime, read_point};
+use crate::history::{datetime, read_restore_point};
 use crate::manifest::{MANIFESTS, manifest_name};
-use crate::point::Point;
+use crate::restore_point::RestorePoint;
 use crate::status::RestoreProgress;
 use crate::{Backup, RETRY_DELAY};
 use cluster::catalog::{BackupCommand, Restore, RestoreReport, RestoreSpec, SavedCatalog, Scope, Topic};
@@ -42,7 +43,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct RestoreRequest {
     /// `None`: the whole store.
     pub topic: Option<TopicRestore>,
-    /// The last point up to this time, in milliseconds since the epoch. `None`: the last one that has the topic.
+    /// The last restore point up to this time, in milliseconds since the epoch. `None`: the last one that has the
+    /// topic.
     pub at_ms: Option<i64>,
     /// Whether the topics lose their limits of time and size, so that old records do not expire at once.
     pub lifts_retention: bool,
@@ -57,7 +59,7 @@ pub struct RestorePlan {
     pub id: Uuid,
     /// The command that begins it.
     pub command: BackupCommand,
-    /// The last point of an earlier topic with the same name. A client may have created the dropped topic anew.
+    /// The last restore point of an earlier topic with the same name. A client may have created the dropped topic anew.
     pub earlier_topic_ms: Option<i64>,
     /// The full names that the topics get.
     pub topics: BTreeSet<String>,
@@ -75,22 +77,22 @@ pub struct TopicRestore {
 }
 
 impl TopicRestore {
-    pub(crate) fn find<'p>(&self, point: &'p Point) -> Option<&'p Arc<Topic>> {
+    pub(crate) fn find<'p>(&self, point: &'p RestorePoint) -> Option<&'p Arc<Topic>> {
         let [namespace, database, name] = &self.from;
         point.declarations.topic(namespace, database, name)
     }
 }
 
 impl Backup {
-    /// Finds the point of a restore. Changes nothing.
+    /// Finds the restore point of a restore. Changes nothing.
     ///
     /// # Errors
-    /// The bucket has no such point or topic, or can't be read.
+    /// The bucket has no such restore point or topic, or can't be read.
     pub async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan> {
         let history = self.history_for(request).await?;
         let min_term = history.last_header.term + TERM_MARGIN;
         let min_producer_id = history.newest.point.declarations.next_producer_id() + PRODUCER_ID_MARGIN;
-        let read = self.find_point(history, request).await?;
+        let read = self.find_restore_point(history, request).await?;
         if !request.skips_damaged {
             read.check()?;
         }
@@ -121,7 +123,7 @@ impl Backup {
         };
         let saved = declarations(&read.point, request)?;
         let topics = topic.map_or_else(|| read.point.declarations.topics().collect(), |topic| vec![topic]);
-        let report = differences::of_point(&read, &topics);
+        let report = differences::of_restore_point(&read, &topics);
         let ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
         let groups = match &request.topic {
             Some(copy) if copy.from != copy.to => BTreeSet::new(),
@@ -168,7 +170,7 @@ impl Backup {
 }
 
 /// What the restore declares at its begin.
-fn declarations(point: &Point, request: &RestoreRequest) -> Result<SavedCatalog> {
+fn declarations(point: &RestorePoint, request: &RestoreRequest) -> Result<SavedCatalog> {
     let saved = &point.declarations;
     let prepare = |saved: &Arc<Topic>| {
         let mut topic = Topic::clone(saved);
@@ -223,7 +225,7 @@ async fn carry_out(backup: &Arc<Backup>, restore: &Restore) {
 }
 
 /// A member whose bucket is missing or empty does not end the restore. An operator can mend that.
-async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<Point> {
+async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<RestorePoint> {
     let bucket = backup.bucket().map_err(BackupError::unavailable)?;
     let elsewhere = || {
         BackupError::Unavailable(format!(
@@ -231,7 +233,7 @@ async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<Point> {
             backup.name_of(backup.broker.node())
         ))
     };
-    match read_point(bucket, spec.manifest).await {
+    match read_restore_point(bucket, spec.manifest).await {
         Ok(read) if read.damage.is_none() && read.id.checksum != spec.checksum => Err(BackupError::damaged(
             &manifest_name(spec.manifest),
             "is not the expected one",

@@ -3,14 +3,14 @@
 //! | reason | what is uploaded |
 //! |---|---|
 //! | an object is damaged, and can't be repaired in place | its runs |
-//! | an object is older than `KEEP`, and has records that the point no longer needs | its other runs |
+//! | an object is older than `KEEP`, and has records that the restore point no longer needs | its other runs |
 //! | eight small runs of one level follow each other | one run of the next level |
 //! | a compacted log has half the size of its runs, or they are older than `KEEP` | the whole partition |
 //! | compaction may have removed a tombstone that was not saved | the whole partition |
 
 use crate::manifest::{ObjectId, Run};
-use crate::point::{Point, SavedPartition};
 use crate::proto::{PartitionAddress, Rewrite, UploadTask};
+use crate::restore_point::{RestorePoint, SavedPartition};
 use cluster::catalog::Topic;
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ const PLAN_RUNS: usize = 200_000;
 
 /// Plans rewrites that do not overlap. `old_ms`: the elapsed time `KEEP` ago.
 pub(crate) fn plan<'t>(
-    point: &Point,
+    point: &RestorePoint,
     topics: impl Iterator<Item = &'t Arc<Topic>>,
     damaged: &BTreeSet<ObjectId>,
     overtaken: &BTreeSet<PartitionId>,
@@ -74,7 +74,7 @@ fn whole_below(bytes: u64) -> Rewrite {
 }
 
 /// The old objects that have deleted or replaced records.
-fn shrinkable(point: &Point, old_ms: i64) -> BTreeSet<ObjectId> {
+fn shrinkable(point: &RestorePoint, old_ms: i64) -> BTreeSet<ObjectId> {
     let mut unneeded: BTreeMap<ObjectId, u64> = BTreeMap::new();
     for partition in point.partitions.values() {
         for run in partition.runs.iter().filter(|run| run.uploaded_ms < old_ms) {
@@ -157,7 +157,7 @@ mod tests {
         let mut saved = partition(&[0, 0]);
         saved.runs[1].object_bytes = 20;
         let shared = saved.runs[1].object;
-        let mut point = Point::default();
+        let mut point = RestorePoint::default();
         point.partitions.insert(Default::default(), saved);
         assert_eq!(shrinkable(&point, 0), [].into());
         assert_eq!(shrinkable(&point, 1), [shared].into());

@@ -1,7 +1,7 @@
 //! Collects the changes for one manifest: the starts, the committed offsets, the declarations, and then the records.
 //!
-//! A pipeline writes its output, commits, and deletes its input. A round reads in the opposite order, so a point has
-//! the output for each commit and deletion in it. A restored pipeline may repeat work, but skips none.
+//! A pipeline writes its output, commits, and deletes its input. A round reads in the opposite order, so a restore
+//! point has the output for each commit and deletion in it. A restored pipeline may repeat work, but skips none.
 //!
 //! Any partition that lags may be such an output. So the starts and committed offsets of its namespace wait for it, at
 //! most for `KEEP`. Other namespaces go on.
@@ -16,11 +16,11 @@ use crate::chain::Chain;
 use crate::drops::Drops;
 use crate::error::{BackupError, Result, within};
 use crate::peers::SILENCE_TIMEOUT;
-use crate::point::{Point, SavedPartition};
 use crate::proto::{
     Lags, Manifest, PartitionAddress, PartitionLag, PartitionUpdate, ReaderQuery, UploadMode, UploadRequest,
     UploadTask, Uploaded,
 };
+use crate::restore_point::{RestorePoint, SavedPartition};
 use crate::{Backup, blocking, declarations};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
@@ -54,7 +54,7 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// After a success, `baseline` assumes that the changes are applied to the point.
+    /// After a success, `baseline` assumes that the changes are applied to the restore point.
     pub async fn collect(backup: &Backup, chain: &Chain, baseline: &mut Baseline, overwrites: bool) -> Result<Self> {
         let point = &chain.point;
         let clock_ms = backup.broker.now_ms();
@@ -157,8 +157,8 @@ impl Round {
         })
     }
 
-    /// Whether a manifest would add anything to the point.
-    pub fn adds_to(&self, point: &Point) -> bool {
+    /// Whether a manifest would add anything to the restore point.
+    pub fn adds_to(&self, point: &RestorePoint) -> bool {
         let changes = &self.changes;
         let completes = self.problem.is_none() && point.header.complete_ms != Some(point.header.time_ms);
         let has_committed_offsets = !changes.readers.is_empty() || !changes.queue_starts.is_empty();
@@ -184,7 +184,7 @@ pub(crate) async fn current_catalog(backup: &Backup) -> Result<Arc<CatalogState>
     Ok(catalog.view())
 }
 
-async fn changed_declarations(point: &Point, catalog: Arc<CatalogState>) -> Result<Option<Bytes>> {
+async fn changed_declarations(point: &RestorePoint, catalog: Arc<CatalogState>) -> Result<Option<Bytes>> {
     let before = point.declarations.clone();
     blocking(move || {
         let now = catalog.to_saved();

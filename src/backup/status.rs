@@ -9,13 +9,14 @@ use cluster::catalog::BackupCommand;
 use metrics::BackupMetrics;
 use std::time::Duration;
 
-/// The backup is late after this many rounds without a complete point.
+/// The backup is late after this many rounds without a complete restore point.
 const LATE_ROUNDS: u64 = 12;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A new backup leader is not late for this many milliseconds, unless a round has failed. An idle store's last manifest
 /// is old.
 const FIRST_ROUND_MS: u64 = 2_000;
-/// The catalog's note of the last point is renewed if it is off by this many milliseconds: while rounds succeed, and else.
+/// The catalog's note of the last restore point is renewed if it is off by this many milliseconds: while rounds
+/// succeed, and else.
 const NOTE_AFTER_MS: u64 = 600_000;
 const NOTE_AFTER_FAILURE_MS: u64 = 2_000;
 
@@ -44,7 +45,9 @@ impl Backup {
         if let Some((since_ms, schedule)) = status.since_ms.zip(catalog.backup_schedule()) {
             let now_ms = self.broker.now_ms();
             let known_ms = status.saved_ms.or(status.contents.oldest_ms);
-            let saved_ms = known_ms.or_else(|| catalog.noted_point_ms()).unwrap_or(since_ms);
+            let saved_ms = known_ms
+                .or_else(|| catalog.noted_restore_point_ms())
+                .unwrap_or(since_ms);
             let has_tried = status.why.is_some() || now_ms.abs_diff(since_ms) > FIRST_ROUND_MS;
             status.lag_ms = now_ms.abs_diff(saved_ms);
             status.is_late = has_tried && status.lag_ms > schedule.every_ms.saturating_mul(LATE_ROUNDS);
@@ -52,8 +55,8 @@ impl Backup {
         status
     }
 
-    /// Notes the time of the last point in the catalog, for a later backup leader that can't read the bucket.
-    pub(crate) async fn note_point(&self) {
+    /// Notes the time of the last restore point in the catalog, for a later backup leader that can't read the bucket.
+    pub(crate) async fn note_restore_point(&self) {
         let (saved_ms, limit_ms) = match &*self.status.lock() {
             Status {
                 saved_ms, why: None, ..
@@ -61,7 +64,7 @@ impl Backup {
             Status { saved_ms, .. } => (*saved_ms, NOTE_AFTER_FAILURE_MS),
         };
         let catalog = self.broker.catalog();
-        let noted_ms = catalog.view().noted_point_ms();
+        let noted_ms = catalog.view().noted_restore_point_ms();
         if let Some(saved_ms) = saved_ms
             && noted_ms.is_none_or(|noted_ms| noted_ms.abs_diff(saved_ms) >= limit_ms)
             && self.leads_catalog()
@@ -70,16 +73,17 @@ impl Backup {
             let _ = within(
                 STATUS_TIMEOUT,
                 "the catalog",
-                catalog.propose(BackupCommand::NotePoint(saved_ms).into()),
+                catalog.propose(BackupCommand::NoteRestorePoint(saved_ms).into()),
             )
             .await;
         }
     }
 
-    /// Reads the last point up to a time from the bucket, or else the newest. The backup may be another store's.
+    /// Reads the last restore point up to a time from the bucket, or else the newest. The backup may be another
+    /// store's.
     ///
     /// # Errors
-    /// There is no such point, or it can't be read.
+    /// There is no such restore point, or it can't be read.
     pub async fn contents(&self, at_ms: Option<i64>) -> Result<Contents> {
         let history = History::read(self.bucket()?).await?;
         let oldest_ms = history.newest.point.contents().oldest_ms;

@@ -43,13 +43,13 @@ pub struct RestoreSpec {
     pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
     pub topic: Option<String>,
-    /// The number of the point's manifest.
+    /// The number of the restore point's manifest.
     pub manifest: u64,
     /// Its checksum. The next leader may have been given another bucket.
     pub checksum: u32,
-    /// The time of the point, in milliseconds since the epoch.
+    /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
-    /// If its round was partial: the later time of that round. The point has some records up to then.
+    /// If its round was partial: the later time of that round. The restore point has some records up to then.
     pub partial_ms: Option<i64>,
     /// No client has seen a leader epoch above this one.
     pub min_term: u64,
@@ -89,8 +89,9 @@ pub struct Restore {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs)]
 pub enum BackupCommand {
-    /// Notes the time of a complete point, in milliseconds since the epoch.
-    NotePoint(i64),
+    /// Notes the time of a complete restore point, in milliseconds since the epoch.
+    #[serde(rename = "note_point")]
+    NoteRestorePoint(i64),
     /// Starts, changes or stops the backup.
     Schedule(Option<BackupSchedule>),
     /// Declares the namespaces, databases and topics of `saved`. The topics are not served yet.
@@ -128,7 +129,8 @@ impl From<BackupCommand> for CatalogCommand {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct BackupState {
     pub(super) is_on: bool,
-    pub(super) noted_point_ms: Option<i64>,
+    #[serde(rename = "noted_point_ms")]
+    pub(super) noted_restore_point_ms: Option<i64>,
     pub(super) schedule: BackupSchedule,
     pub(super) restores: Vec<Arc<Restore>>,
     pub(super) kept: OrdMap<TopicId, Arc<KeptTopic>>,
@@ -140,12 +142,13 @@ impl CatalogState {
         self.backup.is_on.then_some(self.backup.schedule)
     }
 
-    /// The time of a recent complete point, in milliseconds since the epoch. The bucket may have later ones.
-    pub fn noted_point_ms(&self) -> Option<i64> {
-        self.backup.noted_point_ms
+    /// The time of a recent complete restore point, in milliseconds since the epoch. The bucket may have later ones.
+    pub fn noted_restore_point_ms(&self) -> Option<i64> {
+        self.backup.noted_restore_point_ms
     }
 
-    /// The schedule that was set last, or the default. It outlives a stop: a shorter `KEEP` would delete points.
+    /// The schedule that was set last, or the default. It outlives a stop: a shorter `KEEP` would delete restore
+    /// points.
     pub fn last_backup_schedule(&self) -> BackupSchedule {
         self.backup.schedule
     }

@@ -43,7 +43,7 @@ impl CatalogCommand {
             | Self::AlterQueues { .. }
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
-                BackupCommand::Schedule(_) | BackupCommand::NotePoint(_) => SpaceUse::Upkeep,
+                BackupCommand::Schedule(_) | BackupCommand::NoteRestorePoint(_) => SpaceUse::Upkeep,
                 BackupCommand::AbortRestore { .. }
                 | BackupCommand::Release(_)
                 | BackupCommand::MoveIn(MoveInCommand::Discard(_)) => SpaceUse::Deletion,

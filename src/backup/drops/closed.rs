@@ -1,9 +1,9 @@
-//! The closed topics of a point. They are not among its declarations, because their names may be in use again.
+//! The closed topics of a restore point. They are not among its declarations, because their names may be in use again.
 
 use crate::declarations;
 use crate::error::{BackupError, Result};
-use crate::point::Point;
 use crate::proto::{ClosedTopic, DroppedTopic, Manifest, PartitionLag};
+use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
 use cluster::catalog::{SavedRows, Topic};
 use std::collections::BTreeSet;
@@ -25,12 +25,12 @@ impl ClosedTopic {
     }
 }
 
-impl Point {
+impl RestorePoint {
     pub fn closed_topic(&self, topic: &Topic) -> Option<&ClosedTopic> {
         self.closed.get(&topic.id).filter(|closed| closed.is(topic))
     }
 
-    /// The dropped topics that this point or an earlier one has, the oldest first.
+    /// The dropped topics that this restore point or an earlier one has, the oldest first.
     pub fn dropped_topics(&self) -> Vec<DroppedTopic> {
         let mut dropped = self.dropped.clone();
         dropped.extend(self.closed.values().map(|closed| closed.listed_in(self.header.number)));
@@ -94,7 +94,7 @@ impl Point {
         Ok(())
     }
 
-    /// For a restore: notes that a topic may have got more records between this point and its drop.
+    /// For a restore: notes that a topic may have got more records between this restore point and its drop.
     pub(super) fn note_unknown_ends(&mut self, topic: &Topic) {
         let complete_ms = self.complete_ms(topic);
         let lags = &mut self.lags.partitions;

@@ -1,8 +1,8 @@
-//! Finds the point for the restore of a topic that may have been dropped.
+//! Finds the restore point for the restore of a topic that may have been dropped.
 
 use crate::error::{BackupError, Result, within};
-use crate::history::{History, ReadPoint, read_point};
-use crate::point::Point;
+use crate::history::{History, LoadedRestorePoint, read_restore_point};
+use crate::restore_point::RestorePoint;
 use crate::{Backup, RestoreRequest};
 use cluster::catalog::Topic;
 use std::sync::Arc;
@@ -58,8 +58,12 @@ impl Backup {
         timeout(SAVE_WAIT, released).await.is_err().then_some(topic)
     }
 
-    /// The requested point. A dropped topic is declared in it again.
-    pub(crate) async fn find_point(&self, history: History, request: &RestoreRequest) -> Result<ReadPoint> {
+    /// The requested restore point. A dropped topic is declared in it again.
+    pub(crate) async fn find_restore_point(
+        &self,
+        history: History,
+        request: &RestoreRequest,
+    ) -> Result<LoadedRestorePoint> {
         let Some(names) = &request.topic else {
             let mut read = history.at(request.at_ms).await?;
             for topic in read.point.declarations.clone().topics() {
@@ -80,7 +84,7 @@ impl Backup {
                 None => names.find(newest).is_none(),
             });
         let mut read = match &dropped {
-            Some(dropped) => read_point(self.bucket()?, dropped.manifest).await?,
+            Some(dropped) => read_restore_point(self.bucket()?, dropped.manifest).await?,
             None => history.at(request.at_ms).await?,
         };
         if let Some(id) = dropped.as_ref().and_then(|dropped| dropped.closed) {
@@ -93,8 +97,8 @@ impl Backup {
         Ok(read)
     }
 
-    /// Whether this store has dropped a topic of the point. No round may have noticed that yet.
-    fn has_dropped(&self, point: &Point, topic: &Topic) -> bool {
+    /// Whether this store has dropped a topic of the restore point. No round may have noticed that yet.
+    fn has_dropped(&self, point: &RestorePoint, topic: &Topic) -> bool {
         let catalog = self.broker.catalog().view();
         catalog.store() == point.declarations.store() && catalog.was_dropped(topic.id)
     }

@@ -27,7 +27,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Upkeep {
-    /// Objects of the point that are lost or damaged.
+    /// Objects of the restore point that are lost or damaged.
     pub damaged: BTreeSet<ObjectId>,
     /// These partitions must be uploaded as a whole.
     pub overtaken: BTreeSet<PartitionId>,

@@ -1,14 +1,14 @@
 //! Finds what a restore does not bring back as it was. `readers.rs` does the same for positions and queues.
 
-use crate::history::ReadPoint;
+use crate::history::LoadedRestorePoint;
 use cluster::catalog::{
     CatalogState, LackingOffsets, Namespace, Operation, QuotaEntity, QuotaName, ResourceKind, Restore, RestoreReport,
     Scope, ScopeName, Topic,
 };
 use std::sync::Arc;
 
-/// What a point lacks of some of its topics.
-pub(super) fn of_point(read: &ReadPoint, topics: &[&Arc<Topic>]) -> RestoreReport {
+/// What a restore point lacks of some of its topics.
+pub(super) fn of_restore_point(read: &LoadedRestorePoint, topics: &[&Arc<Topic>]) -> RestoreReport {
     let mut lacks = Vec::new();
     let mut differences = Vec::new();
     for topic in topics {

@@ -4,7 +4,7 @@ use super::COMMAND_TIMEOUT;
 use super::differences::group_name;
 use crate::Backup;
 use crate::error::{Result, within};
-use crate::point::{Point, SavedPartition};
+use crate::restore_point::{RestorePoint, SavedPartition};
 use broker::{CommittedOffset, ConsumerOffsets};
 use cluster::catalog::{
     Account, CatalogState, DeadLetterTopic, GroupSettings, Queue, QueueKind, Restore, Scope, SettingValue, Topic,
@@ -26,7 +26,7 @@ pub(super) struct RestoredGroups {
 }
 
 /// Stores the committed offsets.
-pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<RestoredGroups> {
+pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestorePoint) -> Result<RestoredGroups> {
     let catalog = backup.broker.catalog().view();
     let mut mapping = Mapping::new(&restore.topics, point, &catalog);
     mapping.is_whole_store = restore.spec.topic.is_none();
@@ -60,9 +60,9 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -
 }
 
 /// The committed offsets that a restore gives to a topic, by the home and the name of their readers. `topic` has its id
-/// in the point, and its id in the store.
+/// in the restore point, and its id in the store.
 pub(crate) fn restored_readers(
-    point: &Point,
+    point: &RestorePoint,
     topic: (TopicId, TopicId),
     catalog: &CatalogState,
 ) -> Vec<((DatabaseId, String), ConsumerOffsets)> {
@@ -82,9 +82,9 @@ pub(crate) fn restored_readers(
     readers
 }
 
-/// The consumer groups that have committed offsets in some topics of a point, with their homes in `catalog`.
+/// The consumer groups that have committed offsets in some topics of a restore point, with their homes in `catalog`.
 pub(super) fn groups_in(
-    point: &Point,
+    point: &RestorePoint,
     topics: &BTreeSet<TopicId>,
     catalog: &CatalogState,
 ) -> BTreeSet<(Scope, String)> {
@@ -100,7 +100,7 @@ pub(super) fn groups_in(
     groups
 }
 
-/// A topic in the point, and in the store.
+/// A topic in the restore point, and in the store.
 #[derive(Clone, Copy)]
 struct TopicPair<'r> {
     before: &'r Topic,
@@ -109,7 +109,7 @@ struct TopicPair<'r> {
 
 /// Translates the ids of a point to those of the store, and notes what changes on the way.
 struct Mapping<'r> {
-    point: &'r Point,
+    point: &'r RestorePoint,
     catalog: &'r CatalogState,
     is_whole_store: bool,
     topics: BTreeMap<TopicId, TopicId>,
@@ -118,7 +118,7 @@ struct Mapping<'r> {
 }
 
 impl<'r> Mapping<'r> {
-    fn new(topics: &[(TopicId, TopicId)], point: &'r Point, catalog: &'r CatalogState) -> Self {
+    fn new(topics: &[(TopicId, TopicId)], point: &'r RestorePoint, catalog: &'r CatalogState) -> Self {
         let users = point
             .declarations
             .users()
@@ -278,7 +278,8 @@ impl<'r> Mapping<'r> {
         if saved == present {
             return Some(home);
         }
-        // A group whose home was never dropped has not lost its settings. A user has changed them since the point.
+        // A group whose home was never dropped has not lost its settings. A user has changed them since the restore
+        // point.
         let has_lived_on = home == saved_home && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(

@@ -1,4 +1,4 @@
-//! Copies the runs of a point into the partitions of a restore.
+//! Copies the runs of a restore point into the partitions of a restore.
 //!
 //! ```text
 //!   ends of the partitions --> order: spans of objects --> download, ahead --> commands, in order --> ranges
@@ -8,7 +8,7 @@ use super::download::{Download, DownloadedRun};
 use super::{COMMAND_TIMEOUT, order, space};
 use crate::error::{BackupError, Result, within};
 use crate::manifest::Run;
-use crate::point::{Point, SavedPartition};
+use crate::restore_point::{RestorePoint, SavedPartition};
 use crate::{Backup, RETRY_DELAY, blocking};
 use broker::decode_clock;
 use cluster::catalog::{BackupCommand, LackingOffsets, Restore, RestoreReport, RestoreSpec};
@@ -28,7 +28,7 @@ const MAX_PENDING_BYTES: usize = 16 << 20;
 const MAX_PENDING_COMMANDS: usize = 256;
 
 /// Repeats what fails for a reason that may pass. The end of the restore ends this.
-pub(super) async fn restore(backup: &Arc<Backup>, restore: &Restore, point: &Point) -> Result<()> {
+pub(super) async fn restore(backup: &Arc<Backup>, restore: &Restore, point: &RestorePoint) -> Result<()> {
     let mut copier = Copier {
         backup,
         spec: &restore.spec,
@@ -47,7 +47,7 @@ pub(super) async fn restore(backup: &Arc<Backup>, restore: &Restore, point: &Poi
     }
 }
 
-fn targets<'p>(restore: &Restore, point: &'p Point) -> Vec<Target<'p>> {
+fn targets<'p>(restore: &Restore, point: &'p RestorePoint) -> Vec<Target<'p>> {
     let mut targets = Vec::new();
     for &(from, to) in &restore.topics {
         let Some(topic) = point.declarations.topic_by_id(from) else {

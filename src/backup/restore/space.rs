@@ -3,7 +3,7 @@
 use crate::Backup;
 use crate::error::{BackupError, Result, within};
 use crate::messages::{DiskSpace, SpaceQuery};
-use crate::point::Point;
+use crate::restore_point::RestorePoint;
 use broker::{OffsetQuery, PartitionQuery};
 use cluster::catalog::{CatalogState, QuotaKind, Restore, Scope};
 use futures::future::join_all;
@@ -120,7 +120,7 @@ async fn check_disk(backup: &Backup, node: NodeId, bytes: u64) -> Result<()> {
 
 /// Fails with [`BackupError::Invalid`] if a restored topic would use up the storage quota of its database or namespace.
 /// Restores run one after another, so the topics of earlier ones count.
-pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Point) -> Result<()> {
+pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &RestorePoint) -> Result<()> {
     let catalog = backup.broker.catalog().view();
     // A store that is restored as a whole has no other topics.
     let (Some(original), &[(from, to)]) = (&restore.spec.topic, &restore.topics[..]) else {

@@ -1,22 +1,22 @@
-//! Gives a restored topic the runs that it was restored from. So the first point with the topic has all its records,
-//! and they are not uploaded again. It has its committed offsets, too, even if a coordinator does not respond.
+//! Gives a restored topic the runs that it was restored from. So the first restore point with the topic has all its
+//! records, and they are not uploaded again. It has its committed offsets, too, even if a coordinator does not respond.
 
 use super::Topics;
 use super::committed_offsets::RoundOffsets;
 use crate::chain::Chain;
 use crate::error::{Result, separate_damage};
-use crate::history::read_point;
-use crate::point::SavedPartition;
+use crate::history::read_restore_point;
 use crate::proto::{Adoption, Manifest, PartitionAddress};
 use crate::restore::restored_readers;
+use crate::restore_point::SavedPartition;
 use cluster::catalog::CatalogState;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// The partitions of the restored topics that the chain's point lacks. A topic whose source has expired or is damaged
-/// is left out, and is uploaded like a new one. `committed_offsets` gets what the restore gave to the homes that it
-/// lacks.
+/// The partitions of the restored topics that the chain's restore point lacks. A topic whose source has expired or is
+/// damaged is left out, and is uploaded like a new one. `committed_offsets` gets what the restore gave to the homes
+/// that it lacks.
 pub(super) async fn find(
     chain: &Chain,
     catalog: &CatalogState,
@@ -39,7 +39,7 @@ pub(super) async fn find(
     }
     let mut adopted = BTreeMap::new();
     for (number, topics) in by_manifest {
-        let Ok(read) = separate_damage(read_point(&chain.bucket, number).await)? else {
+        let Ok(read) = separate_damage(read_restore_point(&chain.bucket, number).await)? else {
             continue;
         };
         for (topic, source) in topics {

@@ -4,8 +4,8 @@ use super::current_catalog;
 use crate::Backup;
 use crate::error::{BackupError, Result};
 use crate::peers::SILENCE_TIMEOUT;
-use crate::point::Point;
 use crate::proto::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
+use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
 use broker::queues::{Inspection, QueueError, QueuePartition};
 use cluster::catalog::{CatalogState, RestoreState, Topic};
@@ -28,11 +28,11 @@ pub(super) struct RoundOffsets {
 
 impl RoundOffsets {
     /// Reads the committed offsets, and then the current catalog. It begins again if a restore has ended meanwhile,
-    /// because the point would have the restored topics without their groups.
+    /// because the restore point would have the restored topics without their groups.
     pub async fn read_with_catalog(
         backup: &Backup,
         mut before: Arc<CatalogState>,
-        point: &Point,
+        point: &RestorePoint,
         query: ReaderQuery,
         failed: &BTreeSet<RangeId>,
     ) -> Result<(Self, Arc<CatalogState>)> {
@@ -60,7 +60,7 @@ impl RoundOffsets {
     pub async fn read(
         backup: &Backup,
         catalog: &CatalogState,
-        point: &Point,
+        point: &RestorePoint,
         query: ReaderQuery,
         failed: &BTreeSet<RangeId>,
     ) -> Self {
@@ -85,7 +85,7 @@ impl RoundOffsets {
         committed_offsets
     }
 
-    fn add_readers(&mut self, point: &Point, homes: &BTreeSet<DatabaseId>, list: ReaderList) -> Result<()> {
+    fn add_readers(&mut self, point: &RestorePoint, homes: &BTreeSet<DatabaseId>, list: ReaderList) -> Result<()> {
         let mut readers = BTreeMap::new();
         if list.is_all {
             let saved = point.readers.keys().filter(|(home, _)| homes.contains(home));
@@ -99,8 +99,8 @@ impl RoundOffsets {
         Ok(())
     }
 
-    /// Adds the committed offsets of a restored topic to those readers of the point that could not be read.
-    pub fn adopt(&mut self, point: &Point, restored: Vec<((DatabaseId, String), ConsumerOffsets)>) {
+    /// Adds the committed offsets of a restored topic to those readers of the restore point that could not be read.
+    pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((DatabaseId, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
             if self.failed_homes.contains(&key.0.0) {
                 let saved = point.readers.get(&key).unwrap_or(&restored);
@@ -120,8 +120,15 @@ impl RoundOffsets {
         })
     }
 
-    /// Adds the committed offsets that differ from those of the point. In the `waiting` topics, they only move back.
-    pub fn add_to(self, changes: &mut Manifest, point: &Point, catalog: &CatalogState, waiting: &BTreeSet<TopicId>) {
+    /// Adds the committed offsets that differ from those of the restore point. In the `waiting` topics, they only move
+    /// back.
+    pub fn add_to(
+        self,
+        changes: &mut Manifest,
+        point: &RestorePoint,
+        catalog: &CatalogState,
+        waiting: &BTreeSet<TopicId>,
+    ) {
         let entering: BTreeSet<TopicId> = waiting
             .iter()
             .filter_map(|id| catalog.topic_by_id(*id))
@@ -162,7 +169,7 @@ impl RoundOffsets {
             } else {
                 start
             };
-            // The point forgets the starts of a queue whose declaration changes.
+            // The restore point forgets the starts of a queue whose declaration changes.
             if offset != saved || changes.declarations.is_some() {
                 changes.queue_starts.push(QueueStart { target, offset });
             }
@@ -170,13 +177,13 @@ impl RoundOffsets {
     }
 }
 
-/// Whether a topic has come with committed offsets that the point has yet to get. They must not wait for its namespace:
-/// the first upload of a moved topic may take hours.
-fn brings_offsets(topic: &Topic, point: &Point) -> bool {
+/// Whether a topic has come with committed offsets that the restore point has yet to get. They must not wait for its
+/// namespace: the first upload of a moved topic may take hours.
+fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     if !point.has_topic(topic) {
         return topic.restored_from.is_some() || topic.moved_from.is_some();
     }
-    // Unlike a restored topic, a moved one has no earlier point that can stand in for a silent coordinator.
+    // Unlike a restored topic, a moved one has no earlier restore point that can stand in for a silent coordinator.
     topic.moved_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 
@@ -263,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_restored_topic_has_its_committed_offsets_even_if_their_coordinator_is_silent() {
-        let mut point = Point::default();
+        let mut point = RestorePoint::default();
         point.readers.extend([reader(1, &[7])]);
         let mut committed_offsets = RoundOffsets {
             failed_homes: vec![1, 2],
@@ -291,7 +298,7 @@ mod tests {
     }
 
     /// The topics whose first committed offsets a round saves while both topics wait.
-    fn saved_while_waiting(point: &Point) -> Vec<u64> {
+    fn saved_while_waiting(point: &RestorePoint) -> Vec<u64> {
         let committed_offsets = RoundOffsets {
             readers: [reader(1, &[7, 8])].into(),
             ..RoundOffsets::default()
@@ -305,15 +312,15 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_topic_enters_a_partial_point_with_its_committed_offsets() {
-        assert_eq!(saved_while_waiting(&Point::default()), [8]);
+    fn a_moved_topic_enters_a_partial_restore_point_with_its_committed_offsets() {
+        assert_eq!(saved_while_waiting(&RestorePoint::default()), [8]);
     }
 
     #[test]
     fn moved_committed_offsets_count_as_missing_until_their_coordinator_responds() {
-        let mut point = Point {
+        let mut point = RestorePoint {
             declarations: catalog(),
-            ..Point::default()
+            ..RestorePoint::default()
         };
         let moved = point.declarations.topic_by_id(TopicId(8)).unwrap().clone();
         assert!(!point.has_old_offsets(&moved));

@@ -272,7 +272,7 @@ pub(super) async fn info_backup(
     ]))
 }
 
-/// The age of the newest point, in whole seconds.
+/// The age of the newest restore point, in whole seconds.
 pub(super) fn lag(status: &Status) -> Value {
     Value::Duration(Duration::from_secs(status.lag_ms / 1000))
 }

@@ -65,7 +65,7 @@ impl Folder {
     }
 }
 
-/// Makes a point, and returns its time as a literal.
+/// Makes a restore point, and returns its time as a literal.
 fn save(node: &Process) -> String {
     format!(
         "datetime '{}'",
@@ -162,7 +162,7 @@ fn groups_of_the_same_id_return_to_their_own_homes() {
 }
 
 #[test]
-fn a_wrong_retention_is_undone_by_an_earlier_point() {
+fn a_wrong_retention_is_undone_by_an_earlier_restore_point() {
     let bucket = Folder::new();
     let node = bucket.node();
     let point = save(&node);

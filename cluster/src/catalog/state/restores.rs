@@ -23,7 +23,7 @@ const MAX_RESTORES: usize = 32;
 impl CatalogState {
     pub(super) fn apply_backup_command(&mut self, command: BackupCommand) -> Result<(), CatalogError> {
         match command {
-            BackupCommand::NotePoint(time_ms) => self.backup.noted_point_ms = Some(time_ms),
+            BackupCommand::NoteRestorePoint(time_ms) => self.backup.noted_restore_point_ms = Some(time_ms),
             BackupCommand::Schedule(schedule) => {
                 self.backup.is_on = schedule.is_some();
                 self.backup.schedule = schedule.unwrap_or(self.backup.schedule);

@@ -1,4 +1,4 @@
-//! Deletion comes last: a point keeps an input until it has the output, and no point expires early.
+//! Deletion comes last: a restore point keeps an input until it has the output, and no restore point expires early.
 
 use super::{Folder, assert_says, offsets, save};
 use crate::support::requests::{batch, produce_one, topic_name};
@@ -53,7 +53,7 @@ fn each_record_of_a_pipeline_that_purges_is_in_its_input_or_its_output() {
 }
 
 #[test]
-fn a_shorter_keep_does_not_delete_the_earlier_points_at_once() {
+fn a_shorter_keep_does_not_delete_the_earlier_restore_points_at_once() {
     let bucket = Folder::new();
     let node = bucket.node();
     let point = save(&node);
@@ -67,7 +67,7 @@ fn a_shorter_keep_does_not_delete_the_earlier_points_at_once() {
 
 #[test]
 #[ignore = "needs faketime"]
-fn a_clock_that_was_ahead_ends_no_point_and_lets_no_time_fall() {
+fn a_clock_that_was_ahead_ends_no_restore_point_and_lets_no_time_fall() {
     let library = chaos::faketime().expect("libfaketime");
     let restart = |node: &mut Process, shift: &str| {
         let variables = format!(

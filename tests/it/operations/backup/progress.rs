@@ -146,7 +146,7 @@ fn a_large_table_whose_tombstone_was_removed_before_a_restart_is_replaced() {
 }
 
 #[test]
-fn the_age_of_the_last_point_survives_a_restart_without_the_bucket() {
+fn the_age_of_the_last_restore_point_survives_a_restart_without_the_bucket() {
     let bucket = Folder::new();
     let mut node = bucket.node();
     let lag = |node: &Process| node.metric("tessaridb_backup_lag_seconds");

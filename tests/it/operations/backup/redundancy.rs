@@ -1,4 +1,4 @@
-//! What the bucket has can be restored: no single manifest is needed, and a repair reaches the earlier points.
+//! What the bucket has can be restored: no single manifest is needed, and a repair reaches the earlier restore points.
 
 use super::faults::flip;
 use super::{Folder, assert_fails, assert_says, offsets, save};
@@ -21,7 +21,7 @@ fn no_single_lost_manifest_costs_records() {
 }
 
 #[test]
-fn a_confirmed_point_does_not_depend_on_a_manifest_that_was_lost_before() {
+fn a_confirmed_restore_point_does_not_depend_on_a_manifest_that_was_lost_before() {
     let bucket = Folder::new();
     let node = bucket.node();
     save(&node);
@@ -35,7 +35,7 @@ fn a_confirmed_point_does_not_depend_on_a_manifest_that_was_lost_before() {
 }
 
 #[test]
-fn a_check_repairs_the_earlier_points_and_the_copies_of_manifests() {
+fn a_check_repairs_the_earlier_restore_points_and_the_copies_of_manifests() {
     let bucket = Folder::new();
     let node = bucket.node();
     let point = save(&node);

@@ -99,7 +99,7 @@ fn a_topic_is_not_set_back_under_a_running_consumer() {
     for protocol in [("group.protocol", "classic"), CONSUMER_PROTOCOL] {
         let bucket = Folder::new();
         let node = bucket.node();
-        // The group has no position at this point.
+        // The group has no position at this restore point.
         let point = save(&node);
         let ledger = Ledger::new(&node.bootstrap(), "paid");
         let member = Member::start(&ledger, 0, &[("group.id", "billing"), protocol]);
@@ -136,7 +136,7 @@ fn a_restore_leaves_room_in_the_storage_quota_for_other_topics() {
 }
 
 #[test]
-fn a_drop_during_the_search_for_the_point_does_not_hide_a_running_consumer() {
+fn a_drop_during_the_search_for_the_restore_point_does_not_hide_a_running_consumer() {
     let bucket = SlowBucket::start();
     let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
     node.script("DEFINE TOPIC paid; CREATE paid = { n: 1 }; ALTER STORE BACKUP EVERY 1h; BACKUP STORE");

@@ -1,5 +1,5 @@
-//! A restored point has all that was acknowledged before it, in the same bytes, and nothing that was deleted before it.
-//! Its committed offsets are older than its records.
+//! A restored restore point has all that was acknowledged before it, in the same bytes, and nothing that was deleted
+//! before it. Its committed offsets are older than its records.
 
 use super::{Checked, Invariants, check, compaction};
 use crate::workload::sequence::value;
@@ -18,9 +18,9 @@ pub const FENCE: &str = "fence";
 /// Name of the invariant that a dropped topic returns with all that was acknowledged.
 pub const DROPS: &str = "drops";
 
-/// A point that `BACKUP STORE` has answered with.
+/// A restore point that `BACKUP STORE` has answered with.
 #[derive(Clone)]
-pub struct NotedPoint {
+pub struct NotedRestorePoint {
     pub time_ms: i64,
     /// When it was requested and confirmed, in the time of the simulation.
     pub requested: u64,
@@ -28,7 +28,7 @@ pub struct NotedPoint {
     pub before: Acknowledged,
 }
 
-/// What was acknowledged before a point was requested.
+/// What was acknowledged before a restore point was requested.
 #[derive(Clone, Debug, Default)]
 pub struct Acknowledged {
     /// The start and the end of each partition.
@@ -38,7 +38,7 @@ pub struct Acknowledged {
     pub table_end: i64,
 }
 
-/// A point that was restored.
+/// A restore point that was restored.
 pub struct Restored {
     pub before: Acknowledged,
     pub topic: Arc<Topic>,

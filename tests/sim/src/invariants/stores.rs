@@ -2,7 +2,7 @@
 //! offsets that it lacks. A restored pipeline skips no record.
 
 use super::ledger::{Ledger, Register};
-use super::restores::{NAME, NotedPoint, Restored, is_named, sequence};
+use super::restores::{NAME, NotedRestorePoint, Restored, is_named, sequence};
 use super::{Checked, Invariants, check};
 use crate::bucket::SimulatedBucket;
 use crate::node::Node;
@@ -14,7 +14,7 @@ use partition_log::PartitionLog;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// Name of the invariant that a point has the output for each commit and deletion of a pipeline.
+/// Name of the invariant that a restore point has the output for each commit and deletion of a pipeline.
 pub const PIPELINE: &str = "pipeline";
 
 /// A snapshot of the bucket, from which a new store is restored at the end of the simulation.
@@ -22,11 +22,11 @@ pub struct Drill {
     pub bucket: SimulatedBucket,
     /// When the snapshot was taken.
     pub taken: u64,
-    /// A point that was confirmed before.
-    pub point: NotedPoint,
-    /// Whether that point is restored. Otherwise the newest one is.
+    /// A restore point that was confirmed before.
+    pub point: NotedRestorePoint,
+    /// Whether that restore point is restored. Otherwise the newest one is.
     pub is_exact: bool,
-    /// These topics must be saved up to a later time than that point.
+    /// These topics must be saved up to a later time than that restore point.
     pub progress: Vec<(&'static str, u64)>,
     /// What the members' clocks showed when the simulation began. `None` if one of them may be wrong.
     pub epoch_ms: Option<i64>,
@@ -57,13 +57,14 @@ impl RestoredStore {
 
     fn check_response(&self) -> Checked {
         let Self { drill, restore, .. } = self;
-        let has_point = if drill.is_exact {
+        let has_restore_point = if drill.is_exact {
             restore.spec.point_ms == drill.point.time_ms && restore.spec.partial_ms.is_none()
         } else {
             restore.spec.point_ms >= drill.point.time_ms
         };
         let may_lack = restore.spec.partial_ms.is_some() || restore.spec.skips_damaged;
-        let holds = restore.state == RestoreState::Done && has_point && (may_lack || restore.report.lacks.is_empty());
+        let holds =
+            restore.state == RestoreState::Done && has_restore_point && (may_lack || restore.report.lacks.is_empty());
         check(NAME, holds, || {
             format!("after the point {}, a store gets {restore:?}", drill.point.time_ms)
         })
@@ -125,7 +126,7 @@ impl RestoredStore {
             format!("{register:?} is restored as {found}, but was {values:?} from {from} to {to}")
         })?;
         let Register::End(topic) = register else { return Ok(()) };
-        // Without right clocks, the time of a partial point is unknown.
+        // Without right clocks, the time of a partial restore point is unknown.
         let last = restore.spec.partial_ms.map_or(from, |time_ms| self.time_of(time_ms));
         let end = ledger.values(register, last..=last)[0];
         sequence(topic, self.log(topic, 0).as_deref(), end, &restore.report.lacks)
@@ -158,7 +159,7 @@ impl RestoredStore {
 
     /// A time of the simulation at which the round with this time had surely not begun.
     fn time_of(&self, point_ms: i64) -> u64 {
-        // The time of a point may be a millisecond ahead, because the times rise strictly.
+        // The time of a restore point may be a millisecond ahead, because the times rise strictly.
         let claimed = self.drill.epoch_ms.map_or(0, |epoch_ms| point_ms - epoch_ms - 1);
         self.drill.point.requested.max(claimed as u64)
     }

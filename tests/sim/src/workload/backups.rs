@@ -1,4 +1,5 @@
-//! An operator starts the backup, notes points, restores topics, and takes snapshots of the bucket for [drills](Drill).
+//! An operator starts the backup, notes restore points, restores topics, and takes snapshots of the bucket for
+//! [drills](Drill).
 
 mod drops;
 mod restores;
@@ -10,7 +11,7 @@ use super::declare::propose;
 use crate::bucket::SimulatedBucket;
 use crate::endpoints::Life;
 use crate::history::Violation;
-use crate::invariants::restores::{Acknowledged, FENCE, NAME, NotedPoint};
+use crate::invariants::restores::{Acknowledged, FENCE, NAME, NotedRestorePoint};
 use crate::invariants::stores::Drill;
 use crate::plan::Fault;
 use crate::plan::backups::{BucketFault, Deletion};
@@ -32,7 +33,7 @@ pub const SCHEDULE: BackupSchedule = BackupSchedule {
 /// A statement that has failed.
 struct Failure {
     error: BackupError,
-    /// The last time at which its point could expire.
+    /// The last time at which its restore point could expire.
     at: u64,
 }
 
@@ -41,7 +42,7 @@ struct Failure {
 pub struct Operator {
     pub clients: Clients,
     pub bucket: SimulatedBucket,
-    last_point: Arc<Mutex<Option<NotedPoint>>>,
+    last_restore_point: Arc<Mutex<Option<NotedRestorePoint>>>,
 }
 
 impl Operator {
@@ -49,11 +50,11 @@ impl Operator {
         Self {
             clients,
             bucket,
-            last_point: Arc::default(),
+            last_restore_point: Arc::default(),
         }
     }
 
-    /// Ends once a point is restored, and a drill is planned.
+    /// Ends once a restore point is restored, and a drill is planned.
     pub async fn run(self) {
         self.start().await;
         let drop = async {
@@ -159,7 +160,7 @@ impl Operator {
         while self.save().await.is_none() {
             endpoints.pause(600).await;
         }
-        // The newest point is often partial while the faults last.
+        // The newest restore point is often partial while the faults last.
         let end = endpoints.history.now() + endpoints.any(plan.length / 2);
         while endpoints.history.now() < end && !self.clients.is_over() {
             endpoints.pause(200).await;
@@ -167,7 +168,7 @@ impl Operator {
         self.plan_drill(Vec::new());
     }
 
-    /// Takes a snapshot of the bucket, if a point was confirmed. See [`Drill::progress`].
+    /// Takes a snapshot of the bucket, if a restore point was confirmed. See [`Drill::progress`].
     pub fn plan_drill(&self, progress: Vec<(&'static str, u64)>) {
         let Clients {
             endpoints,
@@ -175,7 +176,7 @@ impl Operator {
             shared,
             ..
         } = &self.clients;
-        let Some(point) = self.last_point.lock().clone() else {
+        let Some(point) = self.last_restore_point.lock().clone() else {
             return;
         };
         let taken = endpoints.history.now();
@@ -210,7 +211,8 @@ impl Operator {
         }
     }
 
-    /// An error needs a reason: a fault that the backup can't hide, or the expiry of a point that was `requested` then.
+    /// An error needs a reason: a fault that the backup can't hide, or the expiry of a restore point that was
+    /// `requested` then.
     fn judge(&self, Failure { error, at }: &Failure, requested: u64) {
         let Clients { endpoints, plan, .. } = &self.clients;
         let error = error.to_string();
@@ -226,7 +228,7 @@ impl Operator {
     }
 
     /// Runs `BACKUP STORE`.
-    pub async fn save(&self) -> Option<NotedPoint> {
+    pub async fn save(&self) -> Option<NotedRestorePoint> {
         let Clients {
             endpoints,
             plan,
@@ -234,7 +236,7 @@ impl Operator {
             ..
         } = &self.clients;
         let requested = endpoints.history.now();
-        let earlier_ms = self.last_point.lock().as_ref().map(|point| point.time_ms);
+        let earlier_ms = self.last_restore_point.lock().as_ref().map(|point| point.time_ms);
         let before = endpoints.history.report(|i| {
             Ok(Acknowledged {
                 offsets: (0..plan.partitions)
@@ -258,13 +260,13 @@ impl Operator {
         endpoints
             .history
             .note(format_args!("backup: the point {time_ms} is confirmed"));
-        let point = NotedPoint {
+        let point = NotedRestorePoint {
             time_ms,
             requested,
             confirmed: endpoints.history.now(),
             before,
         };
-        *self.last_point.lock() = Some(point.clone());
+        *self.last_restore_point.lock() = Some(point.clone());
         Some(point)
     }
 }

@@ -1,7 +1,7 @@
 //! Restores topics in the running store, often while the faults last.
 
 use super::{Failure, Operator};
-use crate::invariants::restores::{NotedPoint, Restored};
+use crate::invariants::restores::{NotedRestorePoint, Restored};
 use crate::workload::declare::propose;
 use crate::workload::{Clients, queues};
 use backup::{BackupError, RestorePlan, RestoreRequest, TopicRestore};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use storage::ids::TopicId;
 
 impl Operator {
-    /// Notes some points, and restores the plain and the compacted topic from one of them under other names.
+    /// Notes some restore points, and restores the plain and the compacted topic from one of them under other names.
     pub(super) async fn save_and_restore(&self) -> Restored {
         let Clients { endpoints, plan, .. } = &self.clients;
         // A restore causes elections, and leaders must stay put while links are broken.
@@ -44,7 +44,7 @@ impl Operator {
         }
     }
 
-    async fn restore(&self, point: &NotedPoint, attempt: u32) -> Result<Restored, Failure> {
+    async fn restore(&self, point: &NotedRestorePoint, attempt: u32) -> Result<Restored, Failure> {
         let Clients { topic, table, plan, .. } = &self.clients;
         let names = [topic, table].map(|topic| format!("{}{attempt}", topic.name));
         let copies = tokio::join!(
@@ -125,7 +125,7 @@ impl Operator {
             };
             std::future::ready(result).boxed()
         });
-        // A point does not expire while it is being restored.
+        // A restore point does not expire while it is being restored.
         ended.await.map_err(|error| Failure { error, at: begun })
     }
 }

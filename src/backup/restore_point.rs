@@ -15,16 +15,16 @@ use cluster::catalog::{Queue, SavedCatalog, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{DatabaseId, PartitionId, TopicId};
 
-/// Most dropped topics that a point lists. Those dropped earlier are found by a time.
+/// Most dropped topics that a restore point lists. Those dropped earlier are found by a time.
 const MAX_DROPPED: usize = 10_000;
 
 #[derive(Clone, Default)]
-pub(crate) struct Point {
+pub(crate) struct RestorePoint {
     pub header: Header,
     pub declarations: SavedCatalog,
     /// Those that have stored a record.
     pub partitions: BTreeMap<PartitionId, SavedPartition>,
-    /// They may have positions in topics that the point lacks.
+    /// They may have positions in topics that the restore point lacks.
     pub readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
     /// Queues that are not listed still have the starts of their declarations.
     pub queue_starts: BTreeMap<QueuePartition, i64>,
@@ -113,8 +113,8 @@ impl SavedPartition {
     }
 }
 
-impl Point {
-    /// Applies the next manifest. After an error, the point is unchanged.
+impl RestorePoint {
+    /// Applies the next manifest. After an error, the restore point is unchanged.
     pub fn apply(&mut self, manifest: &Manifest) -> Result<()> {
         let name = manifest_name(manifest.header.number);
         let unreadable = |why: String| BackupError::Invalid(format!("{name} may be of a newer version: {why}"));
@@ -211,12 +211,12 @@ impl Point {
         self.partitions.range(ids).flat_map(|(_, partition)| &partition.runs)
     }
 
-    /// The objects that the point needs, with the sizes of their runs.
+    /// The objects that the restore point needs, with the sizes of their runs.
     pub fn objects(&self) -> BTreeMap<ObjectId, u64> {
         self.runs().map(|run| (run.object, run.object_bytes)).collect()
     }
 
-    /// Makes the point the base of later ones, and returns all of it as one manifest.
+    /// Makes the restore point the base of later ones, and returns all of it as one manifest.
     pub fn make_full(&mut self) -> Manifest {
         let Header {
             number,
