@@ -105,7 +105,7 @@ groups:
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDamagedFolder
-        expr: tessaridb_damaged_folder == 1 or tessaridb_diverged_ranges > 0
+        expr: tessaridb_damaged_data_dir == 1 or tessaridb_diverged_ranges > 0
         for: 5m
         labels: {severity: critical}
         annotations:

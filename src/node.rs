@@ -1,22 +1,22 @@
 //! The composition root: starts all modules in order, and stops them in the opposite order.
 //!
 //! ```text
-//!   folder, lock, node id -> write-ahead log -> metadata store -> partition logs -> start checks -> catalog
+//!   data directory, lock, node id -> write-ahead log -> metadata store -> partition logs -> start checks -> catalog
 //!     -> broker -> peers -> join the store -> data ranges -> authentication -> groups -> TessariQL -> protocol servers -> ready
 //! ```
 //!
-//! A node with an empty folder may be a member that lost its disk. So before anything is opened, `bootstrap` decides
-//! whether the node may create a store. A node without declarations joins another store on request: everything is
-//! stopped, the folder is emptied, and the node starts again and waits for that store's catalog. A member with a
-//! damaged folder takes the same path: see `rejoin`.
+//! A node with an empty data directory may be a member that lost its disk. So before anything is opened, `bootstrap`
+//! decides whether the node may create a store. A node without declarations joins another store on request: everything
+//! is stopped, the data directory is emptied, and the node starts again and waits for that store's catalog. A member
+//! with a damaged data directory takes the same path: see `rejoin`.
 //!
 //! To stop: transfer leadership, report "not ready", refuse new connections, finish running requests, close ranges and
 //! files.
 
 mod advertise;
 mod commands;
+mod data_dir;
 pub mod descriptors;
-mod folder;
 mod join;
 mod local_store;
 mod monitoring;
@@ -31,7 +31,7 @@ pub use commands::check::check;
 pub use commands::give_up::give_up;
 pub use commands::recover::{recover, recover_in};
 pub use commands::script::shell;
-pub use folder::Folder;
+pub use data_dir::DataDir;
 pub use join::Dropped;
 pub use local_store::{LocalStore, StoreSettings};
 pub use peering::{PeerPort, StopReason};
@@ -69,15 +69,15 @@ impl Node {
     /// Opens the store, and connects to the other members if `port` is given. `reason` says what it waits for.
     async fn open(
         config: &Config,
-        folder: &Folder,
+        data_dir: &DataDir,
         port: Option<&PeerPort>,
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
         let settings = StoreSettings {
             bucket: config.storage.bucket.as_deref().map(backup::open_bucket).transpose()?,
-            ..settings::store(config, &folder.dir)
+            ..settings::store(config, &data_dir.dir)
         };
-        let store = LocalStore::open(folder, &settings, port, reason).await?;
+        let store = LocalStore::open(data_dir, &settings, port, reason).await?;
         store.catch_up(reason).await?;
         let broker = store.broker.clone();
         let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
@@ -100,7 +100,7 @@ impl Node {
             &store.logs,
             store.clock.clone(),
             &broker,
-            store.folder_damage.clone(),
+            store.data_dir_damage.clone(),
             settings::kafka_flags(config),
         );
         let membership = store.links.as_ref().map(|links| links.membership.clone());

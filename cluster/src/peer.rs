@@ -38,7 +38,7 @@ pub use dial::{Class, PeerError, Peers, Transport};
 pub use leadership::{LeaderReport, LeadershipFeed};
 pub use links::BrokenLinks;
 pub use membership::Greeting;
-pub use node_status::{FolderState, FormerIds, NodeStatus, ObservedPeer};
+pub use node_status::{DataDirState, FormerIds, NodeStatus, ObservedPeer};
 pub use server::{PeerServer, Serving};
 #[cfg(feature = "testing")]
 pub use simulated_network::{SimulatedNetwork, SimulatedServer};

@@ -73,19 +73,19 @@ pub(crate) struct Anchor {
 }
 
 impl Anchor {
-    /// The anchor's path for a file or folder. It lies outside of the folder, so it stays if that is not mounted.
+    /// The anchor's path for a file or directory. It lies outside of the directory, so it stays if that is not mounted.
     pub fn path(anchored: &Path) -> PathBuf {
         anchored.with_extension("anchor")
     }
 
-    /// Creates or replaces the anchor of a file or folder, durably.
+    /// Creates or replaces the anchor of a file or directory, durably.
     pub fn create(files: &dyn FileSystem, anchored: &Path, point: AnchorPoint) -> io::Result<Self> {
         let path = Self::path(anchored);
         fs::replace(files, &path, &point.encode())?;
         Ok(Self::new(files.open(&path)?, point))
     }
 
-    /// Opens the anchor of a file or folder. `None` if it is missing.
+    /// Opens the anchor of a file or directory. `None` if it is missing.
     ///
     /// # Errors
     /// `InvalidData` if it is damaged.
@@ -122,8 +122,8 @@ impl Anchor {
         self.point
     }
 
-    /// Records that the anchored files are durable up to here. A new sequence is durable when this returns. A new offset
-    /// costs no sync: it survives the end of the process, but a power cut may leave an earlier one.
+    /// Records that the anchored files are durable up to here. A new sequence is durable when this returns. A new
+    /// offset costs no sync: it survives the end of the process, but a power cut may leave an earlier one.
     ///
     /// # Errors
     /// If the disk is full, the call may be repeated. Any other error is fatal.

@@ -59,9 +59,9 @@ pub enum Bug {
     SplitKeepsAppending,
     /// A forced recovery keeps the store's incarnation, and bans no member.
     KeepsIncarnation,
-    /// A damaged folder replaces a member, whichever store it belongs to.
-    AdoptsAnyFolder,
-    /// A member starts from an old copy of its folder.
+    /// A damaged data directory replaces a member, whichever store it belongs to.
+    AdoptsAnyDataDir,
+    /// A member starts from an old copy of its data directory.
     StartsOutdated,
     /// A copy is given up although the remaining ones are damaged or can't be written.
     IgnoresRemainingReplicas,

@@ -20,8 +20,8 @@
 //! payloads may stay in their segment for good: see [`Extents`].
 //!
 //! * Large commands wait for their turn, so that small ones find a short queue. See [`WriteScheduler`].
-//! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`] for work
-//!   that was admitted before. An append that meets a full disk nevertheless waits for space.
+//! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`]
+//!   for work that was admitted before. An append that meets a full disk nevertheless waits for space.
 //! * An error of a sync is final, and so is an error of a write unless the disk is full. All waiting and later calls
 //!   get it.
 
@@ -169,7 +169,7 @@ pub struct WalConfig {
     pub cache_bytes: usize,
     /// Free disk space below which new work is refused. Default 256 MiB.
     pub headroom: u64,
-    /// The node's other folders, which may be on other disks. The least free space counts. Default: none.
+    /// The node's other directories, which may be on other disks. The least free space counts. Default: none.
     pub other_dirs: Vec<PathBuf>,
     /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 12 KiB.
     pub extent_bytes: usize,
@@ -254,8 +254,8 @@ struct WalShared {
 }
 
 impl Wal {
-    /// Begins a new log in the empty folder `dir`, durably. From now on, [`Self::check_exists`] notices if all of it is
-    /// lost.
+    /// Begins a new log in the empty directory `dir`, durably. From now on, [`Self::check_exists`] notices if all of it
+    /// is lost.
     pub fn create(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         files.create_dir(dir)?;
         Anchor::create(files, dir, AnchorPoint::first()).map(drop)
@@ -264,7 +264,7 @@ impl Wal {
     /// Checks that [`Self::open`] would not take the log in `dir` for a new one.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] if its anchor or its folder is missing.
+    /// [`OpenError::Corrupt`] if its anchor or its directory is missing.
     pub fn check_exists(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError> {
         for path in [dir, &Anchor::path(dir)] {
             if !fs::exists(files, path)? {
@@ -317,8 +317,8 @@ impl Wal {
         GroupLog::new(id, log, self.shared.clone())
     }
 
-    /// Writes the commit indexes that have moved, and does not wait for it. A copy that loses its vote while its node is
-    /// down hears from no leader again. It can apply its log, and serve repairs, only up to the written index.
+    /// Writes the commit indexes that have moved, and does not wait for it. A copy that loses its vote while its node
+    /// is down hears from no leader again. It can apply its log, and serve repairs, only up to the written index.
     pub fn write_commit_indexes(&self) {
         // A removal locks the list while it holds the group's lock.
         let groups = self.shared.groups.read().clone();

@@ -14,7 +14,7 @@ pub enum Subject {
     Anonymous,
     /// An authenticated user.
     User(Principal),
-    /// A shell that opened the store's folder directly. File permissions protect it, so it may do everything.
+    /// A shell that opened the store's directory directly. File permissions protect it, so it may do everything.
     LocalShell,
 }
 

@@ -40,8 +40,8 @@ pub trait ObjectStorage: Debug + Send + Sync {
     fn put(&self, name: String, parts: Vec<Bytes>, mode: WriteMode) -> BoxFuture<'static, io::Result<bool>>;
     /// Reads an object, or what it has of a range of bytes. `None` if it does not exist.
     fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>>;
-    /// The objects in a folder, in any order.
-    fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>>;
+    /// The objects in a directory, in any order.
+    fn list(&self, directory: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>>;
     /// Deletes an object, if it exists.
     fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>>;
 }
@@ -87,8 +87,8 @@ impl Bucket {
         Ok(bytes)
     }
 
-    pub async fn list(&self, folder: &'static str) -> Result<Vec<StoredObject>> {
-        self.request("list", LIST_TIMEOUT, self.storage.list(folder)).await
+    pub async fn list(&self, directory: &'static str) -> Result<Vec<StoredObject>> {
+        self.request("list", LIST_TIMEOUT, self.storage.list(directory)).await
     }
 
     pub async fn delete(&self, name: String) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Real buckets, by the crate `object_store`.
 //!
-//! Requests run on threads of their own. So signing and encrypting them delays no client, and a folder that hangs
+//! Requests run on threads of their own. So signing and encrypting them delays no client, and a directory that hangs
 //! blocks none of the node's threads.
 
 use crate::bucket::{ObjectStorage, StoredObject, WriteMode};
@@ -34,7 +34,7 @@ const TRANSFER_TIMEOUT: &str = "1h";
 /// The client's limit for one page of a list.
 const PAGE_TIMEOUT: &str = "30s";
 
-/// It is never dropped, because that would wait for a folder that hangs.
+/// It is never dropped, because that would wait for a directory that hangs.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -43,8 +43,8 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
-/// Prepares the access to `s3://name/prefix`, `gs://..`, `az://..` or `file:///folder`. Sends no request. Keys come from
-/// the provider's environment variables.
+/// Prepares the access to `s3://name/prefix`, `gs://..`, `az://..` or `file:///directory`. Sends no request. Keys come
+/// from the provider's environment variables.
 ///
 /// # Errors
 /// The URL or a variable is invalid. The message does not repeat the URL, which may have keys by mistake.
@@ -57,7 +57,7 @@ pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
             "credentials and endpoints belong in environment variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT",
         ));
     }
-    let folder = match url.scheme() {
+    let directory = match url.scheme() {
         "file" => Some(url.to_file_path().map_err(|()| malformed())?),
         "s3" | "gs" | "az" if url.has_host() => None,
         _ => return Err(malformed()),
@@ -67,7 +67,7 @@ pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
     Ok(Arc::new(Provider {
         store: Arc::new(PrefixStore::new(open(TRANSFER_TIMEOUT)?, prefix.clone())),
         lists: Box::new(PrefixStore::new(open(PAGE_TIMEOUT)?, prefix)),
-        folder,
+        directory,
         writes: Arc::new(Semaphore::new(MAX_WRITES)),
         others: Arc::new(Semaphore::new(MAX_OTHERS)),
     }))
@@ -111,7 +111,7 @@ struct Provider {
     store: Arc<dyn ObjectStore>,
     lists: Box<dyn ObjectStore>,
     /// Of a `file` URL. `object_store` neither lists nor deletes the files that interrupted writes leave there.
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     writes: Arc<Semaphore>,
     others: Arc<Semaphore>,
 }
@@ -153,11 +153,11 @@ impl ObjectStorage for Provider {
         })
     }
 
-    fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
-        if let Some(root) = self.folder.clone() {
-            return self.run(&self.others, on_files(move || list_files(&root, folder)));
+    fn list(&self, directory: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
+        if let Some(root) = self.directory.clone() {
+            return self.run(&self.others, on_files(move || list_files(&root, directory)));
         }
-        let objects = self.lists.list(Some(&folder.into())).map_ok(|meta| StoredObject {
+        let objects = self.lists.list(Some(&directory.into())).map_ok(|meta| StoredObject {
             name: meta.location.into(),
             bytes: meta.size,
         });
@@ -165,7 +165,7 @@ impl ObjectStorage for Provider {
     }
 
     fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>> {
-        if let Some(root) = self.folder.clone() {
+        if let Some(root) = self.directory.clone() {
             return self.run(
                 &self.others,
                 on_files(move || if_found(fs::remove_file(root.join(name))).map(drop)),
@@ -189,13 +189,13 @@ async fn read(store: &dyn ObjectStore, path: &Path, range: Option<Range<u64>>) -
     }
 }
 
-fn list_files(root: &std::path::Path, folder: &str) -> io::Result<Vec<StoredObject>> {
+fn list_files(root: &std::path::Path, directory: &str) -> io::Result<Vec<StoredObject>> {
     let mut objects = Vec::new();
-    for entry in if_found(fs::read_dir(root.join(folder)))?.into_iter().flatten() {
+    for entry in if_found(fs::read_dir(root.join(directory)))?.into_iter().flatten() {
         let entry = entry?;
         if let Some(metadata) = if_found(entry.metadata())? {
             objects.push(StoredObject {
-                name: format!("{folder}/{}", entry.file_name().display()),
+                name: format!("{directory}/{}", entry.file_name().display()),
                 bytes: metadata.len(),
             });
         }
@@ -215,15 +215,15 @@ async fn on_files<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
 }
 
 impl Provider {
-    /// Runs a request, and holds one of `slots` that long. A request to a server ends when its caller gives up, which frees
-    /// the link. One to a folder can't be interrupted.
+    /// Runs a request, and holds one of `slots` that long. A request to a server ends when its caller gives up, which
+    /// frees the link. One to a directory can't be interrupted.
     fn run<T: Send + 'static>(
         &self,
         slots: &Arc<Semaphore>,
         request: impl Future<Output = io::Result<T>> + Send + 'static,
     ) -> BoxFuture<'static, io::Result<T>> {
         let slots = slots.clone();
-        let is_remote = self.folder.is_none();
+        let is_remote = self.directory.is_none();
         Box::pin(async move {
             let slot = slots.acquire_owned().await;
             let (_waiting, given_up) = oneshot::channel::<()>();

@@ -187,7 +187,7 @@ impl RestorePoint {
         self.dropped.drain(..self.dropped.len().saturating_sub(MAX_DROPPED));
     }
 
-    /// A store that was set back to an old folder uses ids again, so the uuid must match, too.
+    /// A store that was set back to an old directory uses ids again, so the uuid must match, too.
     pub fn has_topic(&self, topic: &Topic) -> bool {
         self.declarations
             .topic_by_id(topic.id)

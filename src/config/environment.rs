@@ -162,9 +162,9 @@ mod tests {
         assert_eq!(store.script.tls_authority, None);
         let node = read(&CLIENT, &["./data", "--kafka", "127.0.0.1:9092"]).unwrap();
         assert_eq!((node.is_node(), node.script.at), (true, None));
-        let folder = [CLIENT[0], NODE[0]];
-        assert!(read(&folder, &["--kafka", "127.0.0.1:9092"]).unwrap().is_node());
-        assert_eq!(read(&folder, &[]).unwrap_err(), ErrorKind::ArgumentConflict);
+        let data_dir = [CLIENT[0], NODE[0]];
+        assert!(read(&data_dir, &["--kafka", "127.0.0.1:9092"]).unwrap().is_node());
+        assert_eq!(read(&data_dir, &[]).unwrap_err(), ErrorKind::ArgumentConflict);
         let nowhere = read(&CLIENT, &["--kafka", "127.0.0.1:9092"]);
         assert_eq!(nowhere.unwrap_err(), ErrorKind::MissingRequiredArgument);
     }

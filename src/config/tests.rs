@@ -47,7 +47,7 @@ fn ready_uses_the_default_or_the_given_address() {
 }
 
 #[test]
-fn status_is_a_subcommand_not_a_folder() {
+fn status_is_a_subcommand_not_a_path() {
     let status = |args: &[&str]| match parse(args).unwrap().task {
         Some(Task::Status(status)) => status.node,
         task => panic!("{task:?}"),
@@ -130,7 +130,7 @@ fn the_first_owner_has_a_name_and_a_password_or_there_is_none() {
 }
 
 #[test]
-fn certs_is_a_subcommand_not_a_folder() {
+fn certs_is_a_subcommand_not_a_path() {
     let task = parse(&["certs", "dir", "--node", "a", "b", "--node", "c"])
         .unwrap()
         .task;
@@ -139,9 +139,9 @@ fn certs_is_a_subcommand_not_a_folder() {
     };
     assert_eq!(certs.dir, PathBuf::from("dir"));
     assert_eq!(certs.nodes, ["a", "b", "c"]);
-    let folder = parse(&["./certs", "--kafka", "127.0.0.1:1"]).unwrap();
-    assert!(folder.task.is_none());
-    assert_eq!(folder.path, Some(PathBuf::from("./certs")));
+    let data_dir = parse(&["./certs", "--kafka", "127.0.0.1:1"]).unwrap();
+    assert!(data_dir.task.is_none());
+    assert_eq!(data_dir.path, Some(PathBuf::from("./certs")));
 }
 
 #[test]

@@ -507,9 +507,9 @@ async fn fetch(address: SocketAddr, path: &str, headers: &str) -> (String, Vec<u
 #[tokio::test]
 async fn console_files_are_embedded_and_sent_under_a_strict_policy() {
     let node = start().await;
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
+    let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
     let mut count = 0;
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let entry = entry.unwrap();
         let (name, content) = (
             entry.file_name().into_string().unwrap(),

@@ -21,7 +21,7 @@ pub struct KafkaConfig {
     pub max_message_bytes: u32,
     /// Segment size reported to clients. Default 512 MiB.
     pub segment_bytes: u64,
-    /// The data folder, as reported by DescribeLogDirs.
+    /// The data directory, as reported by DescribeLogDirs.
     pub log_dir: String,
     /// Maximum size of a frame. Default 100 MiB, minimum 1 KiB.
     pub max_frame: usize,

@@ -169,7 +169,7 @@ impl Repair {
                 let (base, last, rest) = (batch.base_offset, batch.last_offset, &self.rest);
                 return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")).into());
             }
-            // No checksum covers the epoch, and a folder that does not open has no checkpoint to compare it with.
+            // No checksum covers the epoch, and a directory that does not open has no checkpoint to compare it with.
             if let Some(epoch) = self.log.state.lock().epochs.at(batch.base_offset) {
                 batch.set_leader_epoch(epoch);
             }

@@ -1,7 +1,7 @@
 //! Replaces consecutive closed segments by a new one, atomically.
 //!
 //! ```text
-//!   write and sync <name>.index and <name>.draft --> rename to <name>.log --> sync the folder --> delete the old segments
+//!   write and sync <name>.index and <name>.draft --> rename to <name>.log --> sync the directory --> delete the old segments
 //! ```
 //!
 //! After a crash before the rename, recovery deletes the new files. After a later one, it deletes the old files.

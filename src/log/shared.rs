@@ -261,7 +261,7 @@ impl LogContext {
     }
 
     /// Runs a step of compaction that creates, renames or deletes files. `Interrupted` once the logs are closed: the
-    /// folder may have another owner by then.
+    /// directory may have another owner by then.
     pub fn while_open<T, E: Into<RewriteError>>(&self, step: impl FnOnce() -> Result<T, E>) -> RewriteResult<T> {
         let _open = self.compacting.read();
         if self.closing.load(Ordering::Acquire) {

@@ -72,7 +72,7 @@ metrics! {
         /// Segments of this member that are known to be damaged, and not yet repaired.
         damaged_segments: Gauge,
         /// 1 while the node could not start from its write-ahead log or its checkpoint.
-        damaged_folder: Gauge,
+        damaged_data_dir: Gauge,
         /// 1 while the disk hangs, or takes very long for each write.
         disk_slow: Gauge,
         /// Bytes that the scrubber has yet to verify in its current round.
@@ -148,7 +148,7 @@ metrics! {
         /// Times that the scrubber has verified all records of this member.
         scrub_rounds: Counter,
         /// Times that the scrubber has verified the write-ahead log and the checkpoint of this member.
-        folder_scrub_rounds: Counter,
+        data_dir_scrub_rounds: Counter,
         /// Damaged segments of this member that were repaired from other replicas.
         repaired_segments: Counter,
         /// Bytes that repairs fetched from other replicas.

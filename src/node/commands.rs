@@ -1,4 +1,4 @@
-//! The commands that work on the folder of a stopped node.
+//! The commands that work on the data directory of a stopped node.
 
 pub(super) mod check;
 pub(super) mod give_up;

@@ -75,7 +75,7 @@ fn first_producer_id() -> i64 {
     i64::try_from(now.as_micros()).unwrap_or(0)
 }
 
-/// The error of a node that was dropped from its store. No later start on its folder can succeed.
+/// The error of a node that was dropped from its store. No later start on its data directory can succeed.
 #[derive(Debug, thiserror::Error)]
 #[error("node {0} was dropped from its store; start it with an empty data directory, which gives it a new id")]
 pub struct Dropped(NodeId);

@@ -1,19 +1,19 @@
 //! This node's part of the store: its files, its ranges, the broker, and the connections to the other members. The
 //! simulation opens it in the same way, with other files and another network.
 
-use super::folder::{Folder, identify};
+use super::data_dir::{DataDir, identify};
 use super::join::{catch_up, dropped, join, raise_version_if_alone};
 use super::peering::{ClusterLinks, PeerPort, Peering, StopReason};
 use super::ranges;
 use crate::node::commands::check;
 use crate::node::commands::recover;
-use crate::node::folder::adoption;
-use crate::node::folder::bootstrap;
-use crate::node::folder::node_file::NodeFile;
-use crate::node::folder::open::{Damaged, Storage, mark_damage, may_hide_damage, while_writing};
-use crate::node::folder::rejoin::rejoin;
-use crate::node::folder::scrub::{FolderDamage, FolderScrubber};
-use crate::node::folder::start_checks;
+use crate::node::data_dir::adoption;
+use crate::node::data_dir::bootstrap;
+use crate::node::data_dir::node_file::NodeFile;
+use crate::node::data_dir::open::{Damaged, Storage, mark_damage, may_hide_damage, while_writing};
+use crate::node::data_dir::rejoin::rejoin;
+use crate::node::data_dir::scrub::{DataDirDamage, DataDirScrubber};
+use crate::node::data_dir::start_checks;
 use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, command_check};
 use cluster::catalog::{Catalog, CatalogMachine};
@@ -36,7 +36,7 @@ use tokio::task::JoinSet;
 /// The settings of a [`LocalStore`].
 #[derive(Clone, Debug)]
 pub struct StoreSettings {
-    /// The id that a new folder gets, and that an existing one must have. `None`: any.
+    /// The id that a new data directory gets, and that an existing one must have. `None`: any.
     pub node_id: Option<NodeId>,
     /// Of the ranges and the write-ahead log.
     pub host: HostConfig,
@@ -61,7 +61,7 @@ pub struct LocalStore {
     /// The partition logs.
     pub logs: Arc<Logs>,
     /// Why the node could not start from its files as they are now, if anything is known.
-    pub folder_damage: FolderDamage,
+    pub data_dir_damage: DataDirDamage,
     pub(super) broker_id: BrokerId,
     pub(super) clock: Arc<Clock>,
     pub(super) tenures: Tenures,
@@ -72,42 +72,42 @@ pub struct LocalStore {
 }
 
 impl LocalStore {
-    /// Opens the folder, and connects to the other members if `port` is given. A node with an empty, damaged or outdated
-    /// folder may first wait until its store adopts it. `reason` says what it waits for.
+    /// Opens the data directory, and connects to the other members if `port` is given. A node with an empty, damaged or
+    /// outdated data directory may first wait until its store adopts it. `reason` says what it waits for.
     ///
     /// # Errors
-    /// The folder can't be opened, and no other member can replace it. Or the node must not run: it was dropped, or it is
-    /// a member without `port`.
+    /// The data directory can't be opened, and no other member can replace it. Or the node must not run: it was
+    /// dropped, or it is a member without `port`.
     pub async fn open(
-        folder: &Folder,
+        data_dir: &DataDir,
         settings: &StoreSettings,
         port: Option<&PeerPort>,
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
         if let Some(port) = port {
-            bootstrap::settle(folder, settings.node_id, port, reason).await?;
+            bootstrap::settle(data_dir, settings.node_id, port, reason).await?;
         }
         loop {
-            let (error, port) = match (Box::pin(Self::open_once(folder, settings, port, reason)).await, port) {
+            let (error, port) = match (Box::pin(Self::open_once(data_dir, settings, port, reason)).await, port) {
                 (Err(error), Some(port)) => (error, port),
                 (opened, _) => return opened,
             };
             let is_damaged =
-                error.is::<Damaged>() || may_hide_damage(&error) && check::is_damaged(folder, settings).await;
+                error.is::<Damaged>() || may_hide_damage(&error) && check::is_damaged(data_dir, settings).await;
             if !is_damaged {
                 return Err(error);
             }
-            rejoin(folder, settings, port, error, reason).await?;
+            rejoin(data_dir, settings, port, error, reason).await?;
         }
     }
 
     async fn open_once(
-        folder: &Folder,
+        data_dir: &DataDir,
         settings: &StoreSettings,
         port: Option<&PeerPort>,
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
-        let Folder { files, dir, .. } = folder;
+        let DataDir { files, dir, .. } = data_dir;
         // First finish an interrupted adoption.
         let adopted = adoption::adopted(&**files, dir)?;
         let id = identify(&**files, dir, settings.node_id).map_err(mark_damage)?;
@@ -182,8 +182,8 @@ impl LocalStore {
                 );
             }
         }
-        let (report, folder_damage) = watch::channel(None);
-        let scrubber = FolderScrubber {
+        let (report, data_dir_damage) = watch::channel(None);
+        let scrubber = DataDirScrubber {
             files: files.clone(),
             dir: dir.clone(),
             node_file,
@@ -191,7 +191,7 @@ impl LocalStore {
             meta: meta.clone(),
             logs: logs.clone(),
             config: settings.broker.scrub,
-            rounds: broker.metrics().folder_scrub_rounds.clone(),
+            rounds: broker.metrics().data_dir_scrub_rounds.clone(),
         };
         tasks::spawn_in(&mut tasks, "folder-scrubber", scrubber.run(report));
         Ok(Self {
@@ -200,7 +200,7 @@ impl LocalStore {
             backup,
             host,
             logs,
-            folder_damage,
+            data_dir_damage,
             broker_id,
             clock,
             tenures,
@@ -229,7 +229,7 @@ impl LocalStore {
     /// The node was dropped from its store.
     pub async fn stop_reason(&self) -> anyhow::Result<StopReason> {
         match &self.links {
-            Some(links) => links.stop_reason(self.folder_damage.clone()).await,
+            Some(links) => links.stop_reason(self.data_dir_damage.clone()).await,
             None => std::future::pending().await,
         }
     }

@@ -2,12 +2,12 @@
 
 use super::ports::bind;
 use crate::config::Cluster;
-use crate::node::folder::scrub::FolderDamage;
+use crate::node::data_dir::scrub::DataDirDamage;
 use broker::Broker;
 use cluster::catalog::ReportedAddresses;
 use cluster::lease::Tenures;
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles, has_declarations};
-use cluster::peer::{FolderState, LeadershipFeed, PeerServer, Peers, Serving, Transport};
+use cluster::peer::{DataDirState, LeadershipFeed, PeerServer, Peers, Serving, Transport};
 use cluster::raft::RangeHost;
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 /// Grace period for a store's adoption request after its members' first calls.
 const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 
-/// Time in which the other members learn that this node's folder is damaged, so that no two leave together.
+/// Time in which the other members learn that this node's data directory is damaged, so that no two leave together.
 const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 
 /// Why a running node ends.
@@ -37,7 +37,7 @@ pub enum StopReason {
     Claimed(Uuid),
     /// Another store wanted or claimed the node, but it has declarations by now.
     Declined,
-    /// The member's folder is damaged.
+    /// The member's data directory is damaged.
     Damaged,
 }
 
@@ -92,7 +92,7 @@ impl PeerPort {
     pub(super) fn serve_unjoined(
         &self,
         node: NodeId,
-        folder: FolderState,
+        data_dir: DataDirState,
         more: impl FnOnce(PeerServer) -> PeerServer,
     ) -> io::Result<UnjoinedNode> {
         let Peering {
@@ -100,7 +100,7 @@ impl PeerPort {
             identity,
             membership,
             ..
-        } = Peering::of(self, node, Identity::unjoined(node, folder));
+        } = Peering::of(self, node, Identity::unjoined(node, data_dir));
         let server = PeerServer::new(node, identity.node_status(), LeadershipFeed::default());
         let server = more(membership.serve(server));
         Ok(UnjoinedNode {
@@ -140,7 +140,7 @@ pub(super) struct ClusterLinks {
 }
 
 impl Peering {
-    /// `adopted`: the store that adopted the node's folder.
+    /// `adopted`: the store that adopted the node's data directory.
     pub fn new(port: &PeerPort, node: NodeId, adopted: Option<Uuid>) -> Self {
         Self::of(port, node, Identity::new(node, adopted).with_seeds(&port.seeds))
     }
@@ -197,8 +197,8 @@ impl ClusterLinks {
     }
 
     /// Resolves when another store requests this node, when its members treat the node as their own, or when the node
-    /// should give up its damaged folder. Fails when the node was dropped from its store.
-    pub async fn stop_reason(&self, damage: FolderDamage) -> anyhow::Result<StopReason> {
+    /// should give up its damaged data directory. Fails when the node was dropped from its store.
+    pub async fn stop_reason(&self, damage: DataDirDamage) -> anyhow::Result<StopReason> {
         tokio::select! {
             () = self.must_rejoin(damage) => Ok(StopReason::Damaged),
             store = wait_for_store(self.membership.wanted()) => Ok(StopReason::Wanted(store)),
@@ -207,14 +207,14 @@ impl ClusterLinks {
         }
     }
 
-    /// Resolves when the folder is damaged, and the other members can replace it.
-    async fn must_rejoin(&self, mut damage: FolderDamage) {
+    /// Resolves when the data directory is damaged, and the other members can replace it.
+    async fn must_rejoin(&self, mut damage: DataDirDamage) {
         let mut logged = String::new();
         while damage.wait_for(Option::is_some).await.is_ok() {
-            self.membership.set_damaged_folder(true);
+            self.membership.set_damaged_data_dir(true);
             tokio::time::sleep(ANNOUNCE_DELAY).await;
             if damage.borrow().is_none() {
-                self.membership.set_damaged_folder(false);
+                self.membership.set_damaged_data_dir(false);
                 continue;
             }
             let Err(why) = self.membership.may_rejoin(&self.store.catalog.view()) else {

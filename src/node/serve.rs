@@ -1,12 +1,12 @@
 //! Runs a node with its protocol servers, from start to stop.
 
-use super::folder::Folder;
+use super::data_dir::DataDir;
 use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
 use super::{LocalStore, Node, advertise, descriptors, name_check, settings};
 use crate::config::{Config, Credentials, Listen, PerListener};
 use crate::node::commands::check;
-use crate::node::folder::{adoption, ballast};
+use crate::node::data_dir::{adoption, ballast};
 use anyhow::Context;
 use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
@@ -48,8 +48,8 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
             }
             StopReason::Wanted(store) => {
                 tracing::info!(%store, "leaving the node's own empty store to join another");
-                let folder = Folder::claim(config)?;
-                adoption::adopt(&*folder.files, &folder.dir, store)?;
+                let data_dir = DataDir::claim(config)?;
+                adoption::adopt(&*data_dir.files, &data_dir.dir, store)?;
             }
         }
     }
@@ -61,7 +61,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let first = Config::initial_user()?;
     make_room_for_connections(config);
     let reason = NotReadyReason::default();
-    // Bind the ports first, so that a port in use leaves no trace in the folder.
+    // Bind the ports first, so that a port in use leaves no trace in the data directory.
     let mut ports = ClientPorts::bind(config, &reason).await?;
     let announced = advertise::announced(config, ports.http_address, &ports.kafka_addresses);
     let tenures = ports.shared.tenures.clone();
@@ -69,9 +69,9 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed, tenures)
         .await?
         .unzip();
-    let folder = Folder::claim(config)?;
+    let data_dir = DataDir::claim(config)?;
     let open = async {
-        let node = Node::open(config, &folder, port.as_ref(), &reason).await?;
+        let node = Node::open(config, &data_dir, port.as_ref(), &reason).await?;
         if let Some(first) = &first {
             // Before any port opens, so that no client can do it first.
             node.require_owner(first, &reason).await?;
@@ -100,7 +100,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     tasks::spawn_in(
         &mut tasks,
         "ballast",
-        ballast::keep(folder.dir.clone(), node.store.host.wal(), node.store.logs.clone()),
+        ballast::keep(data_dir.dir.clone(), node.store.host.wal(), node.store.logs.clone()),
     );
     tasks::spawn_in(
         &mut tasks,
@@ -137,7 +137,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let is_member = links.is_some() && node.broker.catalog().view().members().nth(1).is_some();
     node.close().await;
     match &end {
-        Err(error) if is_member && check::is_damaged(&folder, &settings::store(config, &folder.dir)).await => {
+        Err(error) if is_member && check::is_damaged(&data_dir, &settings::store(config, &data_dir.dir)).await => {
             tracing::error!("{error:#}");
             return Ok(StopReason::Damaged);
         }

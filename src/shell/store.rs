@@ -14,7 +14,7 @@ use tokio::task::JoinError;
 pub enum ScriptTarget {
     /// A store in this process.
     Local {
-        /// Its folder.
+        /// Its directory.
         path: PathBuf,
         /// Its engine.
         scripts: Arc<dyn Scripts>,
@@ -93,7 +93,7 @@ impl ScriptTarget {
         })
     }
 
-    /// The folder or the address.
+    /// The directory or the address.
     pub(super) fn name(&self) -> String {
         match self {
             Self::Local { path, .. } => path.display().to_string(),

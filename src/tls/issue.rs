@@ -58,7 +58,7 @@ pub enum IssueError {
     Library(#[from] rcgen::Error),
 }
 
-/// Creates a CA in `folder`, unless there is one, and issues a certificate to each node. Returns the files
+/// Creates a CA in `directory`, unless there is one, and issues a certificate to each node. Returns the files
 /// written. If a node has a key or certificate already and `renew` is false, it writes nothing.
 ///
 /// A certificate is valid for the node's name, those in `also`, `localhost`, 127.0.0.1 and ::1, as server and as
@@ -66,7 +66,7 @@ pub enum IssueError {
 ///
 /// # Errors
 /// Files written before the error remain.
-pub fn issue(folder: &Path, nodes: &[String], also: &[String], renew: bool) -> Result<Vec<PathBuf>, IssueError> {
+pub fn issue(directory: &Path, nodes: &[String], also: &[String], renew: bool) -> Result<Vec<PathBuf>, IssueError> {
     for node in nodes {
         check_name(node)?;
     }
@@ -74,20 +74,28 @@ pub fn issue(folder: &Path, nodes: &[String], also: &[String], renew: bool) -> R
         check_name(name.strip_prefix("*.").unwrap_or(name))?;
     }
     let pair = |node: &String| [format!("{node}.key"), format!("{node}.pem")];
-    let mut there = nodes.iter().flat_map(pair).map(|file| folder.join(file));
+    let mut there = nodes.iter().flat_map(pair).map(|file| directory.join(file));
     if let Some(there) = there.find(|path| !renew && fs::symlink_metadata(path).is_ok()) {
         return Err(IssueError::Exists(there));
     }
-    fs::create_dir_all(folder).map_err(|error| IssueError::Write(folder.to_owned(), error))?;
+    fs::create_dir_all(directory).map_err(|error| IssueError::Write(directory.to_owned(), error))?;
     let mut written = Vec::new();
-    let ca = CertificateAuthority::load_or_create(folder, &mut written)?;
+    let ca = CertificateAuthority::load_or_create(directory, &mut written)?;
     for node in nodes {
         let key = KeyPair::generate()?;
         let certificate = node_params(node, also)?.signed_by(&key, &ca.issuer)?;
         ca.verify(certificate.der(), node)?;
         // The key first: a node that reads the files in between sees a mismatch and reads them again.
-        written.push(write(&folder.join(format!("{node}.key")), &key.serialize_pem(), 0o600)?);
-        written.push(write(&folder.join(format!("{node}.pem")), &certificate.pem(), 0o644)?);
+        written.push(write(
+            &directory.join(format!("{node}.key")),
+            &key.serialize_pem(),
+            0o600,
+        )?);
+        written.push(write(
+            &directory.join(format!("{node}.pem")),
+            &certificate.pem(),
+            0o644,
+        )?);
     }
     Ok(written)
 }
@@ -99,11 +107,11 @@ struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Loads the CA in `folder`, or creates it.
-    fn load_or_create(folder: &Path, written: &mut Vec<PathBuf>) -> Result<Self, IssueError> {
+    /// Loads the CA in `directory`, or creates it.
+    fn load_or_create(directory: &Path, written: &mut Vec<PathBuf>) -> Result<Self, IssueError> {
         let files = CertificatePaths {
-            certificate: folder.join("ca.pem"),
-            key: folder.join("ca.key"),
+            certificate: directory.join("ca.pem"),
+            key: directory.join("ca.key"),
         };
         let CertificatePaths { certificate, key } = &files;
         let (der, pair) = match (certificate.exists(), key.exists()) {
@@ -145,7 +153,7 @@ impl CertificateAuthority {
     }
 }
 
-/// Checks that the name is valid in a certificate and as a file name in the folder.
+/// Checks that the name is valid in a certificate and as a file name in the directory.
 fn check_name(name: &str) -> Result<(), IssueError> {
     let wrong = || IssueError::Name(name.to_owned());
     if name.eq_ignore_ascii_case("ca") {

@@ -213,7 +213,7 @@ fn existing_keys_are_kept_without_renew() {
     assert!(refused.to_string().contains("--renew"), "{refused}");
     assert_eq!((read("a.key"), read("a.pem")), (key.clone(), certificate));
     assert!(!dir.path().join("b.key").exists(), "nothing is written by halves");
-    // A certificate without a key counts as existing, too: the key may be in another folder.
+    // A certificate without a key counts as existing, too: the key may be in another directory.
     fs::remove_file(dir.path().join("a.key")).unwrap();
     issue::issue(dir.path(), &both, &[], false).unwrap_err();
     issue::issue(dir.path(), &both, &[], true).unwrap();

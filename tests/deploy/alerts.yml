@@ -16,7 +16,7 @@ tests:
       - {series: 'tessaridb_backup_late{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_damaged_segments{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_disk_full{job="tessaridb", instance="b"}', values: 1x500}
-      - {series: 'tessaridb_damaged_folder{job="tessaridb", instance="b"}', values: 1x500}
+      - {series: 'tessaridb_damaged_data_dir{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_disk_slow{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_certificate_expiry_timestamp_seconds{job="tessaridb", instance="b", for="members"}', values: 1000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="a"}', values: 500000000000-500000000x500}

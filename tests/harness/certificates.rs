@@ -79,7 +79,7 @@ impl Certificates {
 }
 
 fn issue(dir: &Path, node: &str) {
-    let folder = dir.to_str().expect("UTF-8");
-    let (status, _, error) = run(&["certs", folder, "--renew", "--node", node], dir);
+    let directory = dir.to_str().expect("UTF-8");
+    let (status, _, error) = run(&["certs", directory, "--renew", "--node", node], dir);
     assert_eq!(status, Some(0), "{error}");
 }

@@ -82,9 +82,9 @@ pub struct Cluster {
 pub enum ClusterFlags {
     /// A fixed node id, and all members.
     IdAndMembers,
-    /// All members. A member that lost its folder rejoins by itself.
+    /// All members. A member that lost its directory rejoins by itself.
     Members,
-    /// None. A member that lost its folder still rejoins, because the others know it.
+    /// None. A member that lost its directory still rejoins, because the others know it.
     Nothing,
 }
 
@@ -415,7 +415,7 @@ pub fn led(wire: &mut Wire, topic: &str) -> Vec<(i32, i32)> {
 pub fn held(node: &Process) -> Vec<u32> {
     let files = match std::fs::read_dir(node.data().join("topics")) {
         Ok(files) => files,
-        // A node that joins a store empties its folder.
+        // A node that joins a store empties its directory.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => panic!("partition logs: {error}"),
     };

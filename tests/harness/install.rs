@@ -54,7 +54,7 @@ pub fn java_with(name: &str, pom: &str) -> Command {
     command
 }
 
-/// A folder whose `node_modules` has one npm package, given as `name@version`.
+/// A directory whose `node_modules` has one npm package, given as `name@version`.
 pub fn npm_package(package: &str) -> PathBuf {
     installed("npm", package, |root| {
         run(Command::new("npm")
@@ -64,7 +64,7 @@ pub fn npm_package(package: &str) -> PathBuf {
     })
 }
 
-/// A folder with the files of these Debian packages, in the versions of the machine's Debian release.
+/// A directory with the files of these Debian packages, in the versions of the machine's Debian release.
 pub fn unpacked(packages: &[&str]) -> PathBuf {
     installed(packages[0], &packages.join(" "), |root| {
         run(Command::new("apt-get").arg("download").args(packages).current_dir(root));
@@ -78,8 +78,8 @@ pub fn unpacked(packages: &[&str]) -> PathBuf {
     })
 }
 
-/// A folder that `install` has filled, once for each value of `pins`. An interrupted installation starts again with an
-/// empty folder.
+/// A directory that `install` has filled, once for each value of `pins`. An interrupted installation starts again with
+/// an empty directory.
 pub fn installed(name: &str, pins: &str, install: impl FnOnce(&Path)) -> PathBuf {
     assert!(
         std::env::args().any(|argument| argument == "--ignored" || argument == "--include-ignored"),
@@ -108,7 +108,7 @@ fn read(file: &Path) -> String {
     std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-/// The folder with the programs of a pinned package from conda-forge.
+/// The directory with the programs of a pinned package from conda-forge.
 pub fn conda_package(name: &str, package: &str) -> PathBuf {
     let root = installed(name, package, |root| {
         run(Command::new("micromamba")

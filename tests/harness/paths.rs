@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// The top folder of the repository.
+/// The top directory of the repository.
 pub fn root() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.ancestors().nth(2).expect("tests/harness")
@@ -32,7 +32,7 @@ pub fn testing_broker() -> PathBuf {
     tests.parent().expect("deps/").with_file_name("tessaridb")
 }
 
-/// Where tests keep what they install: `tmp` in cargo's target folder.
+/// Where tests keep what they install: `tmp` in cargo's target directory.
 pub fn cache() -> PathBuf {
     let tests = std::env::current_exe().expect("this binary");
     tests.ancestors().nth(3).expect("target/debug/deps").join("tmp")

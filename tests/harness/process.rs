@@ -1,4 +1,4 @@
-//! Runs a tessaridb process for a test, with a new folder and free ports. Dropping it ends the process.
+//! Runs a tessaridb process for a test, with a new directory and free ports. Dropping it ends the process.
 
 use crate::certificates::Certificates;
 use crate::daemon::{Daemon, add_node_arguments, first_panic, free_port};
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 const TEXT: &str = "text/plain";
 const JSON: &str = "application/json";
 
-/// A node with its folder and ports. It can be stopped and started again. If the test fails, its log is printed.
+/// A node with its directory and ports. It can be stopped and started again. If the test fails, its log is printed.
 /// A panic in that log fails the test when the node is dropped.
 pub struct Process {
     dir: TempDir,
@@ -159,7 +159,7 @@ impl Process {
         }
     }
 
-    /// A stopped node with the same flags, other ports, and a copy of this member's folder.
+    /// A stopped node with the same flags, other ports, and a copy of this member's directory.
     pub fn copy(&self) -> Self {
         let mut copy = Self::prepare(&[], &[], None, None);
         copy.arguments = self.arguments.clone();
@@ -182,7 +182,7 @@ impl Process {
         }
     }
 
-    /// Its folder.
+    /// Its directory.
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
@@ -272,7 +272,7 @@ impl Process {
         command
     }
 
-    /// Restarts the node with the same folder and ports, and waits until it is ready.
+    /// Restarts the node with the same directory and ports, and waits until it is ready.
     pub fn restart(&mut self) {
         self.begin();
         self.until_ready();
@@ -297,7 +297,7 @@ impl Process {
         self.child.as_mut().is_some_and(|child| child.exit_status().is_none())
     }
 
-    /// Kills the node, and deletes its folder.
+    /// Kills the node, and deletes its directory.
     pub fn wipe(&mut self) {
         self.kill();
         std::fs::remove_dir_all(self.data()).expect("its folder");
@@ -420,10 +420,10 @@ fn exchange(stream: &mut (impl Read + Write), request: &str) -> Option<(u16, Str
 }
 
 /// Runs the binary until it exits. Returns status, standard output and standard error.
-pub fn run(arguments: &[&str], folder: &Path) -> (Option<i32>, String, String) {
+pub fn run(arguments: &[&str], directory: &Path) -> (Option<i32>, String, String) {
     let out = Command::new(paths::broker())
         .args(arguments)
-        .current_dir(folder)
+        .current_dir(directory)
         .stdin(Stdio::null())
         .output()
         .expect("tessaridb runs");

@@ -1,4 +1,4 @@
-//! An S3 server over a temporary folder, with a latency, a bandwidth and outages on demand. It checks no signature.
+//! An S3 server over a temporary directory, with a latency, a bandwidth and outages on demand. It checks no signature.
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{Query, Request, State};
@@ -31,7 +31,7 @@ pub struct SlowBucket {
 }
 
 struct Server {
-    folder: TempDir,
+    directory: TempDir,
     link: Mutex<Link>,
 }
 
@@ -55,7 +55,7 @@ impl SlowBucket {
             .build()
             .expect("a runtime");
         let server = Arc::new(Server {
-            folder: tempfile::tempdir().expect("a temporary folder"),
+            directory: tempfile::tempdir().expect("a temporary folder"),
             link: Mutex::default(),
         });
         let listener = runtime
@@ -89,9 +89,9 @@ impl SlowBucket {
         format!(r#"exec env {} "$0" "$@""#, variables.join(" "))
     }
 
-    /// The folder that has a file for each object.
+    /// The directory that has a file for each object.
     pub fn path(&self) -> &Path {
-        self.server.folder.path()
+        self.server.directory.path()
     }
 
     /// Delays each later request.
@@ -139,7 +139,7 @@ async fn respond(
     if server.link.lock().is_away {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
-    let path = server.folder.path().join(name);
+    let path = server.directory.path().join(name);
     let result = match head.method.as_str() {
         "GET" if name.is_empty() => server.list(query.get("prefix").map_or("", String::as_str)),
         "GET" | "HEAD" => server.get(&path, &head.headers).await,
@@ -170,7 +170,7 @@ impl Server {
     }
 
     async fn put(&self, path: &Path, headers: &HeaderMap, mut body: Body) -> io::Result<Response> {
-        let mut draft = NamedTempFile::new_in(self.folder.path())?;
+        let mut draft = NamedTempFile::new_in(self.directory.path())?;
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             let bytes = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
             self.transmit(bytes.len()).await;
@@ -205,10 +205,10 @@ impl Server {
         Ok((StatusCode::PARTIAL_CONTENT, OBJECT_HEADERS, sent, bytes).into_response())
     }
 
-    /// `prefix`: a folder, with its slash.
+    /// `prefix`: a directory, with its slash.
     fn list(&self, prefix: &str) -> io::Result<Response> {
         let mut objects = Vec::new();
-        for entry in fs::read_dir(self.folder.path().join(prefix)).into_iter().flatten() {
+        for entry in fs::read_dir(self.directory.path().join(prefix)).into_iter().flatten() {
             let entry = entry?;
             // Another request may have deleted the file.
             let Ok(metadata) = entry.metadata() else { continue };

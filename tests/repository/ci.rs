@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-/// The folders of the test targets in which `tests/with-tools` looks for marks.
+/// The directories of the test targets in which `tests/with-tools` looks for marks.
 const TARGETS_WITH_TOOLS: [&str; 2] = ["tests/it", "connect/tests/registry"];
 
 fn read(file: impl AsRef<Path>) -> String {
@@ -14,12 +14,12 @@ fn read(file: impl AsRef<Path>) -> String {
     std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-/// The Rust files below a folder, relative to the repository.
-fn sources_in(folder: &Path) -> Vec<PathBuf> {
+/// The Rust files below a directory, relative to the repository.
+fn sources_in(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for entry in Path::new(ROOT).join(folder).read_dir().expect("a folder") {
+    for entry in Path::new(ROOT).join(directory).read_dir().expect("a folder") {
         let entry = entry.expect("an entry");
-        let path = folder.join(entry.file_name());
+        let path = directory.join(entry.file_name());
         if entry.path().is_dir() {
             files.extend(sources_in(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -125,7 +125,7 @@ fn a_script_tests_every_package_that_has_tests() {
     let defaults = defaults.expect("the default members");
     let is_test = |line: &str| line.trim() == "#[test]" || line.trim().starts_with("#[tokio::test");
     for file in sources().filter(|file| read(file).lines().any(is_test)) {
-        let has_manifest = |folder: &&Path| Path::new(ROOT).join(folder).join("Cargo.toml").exists();
+        let has_manifest = |directory: &&Path| Path::new(ROOT).join(directory).join("Cargo.toml").exists();
         let package = file.ancestors().find(has_manifest).expect("a package");
         let name = package.file_name().unwrap_or_default().to_string_lossy();
         let is_default = name.is_empty() || package.starts_with("src") || defaults.contains(&format!("{package:?}"));

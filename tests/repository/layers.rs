@@ -118,12 +118,12 @@ fn is_test(name: &str) -> bool {
 /// All source files below `root`, without `lib.rs`, `main.rs` and tests.
 fn sources(root: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(root);
-    let (mut folders, mut found) = (vec![root.clone()], Vec::new());
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder") {
+    let (mut directories, mut found) = (vec![root.clone()], Vec::new());
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).expect("a folder") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
                 continue;
             }
             let inner = path.strip_prefix(&root).expect("below it").with_extension("");
@@ -181,8 +181,8 @@ fn modules_depend_only_on_lower_layers() {
     assert_layers(STORAGE, "cluster/storage");
 }
 
-fn assert_layers(table: Table, folder: &str) {
-    assert_eq!(beyond(table, &sources(folder)), Vec::<String>::new());
+fn assert_layers(table: Table, directory: &str) {
+    assert_eq!(beyond(table, &sources(directory)), Vec::<String>::new());
     let below = |layer: &str| table.iter().position(|(name, _)| *name == layer);
     for (layer, may) in table {
         for used in may.split_whitespace() {

@@ -1,4 +1,4 @@
-//! Reads records from a member that can't open its folder. It may have the last sound copy of a batch.
+//! Reads records from a member that can't open its data directory. It may have the last sound copy of a batch.
 //!
 //! Such a member has given up its id and waits under a new one, so it is called by its address.
 
@@ -16,7 +16,7 @@ use storage::threads;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// Reads a chunk from a damaged folder, for a member of the given store. It may block.
+/// Reads a chunk from a damaged data directory, for a member of the given store. It may block.
 pub type SalvageSource = Arc<dyn Fn(Uuid, ChunkQuery) -> io::Result<Bytes> + Send + Sync>;
 
 /// Registers the service that answers [`Forward::salvage`].
@@ -43,10 +43,10 @@ impl Salvage for Service {
 }
 
 impl Forward {
-    /// Reads a chunk from the damaged folder at the address of `node`.
+    /// Reads a chunk from the damaged data directory at the address of `node`.
     ///
     /// # Errors
-    /// No node waits there with a folder of `store`, or its replica can't be read either.
+    /// No node waits there with a data directory of `store`, or its replica can't be read either.
     pub async fn salvage(
         &self,
         store: Uuid,

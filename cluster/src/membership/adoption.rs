@@ -6,7 +6,7 @@
 //!     belongs to another with declarations:  a join error
 //!     has no store, or an empty one:         Adopt; it restarts as a member of this store
 //!       and the row's node was a member:     that node lost its disk: Unbind first
-//!     has a damaged folder:                  the same, if the folder is the row's, and may be given up
+//!     has a damaged data directory:                  the same, if the data directory is the row's, and may be given up
 //! ```
 //!
 //! A node that lost its disk has forgotten its votes, so it must never return under its old id.
@@ -15,7 +15,7 @@ use super::gossip::{ClusterView, Gossip};
 use super::redundancy::{self, Loss};
 use super::run::StoreHandles;
 use crate::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberPhase};
-use crate::peer::{FolderState, FormerIds, Greeting};
+use crate::peer::{DataDirState, FormerIds, Greeting};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,7 +67,7 @@ fn judge(
 ) -> Result<Finding, String> {
     let node = greeting.node;
     // A restore drill has banned the members of the original. It must not advise emptying them.
-    let is_in_other_store = greeting.folder == FolderState::Occupied && greeting.store != state.incarnation();
+    let is_in_other_store = greeting.data_dir == DataDirState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
             "node {node} at this address was dropped from the store or lost its disk; start it with an empty data \
@@ -90,18 +90,18 @@ fn judge(
             Some(_) => Err(stranger()),
         };
     }
-    let loss = match greeting.folder {
-        FolderState::Empty => Loss::Id,
-        FolderState::Unchecked => return Err(format!("node {node} is starting")),
-        FolderState::Occupied => {
+    let loss = match greeting.data_dir {
+        DataDirState::Empty => Loss::Id,
+        DataDirState::Unchecked => return Err(format!("node {node} is starting")),
+        DataDirState::Occupied => {
             return Err(format!(
                 "node {node} has declarations of its own (such as topics or users): it belongs to another store or \
                  incarnation"
             ));
         }
-        FolderState::Damaged(ids) => {
+        DataDirState::Damaged(ids) => {
             check_owner(member, ids, state)?;
-            Loss::Folder {
+            Loss::DataDir {
                 is_serving: false,
                 can_replicate: !state.moves().is_paused,
             }
@@ -115,7 +115,7 @@ fn judge(
         ));
     }
     let may_replace = |old| may_replace(old, loss).map_err(|why| format!("{} and can't replace it: {why}", stranger()));
-    match (member.node, greeting.folder.former_ids()) {
+    match (member.node, greeting.data_dir.former_ids()) {
         // The row may have been unbound long ago.
         (None, Some(ids)) => may_replace(ids.node.unwrap_or(node)).map(|()| Finding::Adopt(node)),
         (None, None) => Ok(Finding::Adopt(node)),
@@ -125,9 +125,9 @@ fn judge(
     }
 }
 
-/// Refuses a damaged folder with an id of another store, or of another member.
+/// Refuses a damaged data directory with an id of another store, or of another member.
 fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<(), String> {
-    if planted::has(Bug::AdoptsAnyFolder) {
+    if planted::has(Bug::AdoptsAnyDataDir) {
         return Ok(());
     }
     let is_own = |node: NodeId| match state.member(node) {

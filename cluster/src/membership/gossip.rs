@@ -140,7 +140,7 @@ pub struct StatusReport {
     /// The ranges in which it knows of damaged records.
     pub damaged_ranges: BTreeSet<RangeId>,
     /// Whether it could not start from its files as they are now.
-    pub has_damaged_folder: bool,
+    pub has_damaged_data_dir: bool,
     /// The members that it can't call directly.
     pub broken_links: BrokenLinks,
 }

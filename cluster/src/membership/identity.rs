@@ -3,7 +3,7 @@
 use super::discovery;
 use super::gossip::Gossip;
 use crate::catalog::{Catalog, CatalogState};
-use crate::peer::{FolderState, NodeStatus, ObservedPeer, Peers};
+use crate::peer::{DataDirState, NodeStatus, ObservedPeer, Peers};
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -61,9 +61,9 @@ impl Identity {
     }
 
     /// The identity of a node that takes part in no store, and does not [follow](Self::follow) a catalog.
-    pub fn unjoined(node: NodeId, folder: FolderState) -> Self {
+    pub fn unjoined(node: NodeId, data_dir: DataDirState) -> Self {
         let identity = Self::new(node, None);
-        identity.node_status.send_modify(|status| status.folder = folder);
+        identity.node_status.send_modify(|status| status.data_dir = data_dir);
         identity
     }
 
@@ -156,7 +156,7 @@ impl Identity {
         if let Some(expected) = &*expected {
             now.store = self.adopted.or_else(|| expected.incarnation());
             if has_declarations(expected, self.node) {
-                now.folder = FolderState::Occupied;
+                now.data_dir = DataDirState::Occupied;
             }
             for (node, at) in self::addresses(expected, self.node) {
                 let known = addresses.entry(node).or_insert_with(|| at.clone());
@@ -183,7 +183,7 @@ impl Identity {
             status.store = now.store;
             status.store_version = state.store_version();
             status.banned = now.banned;
-            status.folder = now.folder;
+            status.data_dir = now.data_dir;
             status.observed.retain(|node, _| addresses.contains_key(node));
         });
         set(&self.addresses, Arc::new(addresses));
@@ -231,10 +231,10 @@ fn node_status(state: &CatalogState, node: NodeId, adopted: Option<Uuid>) -> Nod
     NodeStatus {
         store: adopted.or_else(|| state.incarnation()),
         banned: Arc::new(state.banned().filter(|node| state.is_excluded(*node)).collect()),
-        folder: if is_occupied {
-            FolderState::Occupied
+        data_dir: if is_occupied {
+            DataDirState::Occupied
         } else {
-            FolderState::Empty
+            DataDirState::Empty
         },
         ..NodeStatus::default()
     }
@@ -334,7 +334,7 @@ mod tests {
         let store = Uuid::from_u128(7);
         let is_member = |identity: &Identity| {
             let node_status = identity.node_status().borrow().clone();
-            node_status.store == Some(store) && node_status.folder == FolderState::Occupied
+            node_status.store == Some(store) && node_status.data_dir == DataDirState::Occupied
         };
         assert!(is_member(&Identity::new(ONE, Some(store))));
         let mut state = state("127.0.0.1:2", 0);

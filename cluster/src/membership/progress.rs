@@ -73,7 +73,7 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
         let name = state.member_name(node);
         if let Some(load) = &observed.load {
             let done = load.repaired_segments;
-            let left = load.damaged_segments + u64::from(!load.damaged_folder.is_empty());
+            let left = load.damaged_segments + u64::from(!load.damaged_data_dir.is_empty());
             if left > 0 {
                 operations.insert(Operation::Repair(name.clone()), Progress { done, left });
             }

@@ -27,7 +27,7 @@ pub struct Replica {
     /// Whether it knows of damaged records in this range.
     pub has_damaged_records: bool,
     /// Whether it could not start from its files as they are now.
-    pub has_damaged_folder: bool,
+    pub has_damaged_data_dir: bool,
 }
 
 impl Replica {
@@ -46,8 +46,8 @@ pub enum Loss {
     Vote,
     /// The files of a range that has moved away.
     Files,
-    /// Its damaged folder, in order to copy everything again.
-    Folder {
+    /// Its damaged data directory, in order to copy everything again.
+    DataDir {
         /// Whether the member still runs on it.
         is_serving: bool,
         /// Whether new replicas can be made now.
@@ -84,7 +84,7 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     let needed = match loss {
         Loss::Vote => others.len() / 2 + 1,
         // Its vote counts until the others have removed it.
-        Loss::Id | Loss::Folder { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
+        Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
         // Keeping the files costs only space.
         Loss::Files => others.len().max(1),
     };
@@ -100,20 +100,21 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
-    // A folder that does not open could not stand in for another one that fails. Waiting would keep both damaged.
-    let can_stand_in = !matches!(loss, Loss::Folder { is_serving: false, .. });
+    // A data directory that does not open could not stand in for another one that fails. Waiting would keep both
+    // damaged.
+    let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unsound = complete.iter().filter_map(|(other, replica)| {
         if replica.declines {
             Some(Obstacle::NotWritable(**other))
         } else {
-            (replica.has_damaged_folder && can_stand_in).then_some(Obstacle::Damaged(**other))
+            (replica.has_damaged_data_dir && can_stand_in).then_some(Obstacle::Damaged(**other))
         }
     });
     match (unsound.nth(spare), loss) {
         (Some(obstacle), _) => Err(obstacle),
         (
             None,
-            Loss::Folder {
+            Loss::DataDir {
                 can_replicate: false, ..
             },
         ) => Err(Obstacle::CannotReplicate),
@@ -138,7 +139,7 @@ pub fn replicas(
             is_held_down: false,
             gone: !report.heard && state.is_banned(node),
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),
-            has_damaged_folder: own.is_some_and(|own| own.has_damaged_folder),
+            has_damaged_data_dir: own.is_some_and(|own| own.has_damaged_data_dir),
         };
         (node, replica)
     };
@@ -163,7 +164,7 @@ pub fn check_range(
         .for_each(|(member, replica)| replica.heard &= seen.live.contains(member));
     let name = |node| state.member_name(node);
     may_give_up(node, loss, &members).map_err(|obstacle| match obstacle {
-        Obstacle::Incomplete if matches!(loss, Loss::Files | Loss::Folder { is_serving: true, .. }) => {
+        Obstacle::Incomplete if matches!(loss, Loss::Files | Loss::DataDir { is_serving: true, .. }) => {
             format!("too few other replicas of range {range} respond and are complete")
         }
         Obstacle::Incomplete => {

@@ -57,7 +57,7 @@ pub(super) struct Inner {
     dropped: watch::Sender<bool>,
     adoptions: Adoptions,
     stopping: AtomicBool,
-    has_damaged_folder: AtomicBool,
+    has_damaged_data_dir: AtomicBool,
     committed: Mutex<CommitHistory>,
     clock: Arc<Clock>,
     load: OnceLock<LoadSource>,
@@ -100,7 +100,7 @@ impl Membership {
                 wanted: watch::Sender::default(),
                 dropped: watch::Sender::default(),
                 stopping: AtomicBool::new(false),
-                has_damaged_folder: AtomicBool::new(false),
+                has_damaged_data_dir: AtomicBool::new(false),
                 committed: Mutex::default(),
                 clock: Arc::new(Clock::unconfirmed()),
                 load: OnceLock::new(),
@@ -177,17 +177,17 @@ impl Membership {
     }
 
     /// Reports from now on whether this node could not start from its files.
-    pub fn set_damaged_folder(&self, is_damaged: bool) {
-        self.inner.has_damaged_folder.store(is_damaged, Ordering::Relaxed);
+    pub fn set_damaged_data_dir(&self, is_damaged: bool) {
+        self.inner.has_damaged_data_dir.store(is_damaged, Ordering::Relaxed);
     }
 
-    /// Checks that this node may stop serving from its damaged folder, in order to copy everything again.
+    /// Checks that this node may stop serving from its damaged data directory, in order to copy everything again.
     ///
     /// # Errors
     /// What it must wait for.
     pub fn may_rejoin(&self, state: &CatalogState) -> Result<(), String> {
         let seen = self.inner.gossip.seen_running();
-        let loss = Loss::Folder {
+        let loss = Loss::DataDir {
             is_serving: true,
             can_replicate: !state.moves().is_paused && seen.disk(self.me()) == DiskState::Sound,
         };
@@ -273,7 +273,7 @@ impl Membership {
             },
             load: inner.load.get().map(|load| load()),
             process: inner.identity.node_status().borrow().process,
-            has_damaged_folder: of_store.has_damaged_folder || inner.has_damaged_folder.load(Ordering::Relaxed),
+            has_damaged_data_dir: of_store.has_damaged_data_dir || inner.has_damaged_data_dir.load(Ordering::Relaxed),
             ..of_store
         };
         inner.gossip.put(self.me(), status_report.clone());
@@ -511,7 +511,7 @@ fn report_of(
         disk: store.host.disk_state(),
         catalog: store.catalog.view().progress(),
         damaged_ranges,
-        has_damaged_folder: !store.host.wal().damaged_segments().borrow().is_empty(),
+        has_damaged_data_dir: !store.host.wal().damaged_segments().borrow().is_empty(),
         log_end: store.host.wal().durable_end(),
         broken_links: store.peers.broken_links().borrow().clone(),
         digests,

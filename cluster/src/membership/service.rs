@@ -9,7 +9,7 @@ use crate::peer::proto::adoption_server::{Adoption, AdoptionServer};
 use crate::peer::proto::gossip_client::GossipClient;
 use crate::peer::proto::gossip_server::{Gossip, GossipServer};
 use crate::peer::proto::{self, AdoptRequest, AdoptResponse, HostPort, WatchStatusRequest, node_bytes, node_id};
-use crate::peer::{CallingNode, Class, FolderState, Greeting, PeerError, PeerServer, Peers};
+use crate::peer::{CallingNode, Class, DataDirState, Greeting, PeerError, PeerServer, Peers};
 use crate::raft::StateDigest;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
@@ -72,10 +72,10 @@ impl Adoption for Membership {
         if node_status.store == Some(store) {
             return Ok(Response::new(AdoptResponse {}));
         }
-        let may_be_emptied = match node_status.folder {
-            FolderState::Empty => replaces.is_none(),
-            FolderState::Damaged(ids) => replaces == Some(ids.encode()),
-            FolderState::Occupied | FolderState::Unchecked => false,
+        let may_be_emptied = match node_status.data_dir {
+            DataDirState::Empty => replaces.is_none(),
+            DataDirState::Damaged(ids) => replaces == Some(ids.encode()),
+            DataDirState::Occupied | DataDirState::Unchecked => false,
         };
         if !may_be_emptied {
             return Err(Status::failed_precondition("the node has declarations of its own"));
@@ -93,13 +93,13 @@ impl Adoption for Membership {
 }
 
 impl Peers {
-    /// Asks the node that sent `greeting` to empty its folder, and to join the caller's store. It refuses if the
-    /// greeting no longer holds.
+    /// Asks the node that sent `greeting` to empty its data directory, and to join the caller's store. It refuses if
+    /// the greeting no longer holds.
     pub(super) async fn adopt(&self, address: &str, greeting: &Greeting, store: Uuid) -> Result<(), PeerError> {
         let mut client = AdoptionClient::new(self.connection(address, Some(greeting.node))?);
         let call = client.adopt(AdoptRequest {
             store: Bytes::copy_from_slice(store.as_bytes()),
-            replaces: greeting.folder.former_ids().map(|ids| ids.encode()),
+            replaces: greeting.data_dir.former_ids().map(|ids| ids.encode()),
         });
         let response = tokio::time::timeout(ADOPT_TIMEOUT, call).await;
         response.map_err(|_| PeerError::Unreachable(format!("{address} did not respond in {ADOPT_TIMEOUT:?}")))??;
@@ -170,7 +170,7 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         fetch_rate: status.fetch_rate,
         process: status.process,
         log_end: status.log_end,
-        has_damaged_folder: status.has_damaged_folder,
+        has_damaged_data_dir: status.has_damaged_data_dir,
         damaged_ranges: status.damaged_ranges.iter().map(|range| range.0).collect(),
         broken_links: encode_links(&status.broken_links),
     }
@@ -242,7 +242,7 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
         fetch_rate: status.fetch_rate,
         process: status.process,
         log_end: status.log_end,
-        has_damaged_folder: status.has_damaged_folder,
+        has_damaged_data_dir: status.has_damaged_data_dir,
         damaged_ranges: status.damaged_ranges.into_iter().map(RangeId).collect(),
         broken_links: decode_links(&status.broken_links)?,
     })
@@ -299,7 +299,7 @@ mod tests {
             fetch_rate: 6,
             process: 7,
             log_end: 8,
-            has_damaged_folder: true,
+            has_damaged_data_dir: true,
             damaged_ranges: [RangeId(2)].into(),
             broken_links: BrokenLinks {
                 relayed: [(NodeId(2), NodeId(3))].into(),

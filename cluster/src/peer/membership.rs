@@ -3,7 +3,7 @@
 use super::caller_check::{CallerCheck, CallingNode};
 use super::dial::{PeerError, Peers};
 use super::leadership::LeadershipFeed;
-use super::node_status::{FolderState, store_bytes, store_id};
+use super::node_status::{DataDirState, store_bytes, store_id};
 use super::proto::membership_client::MembershipClient;
 use super::proto::membership_server::Membership;
 use super::proto::{HelloRequest, HelloResponse, LeadershipNews, WatchLeadershipRequest, node_bytes, node_id};
@@ -28,8 +28,8 @@ pub struct Greeting {
     pub store: Option<Uuid>,
     /// Its program's version.
     pub build: String,
-    /// What its folder holds.
-    pub folder: FolderState,
+    /// What its data directory holds.
+    pub data_dir: DataDirState,
     /// The highest end of the caller's write-ahead log that was reported to it; 0 if none was.
     pub caller_log_end: u64,
     /// The newest store version that it supports.
@@ -50,7 +50,7 @@ impl Peers {
             node: node_id(&reply.node).map_err(|status| PeerError::InvalidResponse(status.message().into()))?,
             store: store_id(&reply.store)?,
             build: reply.build,
-            folder: FolderState::decode(reply.folder)?,
+            data_dir: DataDirState::decode(reply.data_dir)?,
             caller_log_end: reply.caller_log_end,
             supported_store_version: reply.supported_store_version,
         })
@@ -76,7 +76,7 @@ impl Membership for Service {
             node: node_bytes(self.caller_check.node),
             store: store_bytes(node_status.store),
             build: env!("CARGO_PKG_VERSION").into(),
-            folder: node_status.folder.encode(),
+            data_dir: node_status.data_dir.encode(),
             caller_log_end: observed.map_or(0, |peer| peer.log_end),
             supported_store_version: SUPPORTED_STORE_VERSION,
         }))

@@ -17,32 +17,33 @@ pub struct NodeStatus {
     pub store_version: u32,
     /// Nodes that were dropped from the store, or declared lost. All their calls are refused.
     pub banned: Arc<BTreeSet<NodeId>>,
-    /// What its folder holds.
-    pub folder: FolderState,
-    /// A random number for this run of the node. A node on a copy of its folder has the same id, but another number.
+    /// What its data directory holds.
+    pub data_dir: DataDirState,
+    /// A random number for this run of the node. A node on a copy of its data directory has the same id, but another
+    /// number.
     pub process: u64,
-    /// Its declared address, until a call from its store reaches this process. A node on a copy of a member's folder
-    /// gets no such call, so a node asks for no votes while this is set.
+    /// Its declared address, until a call from its store reaches this process. A node on a copy of a member's data
+    /// directory gets no such call, so a node asks for no votes while this is set.
     pub unconfirmed_address: Option<String>,
     /// One entry for each other member that has reported since this node's start.
     pub observed: BTreeMap<NodeId, ObservedPeer>,
 }
 
-/// What a node's folder holds.
+/// What a node's data directory holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum FolderState {
+pub enum DataDirState {
     /// Nothing that the node would lose in another store.
     #[default]
     Empty,
     /// Declarations.
     Occupied,
-    /// The node has not yet checked whether the folder is outdated.
+    /// The node has not yet checked whether the data directory is outdated.
     Unchecked,
     /// A member's files, damaged or outdated. The node waits under a new id.
     Damaged(FormerIds),
 }
 
-/// The owner of a damaged folder. `None`: the id can't be read.
+/// The owner of a damaged data directory. `None`: the id can't be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormerIds {
     /// The incarnation of its store.
@@ -81,8 +82,8 @@ impl NodeStatus {
     }
 }
 
-impl FolderState {
-    /// The ids of a damaged folder.
+impl DataDirState {
+    /// The ids of a damaged data directory.
     pub fn former_ids(self) -> Option<FormerIds> {
         match self {
             Self::Damaged(ids) => Some(ids),
@@ -90,21 +91,21 @@ impl FolderState {
         }
     }
 
-    pub(super) fn encode(self) -> Option<hello_response::Folder> {
+    pub(super) fn encode(self) -> Option<hello_response::DataDir> {
         match self {
             Self::Empty => None,
-            Self::Occupied => Some(hello_response::Folder::Occupied(true)),
-            Self::Unchecked => Some(hello_response::Folder::Unchecked(true)),
-            Self::Damaged(ids) => Some(hello_response::Folder::Damaged(ids.encode())),
+            Self::Occupied => Some(hello_response::DataDir::Occupied(true)),
+            Self::Unchecked => Some(hello_response::DataDir::Unchecked(true)),
+            Self::Damaged(ids) => Some(hello_response::DataDir::Damaged(ids.encode())),
         }
     }
 
-    pub(super) fn decode(folder: Option<hello_response::Folder>) -> Result<Self, Status> {
-        Ok(match folder {
+    pub(super) fn decode(data_dir: Option<hello_response::DataDir>) -> Result<Self, Status> {
+        Ok(match data_dir {
             None => Self::Empty,
-            Some(hello_response::Folder::Occupied(_)) => Self::Occupied,
-            Some(hello_response::Folder::Unchecked(_)) => Self::Unchecked,
-            Some(hello_response::Folder::Damaged(ids)) => Self::Damaged(FormerIds {
+            Some(hello_response::DataDir::Occupied(_)) => Self::Occupied,
+            Some(hello_response::DataDir::Unchecked(_)) => Self::Unchecked,
+            Some(hello_response::DataDir::Damaged(ids)) => Self::Damaged(FormerIds {
                 store: store_id(&ids.store)?,
                 node: (!ids.node.is_empty()).then(|| node_id(&ids.node)).transpose()?,
             }),

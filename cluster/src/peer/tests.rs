@@ -85,14 +85,15 @@ async fn nodes_of_one_ca_greet_each_other() {
         (greeting.node, greeting.store, greeting.store_version),
         (one.id, Some(store), 7)
     );
-    let damaged = super::FolderState::Damaged(super::FormerIds {
+    let damaged = super::DataDirState::Damaged(super::FormerIds {
         store: Some(store),
         node: None,
     });
-    two.node_status.send_modify(|node_status| node_status.folder = damaged);
+    two.node_status
+        .send_modify(|node_status| node_status.data_dir = damaged);
     let greeting = one.peers.hello(&two.address, None).await.unwrap();
     assert_eq!(
-        (greeting.node, greeting.store, greeting.folder),
+        (greeting.node, greeting.store, greeting.data_dir),
         (two.id, None, damaged)
     );
 }

@@ -52,7 +52,7 @@ pub struct BrokenLink {
 /// Work of the store that should end by itself. Members are given by name, as one that joins may have no node yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// A member repairs damaged segments, or replaces its damaged folder.
+    /// A member repairs damaged segments, or replaces its damaged data directory.
     Repair(String),
     /// A declared member gets the catalog.
     Join(String),

@@ -36,7 +36,7 @@ struct State {
     capacity: u64,
     faults: Faults,
     syncs: u64,
-    /// Folder with slow syncs, and their longest duration.
+    /// Directory with slow syncs, and their longest duration.
     slow: Option<(PathBuf, Duration)>,
     /// Threads that waited for a disk read.
     waited: Vec<ThreadId>,
@@ -108,7 +108,8 @@ impl MemoryFs {
         Ok(state)
     }
 
-    /// From now on, syncs of files that were opened in `dir` take up to `most` each, on threads of [`threads`](crate::threads).
+    /// From now on, syncs of files that were opened in `dir` take up to `most` each, on threads of
+    /// [`threads`](crate::threads).
     pub fn slow_syncs(&self, dir: &Path, most: Duration) {
         self.state.lock().slow = Some((dir.to_path_buf(), most));
     }

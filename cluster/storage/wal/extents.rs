@@ -69,7 +69,7 @@ struct ExtentState {
     files: BTreeMap<u64, ExtentFile>,
     /// Claims that are not durable yet, by seq.
     unlisted: BTreeMap<u64, Vec<Claim>>,
-    /// Segments that Raft has released, and that are still in the log's folder. By seq, with their names.
+    /// Segments that Raft has released, and that are still in the log's directory. By seq, with their names.
     released: BTreeMap<u64, String>,
     /// Partitions that need fewer extents than at the last sweep.
     trimmed: BTreeSet<PartitionId>,
@@ -87,7 +87,7 @@ struct ExtentState {
 }
 
 struct ExtentFile {
-    /// Its name in the log's folder; `None` once it was moved from there.
+    /// Its name in the log's directory; `None` once it was moved from there.
     wal_name: Option<String>,
     /// The durable part of its list. `None`: the list is damaged.
     sum: Option<ListSum>,
@@ -108,7 +108,7 @@ impl ExtentState {
         self.files.get(&seq).is_some_and(is_listed) || self.unlisted.contains_key(&seq)
     }
 
-    /// The sums of the segments in the log's folder that have a list.
+    /// The sums of the segments in the log's directory that have a list.
     fn sums(&self) -> Sums {
         let listed = self
             .files
@@ -120,7 +120,7 @@ impl ExtentState {
 }
 
 impl Extents {
-    /// Finds the files with extents. `segments`: those in the log's folder, by seq. Reads only their lists.
+    /// Finds the files with extents. `segments`: those in the log's directory, by seq. Reads only their lists.
     pub(super) fn recover<'a>(
         fs: Arc<dyn FileSystem>,
         wal_dir: &Path,
@@ -139,7 +139,7 @@ impl Extents {
         segments.for_each(|(seq, segment)| extents.add_segment(seq, segment));
         let entries = extents.fs.list(&extents.dir)?;
         let mut state = std::mem::take(&mut *extents.state.lock());
-        // This replaces a second file of the same segment in the log's folder, which may be incomplete.
+        // This replaces a second file of the same segment in the log's directory, which may be incomplete.
         for (seq, sum) in entries.iter().filter_map(|entry| sums::parse_data_name(&entry.name)) {
             let (wal_name, handle) = (None, None);
             state.files.insert(seq, ExtentFile { wal_name, sum, handle });
@@ -160,7 +160,7 @@ impl Extents {
         Ok(extents)
     }
 
-    /// Verifies the lists of the segments in the log's folder.
+    /// Verifies the lists of the segments in the log's directory.
     fn read_lists(&self, state: &mut ExtentState) -> io::Result<()> {
         let stored = match sums::read(&*self.fs, &self.dir) {
             Ok(sums) => Ok(sums),
@@ -227,8 +227,8 @@ impl Extents {
         !claimed
     }
 
-    /// Keeps an extent for as long as `partition` needs `last_offset`. Returns `false` if the extent is too small, or if
-    /// its segment was released or has a damaged list: the caller must copy the bytes. Does not block.
+    /// Keeps an extent for as long as `partition` needs `last_offset`. Returns `false` if the extent is too small, or
+    /// if its segment was released or has a damaged list: the caller must copy the bytes. Does not block.
     pub fn claim(&self, extent: Extent, partition: PartitionId, last_offset: i64) -> bool {
         if (extent.len as usize) < self.min_bytes {
             return false;
@@ -332,7 +332,7 @@ impl Extents {
         self.changed.notify_one();
     }
 
-    /// The path of a released segment's file once it has left the log's folder.
+    /// The path of a released segment's file once it has left the log's directory.
     fn moved_path(&self, seq: u64) -> PathBuf {
         self.dir.join(sums::data_name(seq, self.sum(seq)))
     }

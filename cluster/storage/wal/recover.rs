@@ -149,11 +149,11 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
     Ok(())
 }
 
-/// The extents in `dir`, from all files whose header is sound, whatever else is damaged. Nothing is verified, and recovery
-/// may write: use an [`Overlay`](crate::fs::Overlay).
+/// The extents in `dir`, from all files whose header is sound, whatever else is damaged. Nothing is verified, and
+/// recovery may write: use an [`Overlay`](crate::fs::Overlay).
 ///
 /// # Errors
-/// The folders can't be read.
+/// The directories can't be read.
 pub fn salvage_extents(files: Arc<dyn FileSystem>, dir: &Path) -> io::Result<Extents> {
     let open = |name: String| {
         let (file, mut page) = (files.open(&dir.join(&name)).ok()?, [0; PAGE as usize]);

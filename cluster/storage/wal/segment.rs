@@ -280,7 +280,7 @@ impl Segments {
         *self.last_check.lock() = Instant::now();
         // Read first, so that a write that ends meanwhile is counted at least once.
         let reserved = self.reserved.load(Ordering::Relaxed);
-        // The other folders may not exist yet.
+        // The other directories may not exist yet.
         let others = self.config.other_dirs.iter();
         let others = others.filter_map(|dir| self.files.volume_space(dir).ok());
         let fullest = |own| others.fold(own, |a, b| std::cmp::min_by_key(a, b, |space| space.free));

@@ -81,7 +81,7 @@ fn script(command: &[String]) -> Option<&str> {
     script.map(String::as_str).filter(|_| is_in(INTERPRETERS, name))
 }
 
-/// The program that a command name starts: a path, or a name in one of the folders of `path`.
+/// The program that a command name starts: a path, or a name in one of the directories of `path`.
 fn find(program: &str, path: &std::ffi::OsStr) -> Option<PathBuf> {
     let is_program = |path: &Path| {
         path.metadata()
@@ -91,7 +91,7 @@ fn find(program: &str, path: &std::ffi::OsStr) -> Option<PathBuf> {
         return Some(PathBuf::from(program)).filter(|p| is_program(p));
     }
     std::env::split_paths(path)
-        .map(|folder| folder.join(program))
+        .map(|directory| directory.join(program))
         .find(|p| is_program(p))
 }
 

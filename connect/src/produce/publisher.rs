@@ -293,8 +293,8 @@ mod tests {
     async fn a_producer_that_failed_for_good_is_replaced() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("t", 1, 1).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("c.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("c.toml");
         let servers = cluster.bootstrap_servers();
         let file = format!("[kafka]\nbootstrap.servers = \"{servers}\"\n[produce]\ntopics = [\"t\"]\n");
         std::fs::write(&path, file).unwrap();

@@ -29,7 +29,7 @@ struct Encoded {
     file: Option<String>,
 }
 
-fn folder(name: &str) -> PathBuf {
+fn directory(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/registry").join(name)
 }
 
@@ -37,7 +37,7 @@ fn folder(name: &str) -> PathBuf {
 #[ignore = "needs Python"]
 async fn records_of_confluents_python_serializers_decode_to_the_documented_json() {
     let mut command = Command::new(python());
-    command.arg(folder("clients/encode.py"));
+    command.arg(directory("clients/encode.py"));
     assert_eq!(check(command).await, 11);
 }
 
@@ -45,7 +45,7 @@ async fn records_of_confluents_python_serializers_decode_to_the_documented_json(
 #[ignore = "needs Node.js"]
 async fn records_of_confluents_javascript_serializers_decode_to_the_documented_json() {
     let mut command = Command::new("node");
-    command.arg(folder("clients/encode.js")).current_dir(node_modules());
+    command.arg(directory("clients/encode.js")).current_dir(node_modules());
     assert_eq!(check(command).await, 7);
 }
 
@@ -57,7 +57,7 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
     let registry = client(&server);
     let decoder = Decoder::new(Format::Auto, Format::Registry, Some(client(&server)));
     let mut command = tokio::process::Command::new(python());
-    command.arg("-B").arg(folder("clients/compare")).arg(server.url());
+    command.arg("-B").arg(directory("clients/compare")).arg(server.url());
     let child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -103,7 +103,7 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
 }
 
 fn python() -> PathBuf {
-    install::environment("registry", &folder("clients/requirements.txt"))
+    install::environment("registry", &directory("clients/requirements.txt"))
 }
 
 /// Runs an encoder against a registry of its own and decodes what it prints. Returns the number of records.
@@ -112,11 +112,11 @@ async fn check(mut command: Command) -> usize {
     let temporary = tempfile::tempdir().expect("a folder");
     let descriptors = temporary.path().join("descriptors");
     let known = Path::new(env!("CARGO_MANIFEST_DIR")).join("registry/src/protobuf/known");
-    let set = protox::compile(["types.proto"], [folder("data"), known]).expect("the test's schema");
+    let set = protox::compile(["types.proto"], [directory("data"), known]).expect("the test's schema");
     std::fs::write(&descriptors, prost::Message::encode_to_vec(&set)).expect("written");
     command
         .arg(server.url())
-        .arg(folder("data"))
+        .arg(directory("data"))
         .arg(&descriptors)
         .stdin(Stdio::null());
     let out = tokio::task::spawn_blocking(move || command.output())
@@ -141,7 +141,7 @@ async fn check(mut command: Command) -> usize {
         let decoded = decoded.unwrap_or_else(|e| panic!("{}: {e}", encoded.name));
         let expected = match &encoded.file {
             Some(file) => {
-                serde_json::from_slice(&std::fs::read(folder("data").join(file)).expect("read")).expect("JSON")
+                serde_json::from_slice(&std::fs::read(directory("data").join(file)).expect("read")).expect("JSON")
             }
             None => encoded.json.clone(),
         };
@@ -150,7 +150,7 @@ async fn check(mut command: Command) -> usize {
     lines.len()
 }
 
-/// A folder with the packages of `package.json`.
+/// A directory with the packages of `package.json`.
 fn node_modules() -> PathBuf {
     // Made by `npm install --package-lock-only --omit-lockfile-registry-resolved`.
     let locked = include_str!("clients/package-lock.json");

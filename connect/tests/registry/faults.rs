@@ -180,8 +180,8 @@ async fn records_outlive_their_deleted_schema_and_its_deleted_references() {
 async fn credentials_are_read_at_each_request_and_never_shown() {
     let server = RegistryServer::start().await;
     let id = server.register("s", "AVRO", "\"long\"", &[]);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("auth");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("auth");
     std::fs::write(&file, "ada:wr0ng\n").unwrap();
     let mut config = config(server.url());
     config.auth = Some(Secret::File { file: file.clone() });
@@ -228,8 +228,8 @@ async fn only_a_registry_of_the_given_ca_is_trusted() {
     let certified = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
     let port = encrypted(&certified, server.address).await;
 
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("ca.pem");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("ca.pem");
     let mut config = config(format!("https://localhost:{port}"));
     std::fs::write(&file, certified.cert.pem()).unwrap();
     config.ca = Some(file.clone());

@@ -55,13 +55,13 @@ async fn records_that_name_no_schema_are_at_fault() {
 async fn references_to_hosts_and_files_are_not_followed() {
     let server = RegistryServer::start().await;
     let inside = RegistryServer::start().await;
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("s.json"), "false").unwrap();
-    std::fs::write(folder.path().join("s.proto"), "message S {}").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("s.json"), "false").unwrap();
+    std::fs::write(directory.path().join("s.proto"), "message S {}").unwrap();
     let registry = client(&server);
     for target in [
         inside.url() + "/s.json",
-        format!("file://{}/s.json", folder.path().display()),
+        format!("file://{}/s.json", directory.path().display()),
         "other.json".into(),
     ] {
         for text in [
@@ -75,7 +75,7 @@ async fn references_to_hosts_and_files_are_not_followed() {
     }
     let import = format!(
         "syntax = \"proto3\"; import \"{}/s.proto\"; message M {{ S s = 1; }}",
-        folder.path().display()
+        directory.path().display()
     );
     let id = server.register("s", "PROTOBUF", &import, &[]);
     registry_fault(decode(&registry, id, &[0]).await);

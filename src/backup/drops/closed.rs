@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use storage::ids::{DatabaseId, TopicId};
 
 impl ClosedTopic {
-    /// A store that was set back to an old folder uses ids again, so the uuid must match, too.
+    /// A store that was set back to an old directory uses ids again, so the uuid must match, too.
     pub(super) fn is(&self, topic: &Topic) -> bool {
         self.topic == topic.id.0 && self.uuid == topic.uuid.to_string()
     }

@@ -156,7 +156,7 @@ impl Repairer {
     }
 
     /// The response of the first member that has the batches, if possible with their append times. Members that can't
-    /// open their folders are asked last.
+    /// open their directories are asked last.
     async fn fetch(&self, held: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let (mut refusals, mut absent) = (Vec::new(), Vec::new());
         let mut without_times = None;

@@ -1,7 +1,7 @@
 //! What partition logs reach: appends, reads, checkpoints and opening, beside plain writes and reads of the same bytes.
 //!
 //! ```text
-//! cargo bench -p partition-log --bench log_throughput -- [folder] [MiB] [bytes per batch] [partitions]
+//! cargo bench -p partition-log --bench log_throughput -- [directory] [MiB] [bytes per batch] [partitions]
 //! ```
 //!
 //! CPU is the whole process's, in seconds per GB.

@@ -279,7 +279,7 @@ fn giving_up_removes_only_the_damaged_batches() {
 }
 
 #[test]
-fn a_wrong_epoch_in_a_salvaged_folder_does_not_spread() {
+fn a_wrong_epoch_in_a_salvaged_directory_does_not_spread() {
     let (repaired, broken) = (Replica::new(), Replica::new());
     let flip = |replica: &Replica, at| {
         let (file, mut byte) = (replica.memory.open(&replica.files(".log")[0]).unwrap(), [0]);

@@ -114,19 +114,19 @@ impl Store {
         }
     }
 
-    /// The files in a folder whose names end so.
-    pub fn files(&self, folder: &str, suffix: &str) -> Vec<PathBuf> {
-        let folder = self.dir.join(folder);
-        let names = self.fs.list(&folder).unwrap().into_iter().map(|entry| entry.name);
+    /// The files in a directory whose names end so.
+    pub fn files(&self, directory: &str, suffix: &str) -> Vec<PathBuf> {
+        let directory = self.dir.join(directory);
+        let names = self.fs.list(&directory).unwrap().into_iter().map(|entry| entry.name);
         names
             .filter(|name| name.ends_with(suffix))
-            .map(|name| folder.join(name))
+            .map(|name| directory.join(name))
             .collect()
     }
 
-    /// Bytes on the disk of the files in a folder.
-    pub fn allocated(&self, folder: &str) -> u64 {
-        let files = self.files(folder, "").into_iter();
+    /// Bytes on the disk of the files in a directory.
+    pub fn allocated(&self, directory: &str) -> u64 {
+        let files = self.files(directory, "").into_iter();
         files
             .filter_map(|path| self.fs.open(&path).ok()?.allocated().ok())
             .sum()

@@ -1,10 +1,10 @@
-//! `tessaridb check`: verifies the folder of a stopped node. It runs the node's own recovery on a replica-on-write
-//! view, so nothing is changed.
+//! `tessaridb check`: verifies the data directory of a stopped node. It runs the node's own recovery on a
+//! replica-on-write view, so nothing is changed.
 
 use crate::config::Config;
-use crate::node::folder::adoption;
-use crate::node::folder::open::{Damaged, Storage, is_disk_error, mark_damage};
-use crate::node::folder::{Folder, existing_node_id};
+use crate::node::data_dir::adoption;
+use crate::node::data_dir::open::{Damaged, Storage, is_disk_error, mark_damage};
+use crate::node::data_dir::{DataDir, existing_node_id};
 use crate::node::{StoreSettings, runtime, settings};
 use broker::replay_trims;
 use cluster::catalog::{CatalogMachine, CatalogState};
@@ -14,16 +14,16 @@ use std::sync::Arc;
 use storage::fs::{FileSystem, Overlay};
 use storage::ids::SYSTEM_RANGE;
 
-/// Verifies every file of a folder. Returns one line for each fault.
+/// Verifies every file of a data directory. Returns one line for each fault.
 ///
 /// # Errors
-/// The folder is in use, has no store or a newer store version, or can't be read.
+/// The data directory is in use, has no store or a newer store version, or can't be read.
 pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
-    let folder = Folder::claim_existing(dir)?;
+    let data_dir = DataDir::claim_existing(dir)?;
     runtime()?.block_on(async {
-        let store_file = adoption::verify(&*folder.files, dir).map_err(|error| error.to_string());
+        let store_file = adoption::verify(&*data_dir.files, dir).map_err(|error| error.to_string());
         let mut faults = Vec::from_iter(store_file.err());
-        match open_view(&folder, &settings::store(config, dir)).await {
+        match open_view(&data_dir, &settings::store(config, dir)).await {
             Ok(storage) => {
                 let found = stored_faults(&storage);
                 storage.close().await;
@@ -36,9 +36,9 @@ pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
     })
 }
 
-/// Whether a start would find the folder damaged.
-pub(in crate::node) async fn is_damaged(folder: &Folder, settings: &StoreSettings) -> bool {
-    match open_view(folder, settings).await {
+/// Whether a start would find the data directory damaged.
+pub(in crate::node) async fn is_damaged(data_dir: &DataDir, settings: &StoreSettings) -> bool {
+    match open_view(data_dir, settings).await {
         Ok(storage) => {
             storage.close().await;
             false
@@ -47,8 +47,8 @@ pub(in crate::node) async fn is_damaged(folder: &Folder, settings: &StoreSetting
     }
 }
 
-async fn open_view(folder: &Folder, settings: &StoreSettings) -> anyhow::Result<Storage> {
-    let opened = open_files(Arc::new(Overlay::new(folder.files.clone())), &folder.dir, settings).await;
+async fn open_view(data_dir: &DataDir, settings: &StoreSettings) -> anyhow::Result<Storage> {
+    let opened = open_files(Arc::new(Overlay::new(data_dir.files.clone())), &data_dir.dir, settings).await;
     // The view writes nothing, so the disk has failed a read.
     opened.map_err(|error| {
         if is_disk_error(&error) {

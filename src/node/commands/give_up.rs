@@ -3,8 +3,8 @@
 
 use crate::config::{Config, GiveUp};
 use crate::node::commands::check::{open_files, stored_catalog};
-use crate::node::folder::Folder;
-use crate::node::folder::open::Storage;
+use crate::node::data_dir::DataDir;
+use crate::node::data_dir::open::Storage;
 use crate::node::{runtime, settings};
 use anyhow::{Context, bail, ensure};
 use backup::{SavedOffsets, find_saved, open_bucket};
@@ -17,16 +17,16 @@ use storage::ids::PartitionId;
 /// Rewrites the damaged segments among the named offsets. Returns one line for each change.
 ///
 /// # Errors
-/// The node could not start from its folder, the partition is not stored in it, or a segment with these offsets has
-/// damaged batches outside of them. Nothing is changed then.
+/// The node could not start from its data directory, the partition is not stored in it, or a segment with these offsets
+/// has damaged batches outside of them. Nothing is changed then.
 pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
-    let folder = Folder::claim_existing(&what.path)?;
+    let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
         let mut report = Vec::new();
-        // The first run changes only a view, so that a refusal leaves the folder as it is.
-        let view: Arc<dyn storage::fs::FileSystem> = Arc::new(Overlay::new(folder.files.clone()));
-        for files in [view, folder.files.clone()] {
-            let storage = open_files(files, &folder.dir, &settings::store(config, &folder.dir)).await?;
+        // The first run changes only a view, so that a refusal leaves the data directory as it is.
+        let view: Arc<dyn storage::fs::FileSystem> = Arc::new(Overlay::new(data_dir.files.clone()));
+        for files in [view, data_dir.files.clone()] {
+            let storage = open_files(files, &data_dir.dir, &settings::store(config, &data_dir.dir)).await?;
             let rewritten = give_up_in(&storage, what).await;
             storage.close().await;
             report = rewritten?;

@@ -1,15 +1,15 @@
 //! `tessaridb unsafe-recover`: continues a store from a single node after a majority was lost for good.
 //!
 //! ```text
-//!   folder -> local state of each range: voters, last entry
+//!   data directory -> local state of each range: voters, last entry
 //!     --lost A,B -> every range without a majority or another surviving voter: continue with this node alone
 //! ```
 //!
 //! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
 //! continued alone, there would be two stores.
 //!
-//! The operator may be wrong, and the folder may be a replica beside a running store. So forced ranges never meet the
-//! lost members:
+//! The operator may be wrong, and the data directory may be a replica beside a running store. So forced ranges never
+//! meet the lost members:
 //!
 //! * If the catalog continues alone, the store begins a new incarnation, which members of the old one refuse.
 //! * Otherwise the catalog's majority must ban the lost members first. The next start does that: see [`pending`].
@@ -19,8 +19,8 @@ mod pending;
 pub(in crate::node) use pending::finish_pending;
 
 use crate::config::UnsafeRecover;
-use crate::node::folder::adoption;
-use crate::node::folder::{Folder, META, existing_node_id, metadata_store};
+use crate::node::data_dir::adoption;
+use crate::node::data_dir::{DataDir, META, existing_node_id, metadata_store};
 use crate::node::runtime;
 use anyhow::{Context, anyhow, bail, ensure};
 use broker::{range_marker, recover_child};
@@ -41,25 +41,25 @@ use uuid::Uuid;
 /// Carries out the request and returns a report with one line per range.
 ///
 /// # Errors
-/// The folder is in use, has no node, or can't be read or written; a member is unknown; this node is listed as lost; or
-/// a range without a majority has another surviving voter.
+/// The data directory is in use, has no node, or can't be read or written; a member is unknown; this node is listed as
+/// lost; or a range without a majority has another surviving voter.
 pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
-    let folder = Folder::claim_existing(&what.path)?;
+    let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
         if what.accept_files {
             // The anchors are reset before anything can be checked, so try it on a view first.
             recover_in(
-                Arc::new(Overlay::new(folder.files.clone())),
+                Arc::new(Overlay::new(data_dir.files.clone())),
                 what,
                 HostConfig::default(),
             )
             .await?;
         }
-        recover_in(folder.files.clone(), what, HostConfig::default()).await
+        recover_in(data_dir.files.clone(), what, HostConfig::default()).await
     })
 }
 
-/// Like [`recover`], for a folder on any file system. The caller holds its lock.
+/// Like [`recover`], for a data directory on any file system. The caller holds its lock.
 pub async fn recover_in(
     files: Arc<dyn FileSystem>,
     what: &UnsafeRecover,
@@ -228,7 +228,7 @@ impl Recovery<'_> {
         Ok(report)
     }
 
-    /// Refuses to ban the members that have the only replicas of a range: their folders could never return.
+    /// Refuses to ban the members that have the only replicas of a range: their data directories could never return.
     fn check_other_replicas(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
         let state = self.catalog.state();
         let at_risk: Vec<String> = state

@@ -1,7 +1,7 @@
-//! TessariQL from the command line, on a running node or on the folder of a stopped one.
+//! TessariQL from the command line, on a running node or on the data directory of a stopped one.
 
 use crate::config::{self, Config};
-use crate::node::{Folder, Node, runtime};
+use crate::node::{DataDir, Node, runtime};
 use anyhow::Context;
 use auth::{Caller, Origin, Subject, Surface};
 use shell::{Remote, ScriptTarget, Shell, ShellOutcome, ask_password, can_ask};
@@ -29,15 +29,20 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
             Some((name, password.context("--user needs a password")?))
         }
     };
-    let folder = Folder::claim(config)?;
+    let data_dir = DataDir::claim(config)?;
     let runtime = runtime()?;
-    let node = runtime.block_on(Node::open(config, &folder, None, &http_api::NotReadyReason::default()))?;
+    let node = runtime.block_on(Node::open(
+        config,
+        &data_dir,
+        None,
+        &http_api::NotReadyReason::default(),
+    ))?;
     let origin = Origin {
         surface: Surface::Shell,
         remote: None,
     };
-    // Access to the folder implies access to all data, so no password is needed. If a user is given, its password and
-    // permissions still apply, so that they can be tested.
+    // Access to the data directory implies access to all data, so no password is needed. If a user is given, its
+    // password and permissions still apply, so that they can be tested.
     let subject = match &user {
         None => Subject::LocalShell,
         Some((name, password)) => {

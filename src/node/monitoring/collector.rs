@@ -32,7 +32,7 @@ impl Node {
             let load = meter.measure();
             node.disk_slow.set(load.disk_slow.into());
             node.damaged_segments.set(load.damaged_segments as i64);
-            node.damaged_folder.set((!load.damaged_folder.is_empty()).into());
+            node.damaged_data_dir.set((!load.damaged_data_dir.is_empty()).into());
             node.scrub_remaining_bytes
                 .set((load.scrub_total_bytes - load.scrub_done_bytes) as i64);
             members.catalog_lags.set(load.catalog_lags.into());

@@ -1,6 +1,6 @@
 //! Measures what this node does and uses, for INFO FOR NODE and for the reports to the other members.
 
-use crate::node::folder::scrub::FolderDamage;
+use crate::node::data_dir::scrub::DataDirDamage;
 use broker::{AppendTotals, Broker, ScrubProgress};
 use cluster::catalog::Catalog;
 use cluster::membership::LoadSource;
@@ -34,7 +34,7 @@ pub struct LoadMeter {
     metrics: BrokerMetrics,
     catalog: Catalog,
     scrub: Arc<ScrubProgress>,
-    folder_damage: FolderDamage,
+    data_dir_damage: DataDirDamage,
     kafka_flags: Option<String>,
     /// Each certificate, with the peers that it is shown to: clients or members.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
@@ -76,7 +76,7 @@ impl LoadMeter {
         logs: &Arc<Logs>,
         clock: Arc<Clock>,
         broker: &Broker,
-        folder_damage: FolderDamage,
+        data_dir_damage: DataDirDamage,
         kafka_flags: Option<String>,
     ) -> Arc<Self> {
         let started = Instant::now();
@@ -89,7 +89,7 @@ impl LoadMeter {
             metrics: broker.metrics().clone(),
             catalog: broker.catalog().clone(),
             scrub: broker.scrub_progress(),
-            folder_damage,
+            data_dir_damage,
             kafka_flags,
             certificates: Mutex::default(),
             ports: Mutex::default(),
@@ -159,7 +159,7 @@ impl LoadMeter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_off: self.clock.is_wrong(),
             damaged_segments: self.logs.upgrade().map_or(0, |logs| logs.damaged().len() as u64),
-            damaged_folder: self.folder_damage.borrow().clone().unwrap_or_default(),
+            damaged_data_dir: self.data_dir_damage.borrow().clone().unwrap_or_default(),
             repaired_segments: self.metrics.repaired_segments.get(),
             scrub_rounds: self.metrics.scrub_rounds.get(),
             scrub_done_bytes,

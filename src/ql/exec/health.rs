@@ -306,8 +306,8 @@ fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str
                       reason. Check its disk.";
         report(CRITICAL, what, advice);
     }
-    if !load.damaged_folder.is_empty() {
-        let what = format!("{name} could not start from its files: {}", load.damaged_folder);
+    if !load.damaged_data_dir.is_empty() {
+        let what = format!("{name} could not start from its files: {}", load.damaged_data_dir);
         let advice = "A member replaces its data directory as soon as the others have all its data. Do not stop a \
                       node that has the last replica: first copy its topics with a Kafka client.";
         report(CRITICAL, what, advice);

@@ -26,10 +26,10 @@ pub struct Backup {
     /// The tessaridb binary (a release build).
     #[arg(long, default_value = "target/release/tessaridb")]
     tessaridb: PathBuf,
-    /// Scratch folder of the node; emptied.
+    /// Scratch directory of the node; emptied.
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
-    /// The program `weed`, for a bucket in S3 that also hangs in one step. Default: a folder. Both are in TMPDIR.
+    /// The program `weed`, for a bucket in S3 that also hangs in one step. Default: a directory. Both are in TMPDIR.
     #[arg(long)]
     seaweedfs: Option<PathBuf>,
     /// Records of 1,000 bytes in each step.
@@ -47,13 +47,13 @@ impl Backup {
             self.restore_quiet_partitions(latency)?;
             return Ok(fs::remove_dir_all(&self.dir)?);
         }
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let server = self.seaweedfs.as_deref().map(SeaweedFs::start).transpose()?;
         let bucket = |prefix| match &server {
             Some(server) => server.variables(prefix),
             None => vec![(
                 "TESSARIDB_BUCKET",
-                format!("file://{}/{prefix}", folder.path().display()),
+                format!("file://{}/{prefix}", directory.path().display()),
             )],
         };
         let full = self.produce("full rate", &self.start(Vec::new())?, f64::MAX)?;

@@ -1,5 +1,5 @@
-//! tessaridb and Apache Kafka, the same workloads, in alternating rounds of one run. `docs/reference/performance.md` describes the
-//! method. Tables go to standard output, and a line for each round to standard error.
+//! tessaridb and Apache Kafka, the same workloads, in alternating rounds of one run. `docs/reference/performance.md`
+//! describes the method. Tables go to standard output, and a line for each round to standard error.
 
 mod access;
 mod fresh_node;
@@ -51,7 +51,7 @@ pub struct Compare {
     /// Scales the number of records in a round.
     #[arg(long, default_value_t = 1.0)]
     pub scale: f64,
-    /// Scratch folder on the disk to measure; emptied. It takes up to 30 GB.
+    /// Scratch directory on the disk to measure; emptied. It takes up to 30 GB.
     #[arg(long, default_value = "target/bench")]
     pub dir: PathBuf,
     /// MiB of free memory to touch before each round. A virtual machine may return free memory to its host. The next
@@ -127,7 +127,7 @@ impl Compare {
             }
             .run();
             drop(own);
-            // Only such subjects have this folder.
+            // Only such subjects have this directory.
             let _ = std::fs::remove_dir_all(self.dir.join(workload.id));
             failures += series.iter().filter(|series| series.error.is_some()).count();
             let outcome = [(workload, series)];

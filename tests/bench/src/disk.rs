@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// One appended 4 KiB pwrite + fdatasync at a time.
 #[derive(Clone, Debug, Args)]
 pub struct DiskProbe {
-    /// Folder on the disk to measure.
+    /// Directory on the disk to measure.
     #[arg(long)]
     pub dir: PathBuf,
     /// How many writes.
@@ -54,14 +54,14 @@ pub fn synced_mb_s(dir: &Path) -> anyhow::Result<f64> {
     Ok((WRITES * block.len() as u64) as f64 * 1e3 / (now_ns() - start) as f64)
 }
 
-/// What the block device of a folder has written since the machine started.
+/// What the block device of a directory has written since the machine started.
 pub struct DeviceWrites {
     pub requests: f64,
     pub bytes: f64,
 }
 
 impl DeviceWrites {
-    /// `None` if the folder is on no block device.
+    /// `None` if the directory is on no block device.
     pub fn of(dir: &Path) -> Option<Self> {
         const SECTOR_BYTES: f64 = 512.0;
         let device = dir.metadata().ok()?.dev();

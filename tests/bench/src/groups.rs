@@ -35,7 +35,7 @@ pub struct Groups {
     /// The tessaridb binary.
     #[arg(long, default_value = "target/release/tessaridb")]
     tessaridb: PathBuf,
-    /// A folder for the brokers' data. It must not exist, and is removed afterwards.
+    /// A directory for the brokers' data. It must not exist, and is removed afterwards.
     #[arg(long, default_value = "target/bench-groups")]
     dir: PathBuf,
     /// The members of the large group.

@@ -14,19 +14,19 @@ pub const HTTP: u16 = 19080;
 pub const USE: &str = "USE NAMESPACE bench DATABASE bench;";
 pub const TOPIC: &str = "wide";
 
-/// The program and the folder of a bench with one topic.
+/// The program and the directory of a bench with one topic.
 #[derive(Clone, Debug, Args)]
 pub struct Setup {
     /// The tessaridb binary (a release build).
     #[arg(long, default_value = "target/release/tessaridb")]
     tessaridb: PathBuf,
-    /// Scratch folder on the disk to measure; emptied.
+    /// Scratch directory on the disk to measure; emptied.
     #[arg(long, default_value = "target/bench")]
     pub dir: PathBuf,
 }
 
 impl Setup {
-    /// Empties the folder, and returns the program.
+    /// Empties the directory, and returns the program.
     pub fn prepare(&self) -> Result<PathBuf> {
         let _ = std::fs::remove_dir_all(&self.dir);
         self.tessaridb.canonicalize().context("build tessaridb first")

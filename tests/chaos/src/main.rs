@@ -22,9 +22,9 @@ struct Arguments {
     /// The program under test. Default: the one next to this program.
     #[arg(long)]
     program: Option<PathBuf>,
-    /// New folder for data, logs and the history. Default: a temporary one, which is kept if the check fails.
+    /// New directory for data, logs and the history. Default: a temporary one, which is kept if the check fails.
     #[arg(long)]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     /// Only faults that don't need root: kill -9 and SIGSTOP.
     #[arg(long)]
     plain: bool,
@@ -49,14 +49,14 @@ fn main() -> anyhow::Result<ExitCode> {
         disk: root,
         clock: !arguments.plain && clock.is_some(),
     };
-    let (folder, temporary) = match arguments.folder {
-        Some(folder) => (folder, false),
+    let (directory, temporary) = match arguments.directory {
+        Some(directory) => (directory, false),
         None => (tempfile::Builder::new().prefix("chaos-").tempdir()?.keep(), true),
     };
-    eprintln!("seed {}, {tools:?}, in {}", arguments.seed, folder.display());
+    eprintln!("seed {}, {tools:?}, in {}", arguments.seed, directory.display());
     let outcome = chaos::run(&Plan {
         program: std::path::absolute(program)?,
-        folder: std::path::absolute(&folder)?,
+        directory: std::path::absolute(&directory)?,
         members: arguments.members,
         length: Duration::try_from_secs_f64(arguments.minutes * 60.0)?,
         seed: arguments.seed,
@@ -70,14 +70,14 @@ fn main() -> anyhow::Result<ExitCode> {
         outcome.history.display()
     );
     if outcome.wrong.is_empty() && temporary {
-        remove(&folder);
+        remove(&directory);
     }
     Ok(verdict(&outcome.wrong))
 }
 
-fn remove(folder: &Path) {
-    if let Err(error) = std::fs::remove_dir_all(folder) {
-        eprintln!("{}: {error}", folder.display());
+fn remove(directory: &Path) {
+    if let Err(error) = std::fs::remove_dir_all(directory) {
+        eprintln!("{}: {error}", directory.display());
     }
 }
 

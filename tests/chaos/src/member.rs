@@ -17,9 +17,9 @@ const DISK: &str = "1g";
 pub struct MemberSettings {
     /// The program.
     pub program: PathBuf,
-    /// The member's folder.
-    pub folder: PathBuf,
-    /// Folder with certificates: `ca.pem`, and one per address.
+    /// The member's directory.
+    pub directory: PathBuf,
+    /// Directory with certificates: `ca.pem`, and one per address.
     pub pki: PathBuf,
     /// The member's address.
     pub address: String,
@@ -45,7 +45,7 @@ impl Member {
     /// Prepares a member without starting it.
     ///
     /// # Errors
-    /// Its folder or disk can't be created.
+    /// Its directory or disk can't be created.
     pub fn new(number: usize, place: MemberSettings) -> anyhow::Result<Self> {
         let ports = match &place.namespace {
             // In its own namespace, all ports are free.
@@ -103,11 +103,11 @@ impl Member {
 
     /// Its log file.
     pub fn log(&self) -> PathBuf {
-        self.place.folder.join("log")
+        self.place.directory.join("log")
     }
 
     fn disk(&self) -> PathBuf {
-        self.place.folder.join("disk")
+        self.place.directory.join("disk")
     }
 
     /// Starts the process without waiting for it.
@@ -235,7 +235,7 @@ impl Member {
     }
 
     fn clock(&self) -> PathBuf {
-        self.place.folder.join("clock")
+        self.place.directory.join("clock")
     }
 
     /// Sets its clock to this many seconds from the real time, if its clock can be changed.
@@ -262,9 +262,9 @@ impl Drop for Member {
 ///
 /// # Errors
 /// The program fails.
-pub fn certificates(program: &Path, folder: &Path, addresses: &[String]) -> anyhow::Result<()> {
+pub fn certificates(program: &Path, directory: &Path, addresses: &[String]) -> anyhow::Result<()> {
     let mut command = Command::new(program);
-    command.arg("certs").arg(folder);
+    command.arg("certs").arg(directory);
     for address in addresses {
         command.args(["--node", address]);
     }

@@ -24,8 +24,8 @@ const AFTER: Duration = Duration::from_secs(5);
 pub struct Plan {
     /// The program under test.
     pub program: PathBuf,
-    /// Folder for data, logs and the history.
-    pub folder: PathBuf,
+    /// Directory for data, logs and the history.
+    pub directory: PathBuf,
     /// Number of members, at least three.
     pub members: usize,
     /// Duration of the faults.
@@ -62,8 +62,8 @@ struct Store {
 /// The cluster did not start, a member ended by itself, or the machine failed. Nothing was checked.
 pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     ensure!(plan.members >= 3, "three members at least");
-    std::fs::create_dir_all(&plan.folder)?;
-    let history = plan.folder.join("history");
+    std::fs::create_dir_all(&plan.directory)?;
+    let history = plan.directory.join("history");
     let recorder = Arc::new(Recorder::create(&history)?);
     let mut store = Store::form(plan)?;
     let scene = Scene {
@@ -154,13 +154,13 @@ impl Store {
                 .map_or_else(|| "127.0.0.1".into(), |net| net.address(member))
         };
         let addresses: Vec<String> = (0..plan.members).map(address).collect();
-        let pki = plan.folder.join("pki");
+        let pki = plan.directory.join("pki");
         let mut names = addresses.clone();
         names.dedup();
         member::certificates(&plan.program, &pki, &names)?;
         let place = |member: usize| MemberSettings {
             program: plan.program.clone(),
-            folder: plan.folder.join(format!("m{member}")),
+            directory: plan.directory.join(format!("m{member}")),
             pki: pki.clone(),
             address: addresses[member].clone(),
             namespace: net.as_ref().map(|net| net.namespace(member)),

@@ -90,7 +90,7 @@ fn glob(pattern: &str, text: &str) -> bool {
 
 /// Reads the rows from `differences.json`.
 pub fn rows() -> Result<Vec<Row>> {
-    let path = crate::folder().join("differences.json");
+    let path = crate::directory().join("differences.json");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
     serde_json::from_str(&text).with_context(|| format!("in {}", path.display()))
 }

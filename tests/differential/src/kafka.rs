@@ -1,4 +1,4 @@
-//! Runs Apache Kafka: one KRaft node with a new folder. Needs Java 17 and, the first time, Maven.
+//! Runs Apache Kafka: one KRaft node with a new directory. Needs Java 17 and, the first time, Maven.
 
 use crate::scenarios::Setup;
 use crate::session::quiet;
@@ -19,7 +19,7 @@ pub struct Kafka {
     /// Its address.
     pub address: SocketAddr,
     process: Child,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Kafka {
@@ -32,14 +32,19 @@ impl Kafka {
     /// format`.
     pub fn start_with(setup: Setup, configure: impl FnOnce(String) -> String, format: &[&str]) -> Result<Self> {
         let libs = jars()?;
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let (port, controller) = (free_port(), free_port());
-        let properties = folder.path().join("server.properties");
+        let properties = directory.path().join("server.properties");
         fs::write(
             &properties,
-            configure(server_properties(setup, port, controller, &folder.path().join("data"))),
+            configure(server_properties(
+                setup,
+                port,
+                controller,
+                &directory.path().join("data"),
+            )),
         )?;
-        let logging = folder.path().join("log4j2.xml");
+        let logging = directory.path().join("log4j2.xml");
         fs::write(&logging, LOGGING)?;
         let classes = format!("{}/*", libs.display());
         let formatted = Command::new("java")
@@ -61,7 +66,7 @@ impl Kafka {
             "formatting: {}",
             String::from_utf8_lossy(&formatted.stderr)
         );
-        let log = fs::File::create(folder.path().join("kafka.log"))?;
+        let log = fs::File::create(directory.path().join("kafka.log"))?;
         let process = Command::new("java")
             .args(["-Xmx512M", "-Xms256M", "-XX:+UseSerialGC"])
             .arg(format!("-Dlog4j2.configurationFile={}", logging.display()))
@@ -76,12 +81,12 @@ impl Kafka {
         let mut kafka = Kafka {
             address,
             process,
-            folder,
+            directory,
         };
         let deadline = Instant::now() + Duration::from_secs(90);
         while TcpStream::connect(address).is_err() {
             if let Some(status) = kafka.process.try_wait()? {
-                let log = fs::read_to_string(kafka.folder.path().join("kafka.log")).unwrap_or_default();
+                let log = fs::read_to_string(kafka.directory.path().join("kafka.log")).unwrap_or_default();
                 bail!("Kafka ended with {status}: {log}");
             }
             ensure!(Instant::now() < deadline, "Kafka does not listen");
@@ -126,15 +131,15 @@ impl Drop for Kafka {
     }
 }
 
-/// The folder of Kafka's jars: `$KAFKA_HOME/libs`. Default: `target/kafka/libs` in the workspace.
+/// The directory of Kafka's jars: `$KAFKA_HOME/libs`. Default: `target/kafka/libs` in the workspace.
 ///
 /// # Errors
-/// The folder is missing, and Maven cannot fill it.
+/// The directory is missing, and Maven cannot fill it.
 pub fn jars() -> Result<PathBuf> {
-    // Another test must not take a half-filled folder for a complete one.
+    // Another test must not take a half-filled directory for a complete one.
     static DOWNLOAD: Mutex<()> = Mutex::new(());
     let _download = DOWNLOAD.lock().unwrap_or_else(PoisonError::into_inner);
-    let here = crate::folder();
+    let here = crate::directory();
     let home = match std::env::var_os("KAFKA_HOME") {
         Some(home) => PathBuf::from(home),
         None => here.join("../../target/kafka"),

@@ -21,7 +21,8 @@ pub mod run;
 pub mod scenarios;
 pub mod session;
 
-/// The folder of this package. The unit tests are compiled as a part of `tests/it`, so the path leads there from both.
-fn folder() -> std::path::PathBuf {
+/// The directory of this package. The unit tests are compiled as a part of `tests/it`, so the path leads there from
+/// both.
+fn directory() -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("differential")
 }

@@ -36,14 +36,14 @@ fn modes() -> Result<bool> {
     let chosen = run::chosen(&filters);
     match mode.as_str() {
         "record" => {
-            let folder = recording::folder();
+            let directory = recording::directory();
             let runs = on_kafka(&chosen)?;
             for (scenario, exchanges) in &runs {
-                recording::write(&folder, scenario, exchanges)?;
+                recording::write(&directory, scenario, exchanges)?;
             }
-            for stale in recording::recorded(&folder)?.iter().filter(|_| filters.is_empty()) {
+            for stale in recording::recorded(&directory)?.iter().filter(|_| filters.is_empty()) {
                 if !runs.contains_key(stale) {
-                    fs::remove_file(folder.join(format!("{stale}.jsonl")))?;
+                    fs::remove_file(directory.join(format!("{stale}.jsonl")))?;
                 }
             }
             println!(

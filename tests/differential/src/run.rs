@@ -55,10 +55,10 @@ pub fn all(address: SocketAddr, chosen: &[Scenario]) -> Result<Runs> {
 
 /// Kafka's recorded responses for `chosen`.
 pub fn recorded(chosen: &[Scenario]) -> Result<Runs> {
-    let folder = recording::folder();
+    let directory = recording::directory();
     chosen
         .iter()
-        .map(|scenario| Ok((scenario.name.to_owned(), recording::read(&folder, scenario.name)?)))
+        .map(|scenario| Ok((scenario.name.to_owned(), recording::read(&directory, scenario.name)?)))
         .collect()
 }
 

@@ -14,10 +14,10 @@ fn members_that_are_killed_and_stopped_lose_nothing() {
 
 fn run(length: Duration, tools: Tools) {
     let _alone = alone();
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let outcome = chaos::run(&Plan {
         program: paths::broker().to_owned(),
-        folder: folder.path().to_path_buf(),
+        directory: directory.path().to_path_buf(),
         members: 3,
         length,
         seed: setting("TESSARIDB_SEED", 20),
@@ -26,7 +26,7 @@ fn run(length: Duration, tools: Tools) {
     })
     .expect("a run");
     if !outcome.wrong.is_empty() {
-        let history = folder.keep().join("history");
+        let history = directory.keep().join("history");
         panic!("{:#?}\n{}", outcome.wrong, history.display());
     }
     assert!(outcome.steps > 1 && outcome.acknowledged > 0, "{outcome:?}");

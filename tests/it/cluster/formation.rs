@@ -232,11 +232,11 @@ fn a_range_that_was_moved_to_others_leaves_nothing_behind() {
     wait_until_moved(&cluster);
 }
 
-/// Runs `tessaridb unsafe-recover` on a member's folder.
+/// Runs `tessaridb unsafe-recover` on a member's data directory.
 fn recover(node: &Process, arguments: &[&str]) -> (Option<i32>, String, String) {
     let data = node.data();
-    let folder = data.parent().expect("a folder around it");
-    harness::process::run(&[&["unsafe-recover", "data"], arguments].concat(), folder)
+    let data_dir = data.parent().expect("a folder around it");
+    harness::process::run(&[&["unsafe-recover", "data"], arguments].concat(), data_dir)
 }
 
 #[test]
@@ -348,10 +348,10 @@ fn a_stopped_leader_hands_over_first() {
 
 #[test]
 fn certificates_come_all_together() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let data_dir = tempfile::tempdir().expect("a temporary folder");
     let (status, _, error) = harness::process::run(
         &["data", "--serve", "127.0.0.1:0", "--cluster-address", "127.0.0.1:0"],
-        folder.path(),
+        data_dir.path(),
     );
     assert_eq!(status, Some(2), "{error}");
     assert!(error.contains("--cluster-credential"), "{error}");

@@ -1,8 +1,8 @@
-//! Members that lose their folder and restart with the same settings: they get their data from the other members, and
-//! never serve an empty store.
+//! Members that lose their data directory and restart with the same settings: they get their data from the other
+//! members, and never serve an empty store.
 //!
-//! In the test suite, a few folders are deleted. By hand there can be more, and the test prints the longest pause of
-//! any partition:
+//! In the test suite, a few data directories are deleted. By hand there can be more, and the test prints the longest
+//! pause of any partition:
 //!
 //! ```text
 //! TESSARIDB_WIPES=20 cargo test --test it -- --ignored --nocapture restore_a_lost_folder
@@ -37,7 +37,7 @@ fn is_full(member: &Process) -> bool {
 
 #[test]
 #[ignore = "slow"]
-fn members_restore_a_lost_folder_without_losing_records() {
+fn members_restore_a_lost_data_dir_without_losing_records() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Members);
     cluster.define_topic("kept", PARTITIONS);
     let bootstrap: Vec<String> = cluster.nodes.iter().map(|node| node.bootstrap()).collect();
@@ -86,7 +86,7 @@ fn members_restore_a_lost_folder_without_losing_records() {
 
 #[test]
 #[ignore = "slow"]
-fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
+fn a_member_that_lost_its_data_dir_opens_no_port_while_the_others_are_down() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Members);
     cluster.anywhere(&[0], "DEFINE NAMESPACE shop");
     cluster.nodes.iter_mut().for_each(Process::kill);
@@ -102,7 +102,7 @@ fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
 
 #[test]
 #[ignore = "slow"]
-fn a_member_without_flags_still_detects_its_lost_folder() {
+fn a_member_without_flags_still_detects_its_lost_data_dir() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Nothing);
     cluster.anywhere(&[0], "DEFINE NAMESPACE shop");
     // The first member is the one that created the store.
@@ -118,7 +118,7 @@ fn a_member_without_flags_still_detects_its_lost_folder() {
 
 #[test]
 #[ignore = "slow"]
-fn a_member_that_lost_its_folder_does_not_come_back_under_its_old_id() {
+fn a_member_that_lost_its_data_dir_does_not_come_back_under_its_old_id() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::IdAndMembers);
     cluster.nodes[2].wipe();
     cluster.nodes[2].begin();

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// A connector file in a folder. Commands run in that folder.
+/// A connector file in a directory. Commands run in that directory.
 pub struct ConnectorFile {
     pub dir: TempDir,
     /// A shell script that runs the commands, and ends with `exec "$0" "$@"`.

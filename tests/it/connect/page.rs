@@ -55,7 +55,7 @@ fn changes_of_a_table_arrive_as_the_page_says() {
         tokio::runtime::Runtime::new().expect("a runtime"),
     );
     let registry = runtime.block_on(RegistryServer::start());
-    runtime.block_on(registry.serve_at(&machine.folder.path().join("registry")));
+    runtime.block_on(registry.serve_at(&machine.directory.path().join("registry")));
     follow_example(&machine, REGISTRY_PORT, "Publish the changes of a PostgreSQL table");
 }
 

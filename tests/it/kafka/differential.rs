@@ -15,7 +15,7 @@ fn responses_are_kafkas_or_differ_for_a_reason() {
         names.sort_unstable();
         names
     };
-    assert_eq!(names, recording::recorded(&recording::folder()).unwrap());
+    assert_eq!(names, recording::recorded(&recording::directory()).unwrap());
     let kafka = run::recorded(&chosen).unwrap();
     let exchanges: usize = kafka.values().map(Vec::len).sum();
     assert!(exchanges >= 500, "{exchanges} exchanges are recorded");

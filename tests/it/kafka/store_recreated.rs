@@ -1,5 +1,5 @@
-//! Producers that outlive their store: the node's folder is deleted, the node restarted, and the topic declared again.
-//! The producers keep their ids, which the new store has not issued.
+//! Producers that outlive their store: the node's directory is deleted, the node restarted, and the topic declared
+//! again. The producers keep their ids, which the new store has not issued.
 
 use harness::install;
 use harness::process::Process;

@@ -1,4 +1,4 @@
-//! The backup and its restores. Here the bucket is a folder.
+//! The backup and its restores. Here the bucket is a directory.
 //!
 //! * [`deletion`], [`progress`], [`lags`], [`redundancy`]: the rules of rounds and of the bucket;
 //! * [`faults`]: damaged, absent and foreign buckets, an operator's slips, and the cases from other systems;
@@ -25,10 +25,10 @@ use harness::wire::Wire;
 use std::path::PathBuf;
 use tempfile::TempDir;
 
-/// A folder as a bucket.
-struct Folder(TempDir);
+/// A directory as a bucket.
+struct DirectoryBucket(TempDir);
 
-impl Folder {
+impl DirectoryBucket {
     fn new() -> Self {
         Self(tempfile::tempdir().expect("a temporary folder"))
     }
@@ -92,7 +92,7 @@ fn requests(node: &Process) -> u64 {
 
 #[test]
 fn a_queue_that_is_restored_into_another_database_has_its_dead_letters_there() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("DEFINE TOPIC dead; DEFINE GROUP 'g' ON TOPIC paid ACK DEADLINE 1h DELIVERIES 1 DEAD LETTER TO dead");
     node.script("USE NAMESPACE main; DEFINE DATABASE other; BACKUP STORE");
@@ -106,7 +106,7 @@ fn a_queue_that_is_restored_into_another_database_has_its_dead_letters_there() {
 
 #[test]
 fn a_dropped_topic_returns_with_its_bytes_times_id_and_positions() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     let observe = |node: &Process| {
         let messages = node.script("READ FROM paid LIMIT 3");
@@ -141,7 +141,7 @@ fn a_dropped_topic_returns_with_its_bytes_times_id_and_positions() {
 
 #[test]
 fn groups_of_the_same_id_return_to_their_own_homes() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut original = bucket.node();
     let read = |home: &str| format!("READ FROM paid FOR CONSUMER 'kafka:@{home}:g'");
     // The restore declares `early` first, so both namespaces get other ids.
@@ -163,7 +163,7 @@ fn groups_of_the_same_id_return_to_their_own_homes() {
 
 #[test]
 fn a_wrong_retention_is_undone_by_an_earlier_restore_point() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let point = save(&node);
     node.script("ALTER TOPIC paid RETAIN 1ms");
@@ -181,7 +181,7 @@ fn a_wrong_retention_is_undone_by_an_earlier_restore_point() {
 
 #[test]
 fn a_store_returns_with_its_users_grants_and_quotas_and_only_reads_the_bucket() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut original = bucket.node();
     original.script("DEFINE NAMESPACE empty; ALTER STORE DEFAULT RETAIN 9d; DEFINE USER root ROLE owner PASSWORD 'r'");
     original.script_as(
@@ -225,7 +225,7 @@ fn a_store_returns_with_its_users_grants_and_quotas_and_only_reads_the_bucket() 
     node.script_as("root", "r", "RESTORE TOPIC paid AS copy");
     assert_eq!(bucket.objects("manifest"), manifests);
 
-    let next = Folder::new();
+    let next = DirectoryBucket::new();
     node.kill();
     node.set_argument("--bucket", &next.url());
     node.restart();
@@ -235,7 +235,7 @@ fn a_store_returns_with_its_users_grants_and_quotas_and_only_reads_the_bucket() 
 /// Litestream 234.
 #[test]
 fn idle_rounds_send_no_request_and_quiet_partitions_share_theirs() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let cost = |partitions: usize| {
         let rows = vec!["(1)"; partitions].join(", ");
@@ -261,7 +261,7 @@ fn idle_rounds_send_no_request_and_quiet_partitions_share_theirs() {
 
 #[test]
 fn small_runs_are_merged() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script(&"CREATE paid = { n: 0 }; BACKUP STORE;".repeat(8));
     until("few objects are needed", || {
@@ -275,7 +275,7 @@ fn small_runs_are_merged() {
 /// KAFKA-15388.
 #[test]
 fn a_key_whose_tombstone_was_never_saved_stays_deleted() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("DEFINE TOPIC prices COMPACT SEGMENT 1ms DIRTY RATIO 0 TOMBSTONES 1ms; \
          PRODUCE INTO prices { key: 'gone', value: 'x' }; PRODUCE INTO prices { key: 'kept', value: 'y' }; BACKUP STORE; \
@@ -292,7 +292,7 @@ fn a_key_whose_tombstone_was_never_saved_stays_deleted() {
 
 #[test]
 fn a_restored_queue_begins_with_its_first_unfinished_record() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("DEFINE GROUP 'g' ON TOPIC paid ACK DEADLINE 1h IN FLIGHT 9; READ FROM paid FOR CONSUMER 'g'");
     node.script("ACK paid FOR CONSUMER 'g' AT 1, 3; BACKUP STORE");

@@ -6,16 +6,17 @@ use harness::install;
 use harness::paths;
 use std::path::PathBuf;
 
-/// The README, the index, and all pages in the folders of docs/.
+/// The README, the index, and all pages in the directories of docs/.
 fn pages() -> Vec<PathBuf> {
-    let entries = |folder: PathBuf| {
-        folder
+    let entries = |directory: PathBuf| {
+        directory
             .read_dir()
             .expect("a folder")
             .map(|entry| entry.expect("an entry").path())
     };
-    let (folders, mut files): (Vec<_>, Vec<_>) = entries(paths::root().join("docs")).partition(|path| path.is_dir());
-    files.extend(folders.into_iter().flat_map(entries));
+    let (directories, mut files): (Vec<_>, Vec<_>) =
+        entries(paths::root().join("docs")).partition(|path| path.is_dir());
+    files.extend(directories.into_iter().flat_map(entries));
     files.retain(|file| file.extension().is_some_and(|extension| extension == "md"));
     files.push(paths::root().join("README.md"));
     files

@@ -4,7 +4,7 @@ use harness::process::{Process, http_get, run};
 use std::net::TcpListener;
 
 #[test]
-fn a_node_starts_on_an_empty_folder_and_stops_on_sigterm() {
+fn a_node_starts_on_an_empty_directory_and_stops_on_sigterm() {
     let mut node = Process::start(&[]);
     assert_eq!(http_get(node.http, "/health").map(|r| r.0), Some(200));
     let status = node.terminate();
@@ -15,7 +15,7 @@ fn a_node_starts_on_an_empty_folder_and_stops_on_sigterm() {
 }
 
 #[test]
-fn a_second_process_on_the_same_folder_is_refused() {
+fn a_second_process_on_the_same_directory_is_refused() {
     let node = Process::start(&[]);
     let data = node.data();
     let (status, _, error) = run(
@@ -29,11 +29,11 @@ fn a_second_process_on_the_same_folder_is_refused() {
 
 #[test]
 fn a_taken_port_is_one_sentence_and_status_2() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     for flag in ["--kafka", "--serve", "--resp"] {
-        let (status, _, error) = run(&["data", flag, &address], folder.path());
+        let (status, _, error) = run(&["data", flag, &address], directory.path());
         assert_eq!(status, Some(2), "{error}");
         assert!(error.contains(&address), "{error}");
         assert_eq!(error.trim_end().lines().count(), 1, "one sentence: {error}");
@@ -42,14 +42,14 @@ fn a_taken_port_is_one_sentence_and_status_2() {
 
 #[test]
 fn a_wrong_flag_is_one_sentence_and_status_2() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for wrong in [
         &["data", "--kafke", "x"][..],
         &["data", "--kafka", "9092"],
         &["data", "--node-id", "7"],
         &[],
     ] {
-        let (status, _, error) = run(wrong, folder.path());
+        let (status, _, error) = run(wrong, directory.path());
         assert_eq!(status, Some(2), "{wrong:?}: {error}");
         assert_eq!(error.trim_end().lines().count(), 1, "{wrong:?}: {error}");
     }
@@ -57,22 +57,22 @@ fn a_wrong_flag_is_one_sentence_and_status_2() {
 
 #[test]
 fn the_error_for_a_misspelt_flag_suggests_the_right_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let (_, _, error) = run(&["data", "--kafka-databse", "shop.orders"], folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let (_, _, error) = run(&["data", "--kafka-databse", "shop.orders"], directory.path());
     assert!(error.contains("'--kafka-database'"), "{error}");
 }
 
 /// Regression: `tessaridb serve` created a new store and reported that it was empty.
 #[test]
 fn an_unknown_command_creates_no_store() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for word in ["stats", "serve"] {
-        let (status, _, error) = run(&[word], folder.path());
+        let (status, _, error) = run(&[word], directory.path());
         assert_eq!(status, Some(2), "{error}");
         assert!(error.contains(&format!("there is no store at {word}")), "{error}");
-        assert!(!folder.path().join(word).exists());
+        assert!(!directory.path().join(word).exists());
     }
-    let (status, reported, error) = run(&["new", "--create", "-e", "INFO FOR STORE"], folder.path());
+    let (status, reported, error) = run(&["new", "--create", "-e", "INFO FOR STORE"], directory.path());
     assert_eq!(
         (status, reported.contains("namespaces: []")),
         (Some(0), true),
@@ -82,8 +82,8 @@ fn an_unknown_command_creates_no_store() {
 
 #[test]
 fn help_and_version_are_printed() {
-    let folder = tempfile::tempdir().unwrap();
-    let (status, help, _) = run(&["--help"], folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let (status, help, _) = run(&["--help"], directory.path());
     assert_eq!(status, Some(0));
     for flag in [
         "--serve",
@@ -95,7 +95,7 @@ fn help_and_version_are_printed() {
     ] {
         assert!(help.contains(flag), "{flag} in {help}");
     }
-    let (status, version, _) = run(&["--version"], folder.path());
+    let (status, version, _) = run(&["--version"], directory.path());
     assert_eq!(status, Some(0));
     assert!(version.starts_with("tessaridb "), "{version}");
 }

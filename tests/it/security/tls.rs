@@ -221,7 +221,7 @@ fn a_node_that_must_encrypt_does_not_start_in_the_clear() {
         certificates.path("node.key"),
         certificates.path("other.key"),
     );
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     for (wrong, says) in [
         (&["--require-client-tls"][..], "needs --tls-cert"),
         (&["--tls-cert", &pem], "--tls-key"),
@@ -235,18 +235,18 @@ fn a_node_that_must_encrypt_does_not_start_in_the_clear() {
     ] {
         let mut arguments = vec!["data", "--kafka", "127.0.0.1:0"];
         arguments.extend(wrong);
-        let (status, _, error) = run(&arguments, folder.path());
+        let (status, _, error) = run(&arguments, directory.path());
         assert_eq!(status, Some(2), "{wrong:?}: {error}");
         assert!(error.contains(says), "{wrong:?}: {error}");
         assert_eq!(error.trim_end().lines().count(), 1, "{wrong:?}: {error}");
     }
-    assert!(!folder.path().join("data").exists(), "nothing is left behind");
+    assert!(!directory.path().join("data").exists(), "nothing is left behind");
 }
 
 #[test]
 fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
     let node = node();
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let stranger = Certificates::make();
     let (ours, strange) = (node.certificates().path("ca.pem"), stranger.path("ca.pem"));
     for host in ["localhost", "127.0.0.1"] {
@@ -254,7 +254,7 @@ fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
         let ask = |more: &[&str]| {
             let mut arguments = vec!["--at", &at, "-e", "INFO FOR STORE;"];
             arguments.extend(more);
-            run(&arguments, folder.path())
+            run(&arguments, directory.path())
         };
         let (status, out, error) = ask(&["--tls-authority", &ours]);
         assert_eq!(status, Some(0), "{error}");
@@ -265,7 +265,7 @@ fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
         assert_eq!(status, Some(2));
         assert!(error.contains("add --tls-authority"), "{error}");
     }
-    let (status, _, error) = run(&["--at", "https://localhost:1", "-e", ";"], folder.path());
+    let (status, _, error) = run(&["--at", "https://localhost:1", "-e", ";"], directory.path());
     assert_eq!(status, Some(2));
     assert!(
         error.contains("HOST:PORT") && error.contains("--tls-authority"),
@@ -275,13 +275,13 @@ fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
 
 #[test]
 fn certs_needs_no_store_and_says_what_it_wrote() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let out = Command::new(paths::broker())
         .args(["certs", "pki", "--node", "one", "two.example"])
         // Like in a container with a node's variables.
         .env("TESSARIDB_PATH", "/nowhere")
         .env("TESSARIDB_KAFKA", "0.0.0.0:9092")
-        .current_dir(folder.path())
+        .current_dir(directory.path())
         .output()
         .expect("tessaridb runs");
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
@@ -295,8 +295,8 @@ fn certs_needs_no_store_and_says_what_it_wrote() {
         "two.example.key",
     ] {
         assert!(written.lines().any(|line| line == format!("pki/{name}")), "{written}");
-        assert!(folder.path().join("pki").join(name).exists());
+        assert!(directory.path().join("pki").join(name).exists());
     }
-    let (status, _, error) = run(&["certs", "pki", "--node", "a/b"], folder.path());
+    let (status, _, error) = run(&["certs", "pki", "--node", "a/b"], directory.path());
     assert_eq!(status, Some(2), "{error}");
 }

@@ -49,7 +49,7 @@ fn refused(node: &Process, user: &str, password: &str, script: &str) -> String {
     error.trim_end().to_owned()
 }
 
-/// Finds all files below a folder that contain the text.
+/// Finds all files below a directory that contain the text.
 fn holding(dir: &Path, text: &str, found: &mut Vec<String>) {
     for entry in std::fs::read_dir(dir).expect("a folder") {
         let path = entry.expect("an entry").path();
@@ -96,11 +96,11 @@ fn the_shell_says_how_to_authenticate_to_a_closed_store() {
 
 #[test]
 fn half_a_first_owner_or_a_user_without_password_is_one_sentence_and_status_2() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (name, value) in FIRST {
         let out = Command::new(paths::broker())
             .args(["data", "--serve", "127.0.0.1:0"])
-            .current_dir(folder.path())
+            .current_dir(directory.path())
             .env(name, value)
             .output()
             .expect("tessaridb runs");
@@ -112,7 +112,7 @@ fn half_a_first_owner_or_a_user_without_password_is_one_sentence_and_status_2() 
             "{error}"
         );
     }
-    assert!(!folder.path().join("data").exists(), "nothing was opened");
+    assert!(!directory.path().join("data").exists(), "nothing was opened");
     let (status, _, error) = shell(&["--at", "127.0.0.1:1", "--user", "ada", "-e", "INFO FOR STORE"], None);
     assert_eq!(status, Some(2));
     assert!(error.contains("TESSARIDB_PASSWORD"), "{error}");

@@ -73,13 +73,13 @@ fn a_member_whose_files_are_all_damaged_is_copied_again() {
 
 #[test]
 #[ignore = "slow"]
-fn a_member_with_a_file_in_place_of_a_folder_is_copied_again() {
+fn a_member_with_a_file_in_place_of_a_directory_is_copied_again() {
     let mut store = Store::with_records(3);
     for name in ["topics", "wal"] {
         store = store.stopped(1);
-        let folder = store.nodes()[1].data().join(name);
-        fs::remove_dir_all(&folder).expect("removed");
-        fs::write(folder, "a file").expect("written");
+        let data_dir = store.nodes()[1].data().join(name);
+        fs::remove_dir_all(&data_dir).expect("removed");
+        fs::write(data_dir, "a file").expect("written");
         store.restart(1);
         store.assert_whole(1);
     }
@@ -87,7 +87,7 @@ fn a_member_with_a_file_in_place_of_a_folder_is_copied_again() {
 
 #[test]
 #[ignore = "slow"]
-fn the_last_sound_batches_are_read_from_a_folder_that_does_not_open() {
+fn the_last_sound_batches_are_read_from_a_data_dir_that_does_not_open() {
     let mut store = Store::with_records(3).stopped(2);
     fs::remove_file(store.nodes()[2].data().join("meta.redb")).expect("the checkpoint");
     // Otherwise one could repair its copy before the other is damaged.
@@ -119,10 +119,10 @@ fn flip_in_log(node: &Process, content: &[u8]) {
 }
 
 /// Flips a bit in the last byte of a write-ahead log that has one file.
-fn flip_last_write(folder: &Path) {
-    let anchor = fs::read(folder.join("wal.anchor")).expect("the anchor");
+fn flip_last_write(data_dir: &Path) {
+    let anchor = fs::read(data_dir.join("wal.anchor")).expect("the anchor");
     let end = u32::from_le_bytes(*anchor[24..].first_chunk().expect("the end of the log"));
-    flip(&files(&folder.join("wal"), ".wal")[0], u64::from(end) - 1);
+    flip(&files(&data_dir.join("wal"), ".wal")[0], u64::from(end) - 1);
 }
 
 #[test]
@@ -131,10 +131,10 @@ fn a_follower_whose_last_write_is_damaged_gets_it_again() {
     let mut store = Store::with_records(3);
     let follower = (store.leader() + 1) % 3;
     store.kill(follower);
-    let folder = store.nodes()[follower].data();
-    flip_last_write(&folder);
+    let data_dir = store.nodes()[follower].data();
+    flip_last_write(&data_dir);
     // It is not the last copy, so it must not forget the write.
-    let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &folder);
+    let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &data_dir);
     assert!(status == Some(2) && error.contains("not the last replica"), "{error}");
     store.restart(follower);
     assert!(store.nodes()[follower].log().contains(REJOINS));
@@ -144,10 +144,10 @@ fn a_follower_whose_last_write_is_damaged_gets_it_again() {
 #[test]
 fn a_single_node_without_its_log_changes_nothing_and_goes_on_when_it_is_back() {
     let mut store = Store::with_records(1).stopped(0);
-    let folder = store.nodes()[0].data();
-    let (wal, away) = (folder.join("wal"), folder.with_file_name("away"));
+    let data_dir = store.nodes()[0].data();
+    let (wal, away) = (data_dir.join("wal"), data_dir.with_file_name("away"));
     let segments = || {
-        files(&folder.join("topics"), "")
+        files(&data_dir.join("topics"), "")
             .into_iter()
             .map(|file| fs::read(file).expect("a file"))
     };
@@ -177,15 +177,15 @@ fn a_damaged_segment_of_the_leader_is_never_served_and_is_repaired() {
 #[test]
 fn the_last_replica_reports_its_damage_and_stays_as_it_is_until_it_is_given_up() {
     let mut store = Store::with_records(1).stopped(0);
-    let (segment, folder) = (store.segment(0), store.nodes()[0].data());
+    let (segment, data_dir) = (store.segment(0), store.nodes()[0].data());
     flip(&segment, 64 + 61 + 9);
     let contents = || {
-        files(&folder, "")
+        files(&data_dir, "")
             .into_iter()
             .map(|file| fs::read(file).expect("a file"))
     };
     let before: Vec<_> = contents().collect();
-    let (status, report) = check(&folder);
+    let (status, report) = check(&data_dir);
     assert!(
         status == Some(1) && report.contains("shop.orders.events, partition 0"),
         "{report}"
@@ -218,7 +218,7 @@ fn the_last_replica_reports_its_damage_and_stays_as_it_is_until_it_is_given_up()
                 "--to",
                 to,
             ],
-            &folder,
+            &data_dir,
         )
     };
     assert!(give_up("30", "31").2.contains("nothing is damaged"));
@@ -234,36 +234,36 @@ fn the_last_replica_reports_its_damage_and_stays_as_it_is_until_it_is_given_up()
 #[ignore = "slow"]
 fn an_operator_gives_up_the_damaged_end_of_the_last_log() {
     let mut store = Store::with_records(1).stopped(0);
-    let folder = store.nodes()[0].data();
+    let data_dir = store.nodes()[0].data();
     // A stop writes no records, so none is lost.
-    flip_last_write(&folder);
+    flip_last_write(&data_dir);
     assert!(store.refusal(0).contains("a bad record"));
-    let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &folder);
+    let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &data_dir);
     assert_eq!(status, Some(0), "{error}");
     store.restart(0);
     store.assert_whole(0);
 }
 
-/// Copies a folder to a place beside the node's, and returns that.
-fn back_up(folder: &Path) -> PathBuf {
-    let data = folder.ancestors().find(|folder| folder.ends_with("data"));
+/// Copies a data directory to a place beside the node's, and returns that.
+fn back_up(data_dir: &Path) -> PathBuf {
+    let data = data_dir.ancestors().find(|data_dir| data_dir.ends_with("data"));
     let backup = data.expect("a node's folder").with_file_name("backup");
-    let copied = Command::new("cp").arg("-a").args([folder, &backup]).status();
+    let copied = Command::new("cp").arg("-a").args([data_dir, &backup]).status();
     assert!(copied.expect("cp").success());
     backup
 }
 
-fn restore(backup: &Path, folder: &Path) {
-    fs::remove_dir_all(folder).expect("removed");
-    fs::rename(backup, folder).expect("restored");
+fn restore(backup: &Path, data_dir: &Path) {
+    fs::remove_dir_all(data_dir).expect("removed");
+    fs::rename(backup, data_dir).expect("restored");
 }
 
 #[test]
 #[ignore = "slow"]
 fn an_old_checkpoint_with_its_anchor_cuts_nothing() {
     let mut store = Store::with_records(1).stopped(0);
-    let folder = store.nodes()[0].data();
-    let paths = ["meta.redb", "meta.anchor"].map(|name| folder.join(name));
+    let data_dir = store.nodes()[0].data();
+    let paths = ["meta.redb", "meta.anchor"].map(|name| data_dir.join(name));
     let swap = |contents: [Vec<u8>; 2]| {
         let before = paths.clone().map(|path| fs::read(path).expect("a file"));
         for (path, content) in paths.iter().zip(contents) {
@@ -277,7 +277,7 @@ fn an_old_checkpoint_with_its_anchor_cuts_nothing() {
     store.until_checkpoint(0);
     let mut store = store.stopped(0);
     let current = swap(old);
-    assert_eq!(check(&folder).0, Some(1));
+    assert_eq!(check(&data_dir).0, Some(1));
     assert!(store.refusal(0).contains("meta.redb is older than the write-ahead log"));
     swap(current);
     store.restart(0);
@@ -296,17 +296,17 @@ fn a_running_member_repairs_the_loss_of_all_its_segments() {
 
 #[test]
 #[ignore = "slow"]
-fn a_follower_whose_folder_went_back_in_time_returns_as_a_new_node() {
+fn a_follower_whose_data_dir_went_back_in_time_returns_as_a_new_node() {
     let store = Store::with_records(3);
     let follower = (store.leader() + 1) % 3;
     let mut store = store.stopped(follower);
-    let folder = store.nodes()[follower].data();
-    let backup = back_up(&folder);
+    let data_dir = store.nodes()[follower].data();
+    let backup = back_up(&data_dir);
     store.restart(follower);
     store.append(10);
     store.until_checkpoint(follower);
     store.kill(follower);
-    restore(&backup, &folder);
+    restore(&backup, &data_dir);
     store.restart(follower);
     assert!(store.nodes()[follower].log().contains("it is an old copy"));
     store.assert_whole(follower);

@@ -47,9 +47,9 @@ fn offsets(node: &Process, topic: &str, end: i64) -> Vec<i64> {
     values.into_keys().collect()
 }
 
-/// Bytes on the disk of the files in one of the node's folders.
-fn allocated(node: &Process, folder: &str) -> usize {
-    let files = std::fs::read_dir(node.data().join(folder)).expect("a folder");
+/// Bytes on the disk of the files in one of the node's directories.
+fn allocated(node: &Process, directory: &str) -> usize {
+    let files = std::fs::read_dir(node.data().join(directory)).expect("a folder");
     files
         .filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() as usize * 512))
         .sum()

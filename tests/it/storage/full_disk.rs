@@ -9,7 +9,7 @@ use record::{BatchBuilder, NewRecord};
 use std::fs::File;
 use std::io::Read;
 
-/// Mounts a small file system on the node's folder, visible only to the node, and runs the node.
+/// Mounts a small file system on the node's directory, visible only to the node, and runs the node.
 pub(crate) fn on_a_disk(mebibytes: u32) -> String {
     format!(
         r#"mkdir -p "$1" && exec unshare --mount --map-root-user \

@@ -15,24 +15,24 @@ pub fn documented(name: &str, title: &str, language: &str) -> String {
     code(section, language)
 }
 
-/// A reader's machine: a folder with the examples, and maybe a database.
+/// A reader's machine: a directory with the examples, and maybe a database.
 pub struct Machine {
-    pub folder: TempDir,
+    pub directory: TempDir,
     pub programs: Vec<PathBuf>,
     database: Option<Postgres>,
 }
 
 impl Machine {
     pub fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary folder");
         install::run(
             Command::new("cp")
                 .arg("-r")
                 .arg(paths::root().join("examples"))
-                .arg(folder.path()),
+                .arg(directory.path()),
         );
         Self {
-            folder,
+            directory,
             programs: vec![paths::broker().into()],
             database: None,
         }
@@ -52,11 +52,11 @@ impl Machine {
         let expected = documented(name, title, "text");
         let expected: Vec<&str> = expected.lines().collect();
         assert!(expected.len() >= 2, "{expected:?}");
-        let folders = self
+        let directories = self
             .programs
             .iter()
             .map(|program| program.parent().expect("a folder").display());
-        let path: String = folders.map(|folder| format!("{folder}:")).collect();
+        let path: String = directories.map(|directory| format!("{directory}:")).collect();
         let mut command = Command::new("unshare");
         command
             .args(["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"])
@@ -65,7 +65,7 @@ impl Machine {
                 "exec 2>&1\nip link set lo up\n{before}{}wait",
                 documented(name, title, "sh")
             ))
-            .current_dir(self.folder.path())
+            .current_dir(self.directory.path())
             .env("PATH", path + &std::env::var("PATH").expect("PATH"));
         if let Some(database) = &self.database {
             command

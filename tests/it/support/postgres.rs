@@ -16,7 +16,7 @@ const NOBODY: u32 = 65_534;
 /// A running server. Dropping it ends it.
 pub struct Postgres {
     pub port: u16,
-    /// The folder of its Unix socket, which every user may open.
+    /// The directory of its Unix socket, which every user may open.
     pub sockets: TempDir,
     server: Child,
     _dir: TempDir,

@@ -16,36 +16,36 @@ pub const DONE: &str = "the script is done";
 pub struct Sandbox {
     pub program: Program,
     /// Where the program's files are mounted, so it is dropped last.
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Sandbox {
-    /// Starts a script in the source folder. It stops at the first command that fails. Programs are searched in `paths`
-    /// first.
+    /// Starts a script in the source directory. It stops at the first command that fails. Programs are searched in
+    /// `paths` first.
     pub fn start(script: &str, paths: &[&Path]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary folder");
         let source = paths::root().display();
         let script = format!("exec 2>&1\ncd '{source}'\n. tests/sandbox/functions\n{script}\necho {DONE}");
         let system = std::env::var_os("PATH").unwrap_or_default();
         let paths = paths.iter().map(PathBuf::from).chain(std::env::split_paths(&system));
-        let mut command = command(folder.path(), &script);
+        let mut command = command(directory.path(), &script);
         command
             .env("PACKAGE", debian_package())
             .env("PATH", std::env::join_paths(paths).expect("no colons"));
         Self {
             program: Program::start(&mut command),
-            _folder: folder,
+            _directory: directory,
         }
     }
 }
 
-/// Runs a script in a sandbox in this empty folder.
-fn command(folder: &Path, script: &str) -> Command {
+/// Runs a script in a sandbox in this empty directory.
+fn command(directory: &Path, script: &str) -> Command {
     let mut command = Command::new("unshare");
     command
         .args(["--mount", "--net", "--pid", "--fork", "--kill-child"])
         .arg(paths::root().join("tests/sandbox/enter"))
-        .arg(folder)
+        .arg(directory)
         .arg(script);
     command
 }
@@ -58,14 +58,14 @@ fn debian_package() -> PathBuf {
     packages().join(format!("tessaridb_{version}_{}.deb", architecture.trim()))
 }
 
-/// The folder with the release files of the programs under test.
+/// The directory with the release files of the programs under test.
 pub fn packages() -> &'static Path {
-    static FOLDER: OnceLock<PathBuf> = OnceLock::new();
-    FOLDER.get_or_init(|| {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("package");
+    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
+    DIRECTORY.get_or_init(|| {
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("package");
         let mut package = Command::new(paths::root().join("deploy/package"));
         package.args(["--fast", "--binary"]).arg(paths::broker());
-        piped(package.arg(&folder), b"");
-        folder
+        piped(package.arg(&directory), b"");
+        directory
     })
 }

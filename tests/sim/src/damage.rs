@@ -34,7 +34,7 @@ pub enum How {
 /// The files that a running node repairs.
 const RECORDS: [&str; 8] = [".log", ".log", ".log", ".index", ".index", ".data", ".list", "sums"];
 /// The files without which it can't start.
-const FOLDER: [&str; 6] = [".wal", ".wal", ".wal", "meta.redb", "wal.anchor", "meta.anchor"];
+const DATA_DIR: [&str; 6] = [".wal", ".wal", ".wal", "meta.redb", "wal.anchor", "meta.anchor"];
 
 /// A file that will be damaged, with its content so far.
 pub struct Victim {
@@ -47,10 +47,10 @@ impl Damage {
         Self::among(&RECORDS, random)
     }
 
-    pub fn of_folder(random: &mut StdRng) -> Self {
+    pub fn of_data_dir(random: &mut StdRng) -> Self {
         Self {
             stops: random.random_bool(0.6),
-            ..Self::among(&FOLDER, random)
+            ..Self::among(&DATA_DIR, random)
         }
     }
 
@@ -82,12 +82,12 @@ impl Damage {
     }
 
     /// Whether only a start reads the file.
-    pub fn is_of_folder(&self) -> bool {
-        FOLDER.contains(&self.suffix)
+    pub fn is_of_data_dir(&self) -> bool {
+        DATA_DIR.contains(&self.suffix)
     }
 
     /// Whether the node may have to copy everything again, without any further fault.
-    pub fn may_cost_folder(&self) -> bool {
+    pub fn may_cost_data_dir(&self) -> bool {
         self.stops || self.suffix == "meta.redb"
     }
 

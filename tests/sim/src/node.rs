@@ -24,7 +24,7 @@ use storage::fs::MemoryFs;
 use storage::ids::NodeId;
 use storage::wal::WalConfig;
 use tessaridb::config::UnsafeRecover;
-use tessaridb::node::{Folder, LocalStore, PeerPort, StopReason, StoreSettings, recover_in};
+use tessaridb::node::{DataDir, LocalStore, PeerPort, StopReason, StoreSettings, recover_in};
 use tls::Acceptor;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ use uuid::Uuid;
 /// Free bytes below which a node refuses records.
 pub const HEADROOM: u64 = 64 << 10;
 
-/// The folder of each node.
+/// The data directory of each node.
 pub const DATA: &str = "/data";
 
 /// The host of the balancer.
@@ -47,7 +47,7 @@ pub struct Node {
     pub moves: MoveService,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
-    pub folder_damage: watch::Receiver<Option<String>>,
+    pub data_dir_damage: watch::Receiver<Option<String>>,
     /// Set when its process would end or restart. An error means that it was dropped from the store.
     pub stop_reason: Arc<OnceLock<anyhow::Result<StopReason>>>,
     readiness: ReadinessCheck,
@@ -81,7 +81,7 @@ pub enum Launch {
     WithoutClusterFlags,
     /// After two runs of `unsafe-recover`, with all members lost but this one.
     Recovered(usize),
-    /// The same, and the folder is damaged then.
+    /// The same, and the data directory is damaged then.
     RecoveredAndDamaged(usize),
 }
 
@@ -113,10 +113,10 @@ impl Beginning {
         if let Launch::RecoveredAndDamaged(_) = self.launch {
             files.remove(&dir.join("wal.anchor"))?;
         }
-        let folder = Folder { files, dir, lock };
+        let data_dir = DataDir { files, dir, lock };
         let config = KafkaConfig::new("simulated".into());
         let port = (self.launch != Launch::WithoutClusterFlags).then(|| self.port(config.port.tenures.clone()));
-        let store = LocalStore::open(&folder, &self.settings(), port.as_ref(), &Default::default()).await?;
+        let store = LocalStore::open(&data_dir, &self.settings(), port.as_ref(), &Default::default()).await?;
         let auth = Arc::new(Auth::new(store.broker.catalog().clone(), AuthConfig::default()));
         let groups = Coordinator::new(store.broker.clone(), GroupConfig::default());
         let serving = watch::Sender::new(false);
@@ -141,7 +141,7 @@ impl Beginning {
             },
             host: store.host.clone(),
             logs: store.logs.clone(),
-            folder_damage: store.folder_damage.clone(),
+            data_dir_damage: store.data_dir_damage.clone(),
             stop_reason: stop_reason.clone(),
         };
         tokio::spawn(async move {

@@ -171,14 +171,14 @@ pub enum Fault {
 /// A mistake of an operator with a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slip {
-    /// Its folder is copied. At the end, the copy is recovered and started on a spare machine.
+    /// Its data directory is copied. At the end, the copy is recovered and started on a spare machine.
     Drill,
-    /// A copy of its folder is started on a spare machine as it is.
+    /// A copy of its data directory is started on a spare machine as it is.
     Copy,
-    /// Its folder is copied, and put back at the end.
-    OldFolder,
-    /// Until the end, a damaged folder of another incarnation runs at its address.
-    ForeignFolder,
+    /// Its data directory is copied, and put back at the end.
+    OldDataDir,
+    /// Until the end, a damaged data directory of another incarnation runs at its address.
+    ForeignDataDir,
     /// It is started without its cluster flags, and with them at the end.
     NoFlags,
 }
@@ -347,7 +347,8 @@ impl Plan {
             });
             at += r.random_range(100..2_500);
         }
-        // All on one node, and it loses its disk once at most: what was acknowledged is on a majority, which outlives that.
+        // All on one node, and it loses its disk once at most: what was acknowledged is on a majority, which outlives
+        // that.
         let node = r.random_range(0..if plan.grows { FIRST_MEMBERS } else { nodes });
         let mut faults = Vec::new();
         let kind = r.random_range(0..10);
@@ -361,7 +362,7 @@ impl Plan {
             4 | 5 => faults.push(Fault::Damage {
                 node,
                 // A running node could meet a power cut before it has noticed.
-                damage: Damage::of_folder(r).while_stopped(),
+                damage: Damage::of_data_dir(r).while_stopped(),
             }),
             _ => {}
         }
@@ -448,8 +449,8 @@ impl Plan {
 /// The members of a growing store when the faults begin. Each has a copy of everything.
 pub const FIRST_MEMBERS: usize = 3;
 
-/// The shortest time for which a node is unplugged. It exceeds the lease: a member that never loses its lease is healthy,
-/// and nothing is promised about a delay between such a member and its client.
+/// The shortest time for which a node is unplugged. It exceeds the lease: a member that never loses its lease is
+/// healthy, and nothing is promised about a delay between such a member and its client.
 const UNPLUGGED: u64 = 2_000;
 
 /// In seconds.

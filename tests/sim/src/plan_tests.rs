@@ -38,10 +38,10 @@ fn every_kind_of_fault_comes_about() {
     assert!(has(|f| matches!(f, Fault::Full { .. })));
     assert!(has(|f| matches!(f, Fault::Roles { .. })));
     assert!(has(
-        |f| matches!(f, Fault::Damage { damage, .. } if damage.is_of_folder())
+        |f| matches!(f, Fault::Damage { damage, .. } if damage.is_of_data_dir())
     ));
     assert!(has(
-        |f| matches!(f, Fault::Damage { damage, .. } if !damage.is_of_folder())
+        |f| matches!(f, Fault::Damage { damage, .. } if !damage.is_of_data_dir())
     ));
     assert!(has(|f| matches!(f, Fault::Clock { .. })));
     assert!(has(|f| matches!(f, Fault::Slow { .. })));
@@ -49,8 +49,8 @@ fn every_kind_of_fault_comes_about() {
     for wanted in [
         Slip::Drill,
         Slip::Copy,
-        Slip::OldFolder,
-        Slip::ForeignFolder,
+        Slip::OldDataDir,
+        Slip::ForeignDataDir,
         Slip::NoFlags,
     ] {
         assert!(

@@ -44,7 +44,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::UnconfirmedCatalog | Bug::ComparesLocally => "registers",
         Bug::NeverReady => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
-        Bug::KeepsIncarnation | Bug::AdoptsAnyFolder => "identity",
+        Bug::KeepsIncarnation | Bug::AdoptsAnyDataDir => "identity",
         Bug::IgnoresRemainingReplicas => "majority",
         Bug::NeverRelays => crate::run::links::NAME,
         Bug::IdleScrubber => "scrubbed",
@@ -89,8 +89,8 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             } => plan.has(|fault| matches!(fault, Fault::Kill { node, .. } if *node == copied)),
             _ => false,
         }),
-        Bug::AdoptsAnyFolder => slips(Slip::ForeignFolder),
-        Bug::StartsOutdated => slips(Slip::OldFolder) && !plan.moves_ranges(),
+        Bug::AdoptsAnyDataDir => slips(Slip::ForeignDataDir),
+        Bug::StartsOutdated => slips(Slip::OldDataDir) && !plan.moves_ranges(),
         Bug::IgnoresRemainingReplicas => match &plan.episodes[..] {
             [first, second] if second.at == first.at + pairs::LATE => matches!(
                 (&first.fault, &second.fault),

@@ -384,7 +384,7 @@ fn is_sound(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
             .or_insert(now);
         is_sound &=
             now > *first + 1 && node.logs.damaged().is_empty() && node.host.extents().lists_to_rebuild().is_empty();
-        is_sound &= node.folder_damage.borrow().is_none() && node.host.wal().damaged_segments().borrow().is_empty();
+        is_sound &= node.data_dir_damage.borrow().is_none() && node.host.wal().damaged_segments().borrow().is_empty();
     }
     is_sound
 }

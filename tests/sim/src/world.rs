@@ -41,9 +41,9 @@ pub struct World {
     pub history: History,
     pub clients: Runtime,
     plan: Arc<Plan>,
-    /// One for each member, and a spare one for copies of their folders.
+    /// One for each member, and a spare one for copies of their data directories.
     machines: Vec<Machine>,
-    /// A folder that an operator has put aside.
+    /// A data directory that an operator has put aside.
     aside: Option<MemoryFs>,
     /// Members that are being replaced, and whether nothing is left on them.
     leaving: Vec<(usize, Arc<AtomicBool>)>,
@@ -69,7 +69,7 @@ struct Machine {
     behind: u64,
     /// Seconds that its wall clock is ahead.
     ahead: i64,
-    /// Its folder was damaged, or replaced by an old copy.
+    /// Its data directory was damaged, or replaced by an old copy.
     may_be_damaged: bool,
 }
 
@@ -302,7 +302,7 @@ impl World {
         let Some(victim) = chosen.or_else(|| damage.choose(&files)) else {
             return;
         };
-        if damage.is_of_folder() {
+        if damage.is_of_data_dir() {
             // After a power cut, damage to the last writes looks like an interrupted write.
             if self.open(node).is_none() {
                 return;

@@ -176,7 +176,8 @@ impl CatalogState {
         }
     }
 
-    /// Whether this state can have followed `earlier`. That is false for a store that was set back to an old folder.
+    /// Whether this state can have followed `earlier`. That is false for a store that was set back to an old data
+    /// directory.
     pub fn follows(&self, earlier: &Self) -> bool {
         let is_same = |old: &Arc<Topic>| self.topic_by_id(old.id).is_none_or(|now| now.uuid == old.uuid);
         self.next.topic >= earlier.next.topic && earlier.topics().all(is_same)

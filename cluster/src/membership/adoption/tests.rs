@@ -32,10 +32,10 @@ fn greeting(node: u128, store: Option<u128>, occupied: bool) -> Greeting {
         node: NodeId(node),
         store: store.map(Uuid::from_u128),
         build: "test".into(),
-        folder: if occupied {
-            FolderState::Occupied
+        data_dir: if occupied {
+            DataDirState::Occupied
         } else {
-            FolderState::Empty
+            DataDirState::Empty
         },
         caller_log_end: 0,
         supported_store_version: 1,
@@ -174,10 +174,10 @@ fn a_dropped_node_is_not_taken_back() {
 }
 
 #[test]
-fn a_damaged_folder_replaces_only_the_member_that_it_belongs_to() {
+fn a_damaged_data_dir_replaces_only_the_member_that_it_belongs_to() {
     let replaces = |store: Option<u128>, node: Option<u128>| {
         let mut damaged = greeting(3, None, false);
-        damaged.folder = FolderState::Damaged(FormerIds {
+        damaged.data_dir = DataDirState::Damaged(FormerIds {
             store: store.map(Uuid::from_u128),
             node: node.map(NodeId),
         });

@@ -5,13 +5,13 @@ use super::*;
 const FIRST: NodeId = NodeId(0);
 
 fn losses() -> Vec<Loss> {
-    let folders = [true, false].map(|is_serving| {
-        [true, false].map(|can_replicate| Loss::Folder {
+    let data_dirs = [true, false].map(|is_serving| {
+        [true, false].map(|can_replicate| Loss::DataDir {
             is_serving,
             can_replicate,
         })
     });
-    [&[Loss::Id, Loss::Vote, Loss::Files], folders.as_flattened()].concat()
+    [&[Loss::Id, Loss::Vote, Loss::Files], data_dirs.as_flattened()].concat()
 }
 
 /// Calls `check` with each state and each loss, and with whether the loss is allowed.
@@ -26,7 +26,7 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
                 heard: bit(2),
                 declines: bit(3),
                 has_damaged_records: bit(4),
-                has_damaged_folder: bit(5),
+                has_damaged_data_dir: bit(5),
                 is_held_down: false,
                 gone: false,
             }
@@ -51,19 +51,19 @@ fn has_majority(voters: &[Option<Replica>], is_well: fn(&Replica) -> bool) -> bo
 fn a_replica_is_given_up_exactly_if_the_range_stays_safe_without_it() {
     for_all_states(|[own, others @ ..], loss, is_allowed| {
         let mut voters: Vec<_> = others.into_iter().filter(|replica| replica.voter).map(Some).collect();
-        if own.voter && matches!(loss, Loss::Id | Loss::Folder { .. }) {
+        if own.voter && matches!(loss, Loss::Id | Loss::DataDir { .. }) {
             voters.push(None);
         }
         let elects = has_majority(&voters, |replica| replica.heard && replica.near);
         let takes_writes = has_majority(&voters, Replica::ready);
-        let survives_restarts = has_majority(&voters, |replica| replica.ready() && !replica.has_damaged_folder);
+        let survives_restarts = has_majority(&voters, |replica| replica.ready() && !replica.has_damaged_data_dir);
         let has_all_records = voters.iter().flatten().all(|replica| !replica.has_damaged_records);
         let is_safe = match loss {
             // Waiting could save nothing.
             Loss::Id => elects,
             Loss::Vote if !own.heard => elects,
             Loss::Vote | Loss::Files => survives_restarts && has_all_records,
-            Loss::Folder {
+            Loss::DataDir {
                 is_serving,
                 can_replicate,
             } => can_replicate && has_all_records && takes_writes && (survives_restarts || !is_serving),
@@ -87,7 +87,7 @@ fn one_silent_member_of_five_holds_back_only_the_deletion_of_files() {
     for loss in losses() {
         let expected = match loss {
             Loss::Files => Err(Obstacle::Incomplete),
-            Loss::Folder {
+            Loss::DataDir {
                 can_replicate: false, ..
             } => Err(Obstacle::CannotReplicate),
             _ => Ok(()),

@@ -1,5 +1,5 @@
-//! Where the [`ListSum`] of each list is kept: in the file `sums` while the segment is in the log's folder and its list
-//! may grow, and afterwards in the name of the segment's file. docs/internals/formats.md has the drawing.
+//! Where the [`ListSum`] of each list is kept: in the file `sums` while the segment is in the log's directory and its
+//! list may grow, and afterwards in the name of the segment's file. docs/internals/formats.md has the drawing.
 
 use super::ExtentError;
 use super::list::ListSum;
@@ -57,7 +57,7 @@ pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Sums, ExtentError>
     Ok(rows.chunks_exact(ROW_LEN).map(decode).collect())
 }
 
-/// The name of a segment's file once it has left the log's folder.
+/// The name of a segment's file once it has left the log's directory.
 pub(super) fn data_name(seq: u64, sum: Option<ListSum>) -> String {
     let ListSum { rows, checksums } = sum.unwrap_or_default();
     format!("{seq:012}-{rows}-{checksums:08x}.data")

@@ -1,8 +1,8 @@
 //! The sweeper frees the space in released segments that no partition needs: small batches, which were copied, and
 //! extents that were deleted or compacted. It copies nothing, so it works on a full disk.
 //!
-//! A sweep depends only on a segment's list and on the partitions' first needed offsets. It can be repeated at any time.
-//! After a start, every file is swept once in the background.
+//! A sweep depends only on a segment's list and on the partitions' first needed offsets. It can be repeated at any
+//! time. After a start, every file is swept once in the background.
 
 use super::list::Claim;
 use super::{ExtentError, ExtentState, Extents};
@@ -62,7 +62,7 @@ impl Extents {
 }
 
 impl ExtentState {
-    /// The files that have left the log's folder, from seq `from` on.
+    /// The files that have left the log's directory, from seq `from` on.
     pub(super) fn moved(&self, from: u64) -> impl Iterator<Item = u64> {
         let files = self.files.range(from..);
         files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
@@ -96,7 +96,7 @@ impl Sweeper<'_> {
         self.write_rebuilt_lists();
         let mut from = 0;
         loop {
-            // Also within a long round: a start reads all segments that are still in the log's folder.
+            // Also within a long round: a start reads all segments that are still in the log's directory.
             self.move_released()?;
             let starts = due.values().filter(|span| *span.end() >= from).map(|span| span.start());
             let wanted = starts.chain(self.unswept.range(from..).next()).min();
@@ -114,8 +114,8 @@ impl Sweeper<'_> {
         }
     }
 
-    /// Moves released segments out of the log's folder. That is durable before they get holes, because recovery would
-    /// take a segment without a header for an unused one.
+    /// Moves released segments out of the log's directory. That is durable before they get holes, because recovery
+    /// would take a segment without a header for an unused one.
     fn move_released(&mut self) -> io::Result<()> {
         let extents = self.extents;
         let (movable, mut moved) = (extents.state.lock().movable(), false);

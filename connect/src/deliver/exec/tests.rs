@@ -73,8 +73,8 @@ async fn messages_of_a_command_may_hold_any_bytes() {
 #[tokio::test]
 async fn a_command_that_hangs_is_started_again() {
     let script = r#"[ -e "$0" ] && { read a; echo "${a%\}},\"status\":202}"; }; touch "$0"; exec sleep 1000"#;
-    let folder = tempfile::tempdir().unwrap();
-    let mark = folder.path().join("mark").to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let mark = directory.path().join("mark").to_str().unwrap().to_owned();
     let command = vec!["sh".into(), "-c".into(), script.into(), mark];
     let run = ExecRun::new(command, Duration::from_millis(300), None);
     while run.deliver(&event("1")).await != (Verdict::Accepted { run: None }) {}
@@ -158,8 +158,8 @@ async fn run_and_error_of_a_verdict_may_be_any_json() {
 
 #[tokio::test]
 async fn a_command_can_clean_up_after_its_last_event() {
-    let folder = tempfile::tempdir().unwrap();
-    let mark = folder.path().join("mark");
+    let directory = tempfile::tempdir().unwrap();
+    let mark = directory.path().join("mark");
     let run = shell(&format!("{}; echo bye && : > '{}'", serial(":"), mark.display()));
     run.deliver(&event("1")).await;
     run.close().await;

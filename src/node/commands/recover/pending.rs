@@ -5,13 +5,14 @@
 //!   the next start   gets the catalog --> no lost node answers --> the catalog bans them --> the ranges continue alone
 //! ```
 //!
-//! The catalog's leader sends its entries only to the member's address, so a replica of the folder never gets that far.
+//! The catalog's leader sends its entries only to the member's address, so a replica of the data directory never gets
+//! that far.
 
 use super::{alone, force_data_ranges};
 use broker::range_marker;
 use cluster::catalog::{CatalogCommand, CatalogFailure, MemberCommand};
 use cluster::membership::StoreHandles;
-use cluster::peer::FolderState;
+use cluster::peer::DataDirState;
 use http_api::NotReadyReason;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,7 +89,7 @@ async fn ban_unless_running(store: &StoreHandles, lost: &BTreeSet<NodeId>) -> Re
     for node in lost.iter().copied().filter(|node| !state.is_excluded(*node)) {
         if let Some(at) = state.member(node).and_then(|member| member.at.as_ref())
             && let Ok(greeting) = store.peers.hello(at, Some(node)).await
-            && greeting.folder != FolderState::Empty
+            && greeting.data_dir != DataDirState::Empty
         {
             return Ok(Some(node));
         }

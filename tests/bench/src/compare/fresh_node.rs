@@ -20,7 +20,7 @@ pub const HEADER: [&str; 4] = [
 ];
 const IDLE: Duration = Duration::from_secs(5);
 
-/// Measures nodes in new folders below `dir`, and returns a row of a table.
+/// Measures nodes in new directories below `dir`, and returns a row of a table.
 pub fn measure(kind: Kind, binary: &Path, dir: &Path, rounds: usize) -> Result<[String; 4]> {
     let (kafka, http) = (kind.port(), kind.port() + 10);
     let mut times = Vec::new();

@@ -50,12 +50,12 @@ pub fn touch(bytes: usize) {
     std::hint::black_box(vec![1u8; bytes]);
 }
 
-/// Gigabytes that a folder takes on disk.
+/// Gigabytes that a directory takes on disk.
 pub fn disk_gb(dir: &Path) -> f64 {
     files(dir).iter().map(|(_, bytes)| *bytes as f64 / 1e9).sum()
 }
 
-/// Waits until the folder has not shrunk for a second and a half: brokers delete files in the background.
+/// Waits until the directory has not shrunk for a second and a half: brokers delete files in the background.
 pub fn await_deletions(dir: &Path) {
     let mut before = f64::INFINITY;
     loop {

@@ -52,7 +52,7 @@ pub struct Subject {
     pub kind: Kind,
     /// Its processes.
     pub brokers: Brokers,
-    /// The folder with its data and logs.
+    /// The directory with its data and logs.
     pub dir: PathBuf,
     /// Further arguments of `bench load`.
     pub client_args: Vec<String>,

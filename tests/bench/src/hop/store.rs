@@ -51,7 +51,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Starts the members in a new folder below `dir`.
+    /// Starts the members in a new directory below `dir`.
     pub fn start(kind: Kind, binary: PathBuf, dir: &Path) -> Result<Self> {
         let http = kind.port() + 10;
         let brokers = start_nodes(&binary, &dir.join(kind.title()), NODES, kind.port(), http)?;

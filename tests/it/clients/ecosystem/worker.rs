@@ -61,7 +61,7 @@ impl Worker {
         Self::with_files("org.apache.kafka.connect.cli.ConnectStandalone", &files)
     }
 
-    /// Starts a class or a source file in a new folder. Its arguments are files with these properties.
+    /// Starts a class or a source file in a new directory. Its arguments are files with these properties.
     pub fn with_files(main: impl AsRef<OsStr>, properties: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let files = properties.iter().enumerate().map(|(number, text)| {

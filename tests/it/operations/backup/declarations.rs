@@ -1,6 +1,6 @@
 //! Every declaration and position returns as it was, or the response says what differs.
 
-use super::{Folder, assert_says, save, until_says};
+use super::{DirectoryBucket, assert_says, save, until_says};
 use crate::queues::ports::{Port, TOPIC};
 use harness::process::Process;
 
@@ -12,7 +12,7 @@ fn assert_names(response: &str, differences: &[&str]) {
 }
 
 /// A node with a saved share group in the database `shop.orders`, which delivers a record seven times.
-fn with_share_group(bucket: &Folder) -> Process {
+fn with_share_group(bucket: &DirectoryBucket) -> Process {
     let node = Process::start(&["--kafka-database", "shop.orders", "--bucket", &bucket.url()]);
     node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; DEFINE TOPIC shop.orders.jobs");
     Port::Kafka.define(&node, 7, 100);
@@ -22,7 +22,7 @@ fn with_share_group(bucket: &Folder) -> Process {
 
 #[test]
 fn a_share_group_returns_with_its_settings_after_the_drop_of_its_database() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = with_share_group(&bucket);
     until_says(&node, "INFO FOR QUEUES", "deliveries: 7");
     let other = Process::start(&["--kafka-database", "shop.orders", "--bucket", &bucket.url()]);
@@ -37,7 +37,7 @@ fn a_share_group_returns_with_its_settings_after_the_drop_of_its_database() {
 
 #[test]
 fn a_restore_does_not_change_the_settings_of_a_living_group() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = with_share_group(&bucket);
     let point = save(&node);
     Port::Kafka.alter(&node, 3_600_000, 4, 100);
@@ -51,7 +51,7 @@ fn a_restore_does_not_change_the_settings_of_a_living_group() {
 
 #[test]
 fn the_response_names_the_groups_and_queues_that_differ() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("DEFINE NAMESPACE gone; READ FROM paid FOR CONSUMER 'kafka:@gone:g' LIMIT 1; DEFINE TOPIC dead");
     node.script("DEFINE GROUP 'q' ON TOPIC paid ACK DEADLINE 1h DELIVERIES 1 DEAD LETTER TO dead");
@@ -75,7 +75,7 @@ fn the_response_names_the_declarations_that_the_new_store_keeps() {
              ALTER QUOTA FOR USER ada READ {number}000000; DEFINE USER root ROLE owner PASSWORD '{number}'"
         )
     };
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let original = bucket.node();
     original.script(&declare(1));
     original.script_as("root", "1", "BACKUP STORE");

@@ -1,6 +1,6 @@
 //! Deletion comes last: a restore point keeps an input until it has the output, and no restore point expires early.
 
-use super::{Folder, assert_says, offsets, save};
+use super::{DirectoryBucket, assert_says, offsets, save};
 use crate::support::requests::{batch, produce_one, topic_name};
 use harness::process::Process;
 use harness::slow_bucket::SlowBucket;
@@ -54,7 +54,7 @@ fn each_record_of_a_pipeline_that_purges_is_in_its_input_or_its_output() {
 
 #[test]
 fn a_shorter_keep_does_not_delete_the_earlier_restore_points_at_once() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let point = save(&node);
     node.script("ALTER STORE BACKUP EVERY 100ms KEEP 200ms");
@@ -78,7 +78,7 @@ fn a_clock_that_was_ahead_ends_no_restore_point_and_lets_no_time_fall() {
         node.set_script(&format!(r#"{variables} exec "$0" "$@""#));
         node.restart();
     };
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     node.script("ALTER TOPIC paid RETAIN NONE");
     let before = save(&node);

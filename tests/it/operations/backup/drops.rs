@@ -1,6 +1,6 @@
 //! A dropped topic is hidden at once, and its logs stay until they are saved or the disk needs the space.
 
-use super::{Folder, assert_fails, assert_says, offsets, until_says};
+use super::{DirectoryBucket, assert_fails, assert_says, offsets, until_says};
 use crate::storage::full_disk::on_a_disk;
 use crate::support::requests::{batch, large, produce_one};
 use harness::cluster::Cluster;
@@ -143,10 +143,10 @@ fn a_stop_of_the_backup_deletes_dropped_topics_and_a_restore_names_the_lack() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_full_disk_does_not_wait_for_the_backup_of_a_dropped_topic() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = Process::start_by(&on_a_disk(500), &["--kafka-plain-names", "--bucket", &bucket.url()]);
     node.script("DEFINE TOPIC paid; CREATE paid = { n: 1 }; ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
-    let away = Folder::new();
+    let away = DirectoryBucket::new();
     fs::rename(bucket.0.path(), away.0.path()).expect("the bucket is moved");
     let mut wire = Wire::connect(node.kafka);
     let records = large(900_000);
@@ -161,7 +161,7 @@ fn a_full_disk_does_not_wait_for_the_backup_of_a_dropped_topic() {
 
 #[test]
 fn a_dropped_topic_is_kept_until_its_lost_objects_are_replaced() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("CREATE paid = { n: 4 }; BACKUP STORE; CREATE paid = { n: 5 }; BACKUP STORE");
     let objects = bucket.objects("data");

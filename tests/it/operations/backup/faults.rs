@@ -1,7 +1,7 @@
 //! Damaged, absent and foreign buckets, and an operator's slips. The simulation has frozen backup leaders (SlateDB 352)
 //! and lost answers (SlateDB 1164).
 
-use super::{Folder, assert_fails, assert_says, offsets, save, until_says};
+use super::{DirectoryBucket, assert_fails, assert_says, offsets, save, until_says};
 use harness::cluster::Cluster;
 use harness::install::run;
 use harness::process::Process;
@@ -20,7 +20,7 @@ pub(super) fn flip(file: &Path) -> String {
 
 #[test]
 fn a_damaged_object_is_named_never_restored_and_uploaded_again() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("CREATE paid = { n: 4 }; BACKUP STORE");
     let name = flip(&bucket.objects("data")[0]);
@@ -40,7 +40,7 @@ fn a_damaged_object_is_named_never_restored_and_uploaded_again() {
 
 #[test]
 fn a_lost_object_is_uploaded_again_without_a_check() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     fs::remove_file(&bucket.objects("data")[0]).expect("an object");
     node.script("ALTER STORE BACKUP EVERY 100ms KEEP 4s");
@@ -49,7 +49,7 @@ fn a_lost_object_is_uploaded_again_without_a_check() {
 
 #[test]
 fn a_damaged_manifest_is_named_and_the_backup_goes_on() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let point = save(&node);
     node.script("CREATE paid = { n: 4 }; BACKUP STORE");
@@ -64,7 +64,7 @@ fn a_damaged_manifest_is_named_and_the_backup_goes_on() {
 /// Redpanda 27792.
 #[test]
 fn a_store_writes_only_to_its_own_prefix() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let first = bucket.node();
     let second = bucket.empty_node();
     assert_fails(&second, "BACKUP STORE", "the backup is off");
@@ -83,7 +83,7 @@ fn a_store_writes_only_to_its_own_prefix() {
 /// KAFKA-19952 and KAFKA-15351.
 #[test]
 fn retention_and_starts_go_on_without_the_bucket_and_the_backup_resumes() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     let [data, aside] = ["data", "aside"].map(|name| bucket.0.path().join(name));
     fs::rename(&data, &aside).expect("a folder");
@@ -108,7 +108,7 @@ fn retention_and_starts_go_on_without_the_bucket_and_the_backup_resumes() {
 /// Redpanda 9072.
 #[test]
 fn dropped_records_and_interrupted_uploads_leave_the_bucket() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.empty_node();
     node.script("DEFINE TOPIC paid; CREATE paid = { n: 1 }; ALTER STORE BACKUP EVERY 100ms KEEP 1s; BACKUP STORE");
     let data = bucket.0.path().join("data");
@@ -126,8 +126,8 @@ fn dropped_records_and_interrupted_uploads_leave_the_bucket() {
 }
 
 #[test]
-fn a_store_on_an_old_folder_does_not_continue_its_backup() {
-    let bucket = Folder::new();
+fn a_store_on_an_old_directory_does_not_continue_its_backup() {
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     let old = node.data().with_file_name("old");
     node.script("ALTER STORE BACKUP NONE");
@@ -157,7 +157,7 @@ fn a_store_on_an_old_folder_does_not_continue_its_backup() {
 
 #[test]
 fn a_restore_serves_nothing_until_its_end_survives_a_kill_and_can_be_cancelled() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     bucket.node().script("CREATE paid = { n: 4 }; BACKUP STORE");
     // A read of this object hangs.
     let object = bucket.objects("data").remove(1);
@@ -187,7 +187,7 @@ fn a_restore_serves_nothing_until_its_end_survives_a_kill_and_can_be_cancelled()
 
 #[test]
 fn health_warns_while_a_restore_cannot_read_the_bucket() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     drop(bucket.node());
     // A link to itself is there, but can't be read.
     let object = bucket.objects("data").remove(0);
@@ -208,12 +208,12 @@ fn health_warns_while_a_restore_cannot_read_the_bucket() {
 #[test]
 fn a_stop_of_the_backup_does_not_shorten_keep() {
     let script = "ALTER STORE BACKUP KEEP 720h; ALTER STORE BACKUP NONE; ALTER STORE BACKUP; INFO FOR BACKUP";
-    assert_says(&Folder::new().node(), script, "keep: 720h");
+    assert_says(&DirectoryBucket::new().node(), script, "keep: 720h");
 }
 
 #[test]
 fn a_topic_that_was_created_anew_does_not_hide_the_dropped_one() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("DROP TOPIC paid; DEFINE TOPIC paid; BACKUP STORE");
     let point = super::drops::dropped_times(&node).remove(0);
@@ -227,7 +227,7 @@ fn a_topic_that_was_created_anew_does_not_hide_the_dropped_one() {
 
 #[test]
 fn a_drop_notices_that_the_full_manifest_is_lost() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     fs::remove_file(&bucket.objects("manifest")[0]).expect("a manifest");
     assert_says(&node, "DROP TOPIC paid; RESTORE TOPIC paid; READ FROM paid", "n: 3");
@@ -236,7 +236,7 @@ fn a_drop_notices_that_the_full_manifest_is_lost() {
 #[test]
 #[ignore = "slow"]
 fn a_topic_whose_only_replicas_are_down_is_restored_on_the_other_members() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut cluster = Cluster::form_with_arguments(3, &["--bucket", &bucket.url()]);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");
     cluster.define_topic("paid", 6);

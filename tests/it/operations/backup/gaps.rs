@@ -1,6 +1,6 @@
 //! Offsets whose records are lost: readers pass them, and they replace nothing in the backup.
 
-use super::{Folder, assert_says, offsets, until_says};
+use super::{DirectoryBucket, assert_says, offsets, until_says};
 use crate::resp::wire::Wire as RespWire;
 use harness::process::{Process, run};
 use harness::wait::until;
@@ -55,7 +55,7 @@ pub(super) fn stop_after_checkpoint(node: &mut Process) {
 
 #[test]
 fn readers_on_all_ports_pass_a_gap_at_the_end() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut original = bucket.node();
     original.script("DEFINE GROUP 'jobs' ON TOPIC paid ACK DEADLINE 1h IN FLIGHT 9");
     original.script("INSERT INTO paid (n) VALUES (4), (5); BACKUP STORE");
@@ -93,7 +93,7 @@ fn readers_on_all_ports_pass_a_gap_at_the_end() {
 
 #[test]
 fn give_up_names_the_records_that_the_backup_has_and_no_merge_replaces_them() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     node.script("CREATE paid = { note: 'precious' }; BACKUP STORE");
     stop_after_checkpoint(&mut node);

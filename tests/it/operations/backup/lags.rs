@@ -3,12 +3,12 @@
 use super::deletion::delete_records;
 use super::gaps::stop_after_checkpoint;
 use super::progress::damage;
-use super::{Folder, assert_says, offsets, until_says};
+use super::{DirectoryBucket, assert_says, offsets, until_says};
 use harness::process::{Process, run};
 use harness::wire::Wire;
 
 /// No round can save offset 3 of `paid`. The topic `source` is saved with two records, and the backup is on.
-fn node_with_lag(bucket: &Folder) -> Process {
+fn node_with_lag(bucket: &DirectoryBucket) -> Process {
     let mut node = bucket.node();
     node.script("ALTER STORE BACKUP NONE; PRODUCE INTO paid { value: 'unreadable' }; CREATE paid = { n: 5 }");
     stop_after_checkpoint(&mut node);
@@ -29,7 +29,7 @@ fn wait_for_round(node: &Process) {
 
 #[test]
 fn a_restore_names_the_purged_end_of_a_topic_that_waits() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = node_with_lag(&bucket);
     node.script("ALTER STORE BACKUP NONE");
     // This ends a round that still runs.
@@ -45,7 +45,7 @@ fn a_restore_names_the_purged_end_of_a_topic_that_waits() {
 
 #[test]
 fn no_position_waits_for_a_dropped_topic() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = node_with_lag(&bucket);
     node.script("DROP TOPIC paid; READ FROM source FOR CONSUMER 'worker' LIMIT 1");
     wait_for_round(&node);
@@ -55,7 +55,7 @@ fn no_position_waits_for_a_dropped_topic() {
 
 #[test]
 fn give_up_lets_the_backup_save_the_rest_of_a_dropped_topic() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = node_with_lag(&bucket);
     node.script("DROP TOPIC paid");
     assert!(node.terminate().success());

@@ -1,7 +1,7 @@
 //! Progress is kept for each partition, whatever happens to the link, to a batch or to another range.
 
 use super::gaps::stop_after_checkpoint;
-use super::{Folder, assert_says, offsets, requests, until_says};
+use super::{DirectoryBucket, assert_says, offsets, requests, until_says};
 use crate::support::requests::{fetch_one, large, produce_one, records};
 use harness::cluster::Cluster;
 use harness::process::Process;
@@ -21,7 +21,7 @@ fn fill(node: &Process, topic: &str, batches: usize) {
     }
 }
 
-/// Flips a bit of `text` in all files below a folder.
+/// Flips a bit of `text` in all files below a directory.
 pub(super) fn damage(path: &Path, text: &[u8]) {
     if let Ok(entries) = path.read_dir() {
         return entries.for_each(|entry| damage(&entry.expect("an entry").path(), text));
@@ -54,7 +54,7 @@ fn a_backlog_on_a_narrow_link_is_saved_step_by_step_and_sent_once() {
 
 #[test]
 fn the_records_before_an_unreadable_batch_are_saved_once() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     node.script("ALTER STORE BACKUP NONE");
     fill(&node, "paid", 25);
@@ -74,7 +74,7 @@ fn the_records_before_an_unreadable_batch_are_saved_once() {
 #[test]
 #[ignore = "slow"]
 fn a_range_without_a_leader_stops_neither_the_positions_of_other_tenants_nor_the_expiry() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut cluster = Cluster::form_with_arguments(3, &["--bucket", &bucket.url()]);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");
     cluster.define_topic("lost", 6);
@@ -101,7 +101,7 @@ fn a_range_without_a_leader_stops_neither_the_positions_of_other_tenants_nor_the
 }
 
 /// A node with a saved table of 2 MB, whose first key is `gone`.
-fn node_with_table(bucket: &Folder) -> Process {
+fn node_with_table(bucket: &DirectoryBucket) -> Process {
     let node = bucket.node();
     node.script("DEFINE TOPIC prices COMPACT SEGMENT 1ms DIRTY RATIO 0 TOMBSTONES 1ms");
     node.script("PRODUCE INTO prices { key: 'gone', value: 'x' }");
@@ -121,7 +121,7 @@ fn has(node: &Process, topic: &str, offset: i64, text: &str) -> bool {
 #[test]
 #[ignore = "slow"]
 fn a_table_is_not_uploaded_again_because_compaction_has_replaced_a_new_value() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = node_with_table(&bucket);
     let before = node.metric(WRITTEN);
     node.script("PRODUCE INTO prices { key: 'k', value: 'first' }; PRODUCE INTO prices { key: 'k', value: 'second' }");
@@ -135,7 +135,7 @@ fn a_table_is_not_uploaded_again_because_compaction_has_replaced_a_new_value() {
 #[test]
 #[ignore = "slow"]
 fn a_large_table_whose_tombstone_was_removed_before_a_restart_is_replaced() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = node_with_table(&bucket);
     node.script("PRODUCE INTO prices { key: 'gone' }; PRODUCE INTO prices { key: 'last', value: 'z' }");
     until("the tombstone is removed", || !has(&node, "prices", 21, "gone"));
@@ -147,7 +147,7 @@ fn a_large_table_whose_tombstone_was_removed_before_a_restart_is_replaced() {
 
 #[test]
 fn the_age_of_the_last_restore_point_survives_a_restart_without_the_bucket() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     let lag = |node: &Process| node.metric("tessaridb_backup_lag_seconds");
     until("the point is four seconds old", || lag(&node) >= 4);

@@ -1,13 +1,13 @@
 //! What the bucket has can be restored: no single manifest is needed, and a repair reaches the earlier restore points.
 
 use super::faults::flip;
-use super::{Folder, assert_fails, assert_says, offsets, save};
+use super::{DirectoryBucket, assert_fails, assert_says, offsets, save};
 use harness::wait::until;
 use std::fs;
 
 #[test]
 fn no_single_lost_manifest_costs_records() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     bucket.node().script("CREATE paid = { n: 4 }; BACKUP STORE");
     let node = bucket.empty_node();
     let manifests = [bucket.objects("manifest"), bucket.objects("mirror")].concat();
@@ -22,7 +22,7 @@ fn no_single_lost_manifest_costs_records() {
 
 #[test]
 fn a_confirmed_restore_point_does_not_depend_on_a_manifest_that_was_lost_before() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     save(&node);
     for kind in ["manifest", "mirror"] {
@@ -36,7 +36,7 @@ fn a_confirmed_restore_point_does_not_depend_on_a_manifest_that_was_lost_before(
 
 #[test]
 fn a_check_repairs_the_earlier_restore_points_and_the_copies_of_manifests() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let point = save(&node);
     for kind in ["data", "manifest"] {
@@ -52,7 +52,7 @@ fn a_check_repairs_the_earlier_restore_points_and_the_copies_of_manifests() {
 
 #[test]
 fn a_check_repairs_a_dropped_topic_from_a_merged_run_and_else_keeps_failing() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let point = save(&node);
     node.script(&"CREATE paid = { n: 0 }; BACKUP STORE;".repeat(7));
@@ -74,7 +74,7 @@ fn a_check_repairs_a_dropped_topic_from_a_merged_run_and_else_keeps_failing() {
 
 #[test]
 fn an_object_says_whose_records_it_holds() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     drop(bucket.node());
     let object = fs::read(&bucket.objects("data")[0]).expect("an object");
     assert!(String::from_utf8_lossy(&object).contains("main.main.paid"));
@@ -82,7 +82,7 @@ fn an_object_says_whose_records_it_holds() {
 
 #[test]
 fn health_warns_until_a_restored_store_has_a_backup() {
-    let [old, new] = [Folder::new(), Folder::new()];
+    let [old, new] = [DirectoryBucket::new(), DirectoryBucket::new()];
     drop(old.node());
     let mut node = old.empty_node();
     assert_says(&node, "RESTORE STORE; INFO FOR HEALTH", "has no backup");

@@ -1,6 +1,6 @@
 //! A restore harms no other topic or user, names what it lacks, and needs few requests.
 
-use super::{Folder, assert_fails, assert_says, offsets, save, until_says};
+use super::{DirectoryBucket, assert_fails, assert_says, offsets, save, until_says};
 use crate::storage::full_disk::on_a_disk;
 use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member};
 use crate::support::requests::{large, produce_one};
@@ -39,7 +39,7 @@ fn block(object: &Path) -> PathBuf {
 
 #[test]
 fn a_copy_gets_no_grants() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     node.script("DEFINE TOPIC salaries; CREATE salaries = { n: 1 }; DEFINE USER root ROLE owner PASSWORD 'r'");
     let as_root = |script| node.script_as("root", "r", script);
@@ -60,7 +60,7 @@ fn a_copy_gets_no_grants() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_restore_that_does_not_fit_leaves_the_disk_to_other_topics() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let original = bucket.node();
     write_megabytes(&original, 150);
     save(&original);
@@ -86,7 +86,7 @@ fn a_restore_that_does_not_fit_leaves_the_disk_to_other_topics() {
 
 #[test]
 fn a_copy_does_not_use_up_a_storage_quota() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     write_megabytes(&node, 1);
     node.script("BACKUP STORE; DEFINE NAMESPACE small; ALTER QUOTA FOR NAMESPACE small STORAGE 500000");
@@ -97,7 +97,7 @@ fn a_copy_does_not_use_up_a_storage_quota() {
 #[test]
 fn a_topic_is_not_set_back_under_a_running_consumer() {
     for protocol in [("group.protocol", "classic"), CONSUMER_PROTOCOL] {
-        let bucket = Folder::new();
+        let bucket = DirectoryBucket::new();
         let node = bucket.node();
         // The group has no position at this restore point.
         let point = save(&node);
@@ -116,7 +116,7 @@ fn a_topic_is_not_set_back_under_a_running_consumer() {
 
 #[test]
 fn a_restore_leaves_room_in_the_storage_quota_for_other_topics() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let quota = |bytes: u32| node.script(&format!("ALTER QUOTA FOR DATABASE main.main STORAGE {bytes}"));
     write_megabytes(&node, 1);
@@ -158,7 +158,7 @@ fn a_drop_during_the_search_for_the_restore_point_does_not_hide_a_running_consum
 
 #[test]
 fn the_restore_of_a_store_says_what_drops_have_taken() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let node = bucket.node();
     assert_says(
         &node,
@@ -188,7 +188,7 @@ fn the_partitions_in_an_object_share_its_requests() {
 
 #[test]
 fn the_objects_of_one_partition_are_read_in_parallel() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let original = bucket.node();
     for _ in 0..4 {
         write_megabytes(&original, 1);
@@ -208,7 +208,7 @@ fn the_objects_of_one_partition_are_read_in_parallel() {
 
 #[test]
 fn every_skipped_offset_is_named_also_after_a_crash() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let original = bucket.empty_node();
     original.script("DEFINE TOPIC wide PARTITIONS 30");
     save_one_each(&original, 30);
@@ -242,7 +242,7 @@ fn every_skipped_offset_is_named_also_after_a_crash() {
 
 #[test]
 fn an_undone_drop_is_in_the_backup_without_a_new_upload() {
-    let bucket = Folder::new();
+    let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     let objects = bucket.objects("data");
     node.script("DROP TOPIC paid; BACKUP STORE; RESTORE TOPIC paid; BACKUP STORE");

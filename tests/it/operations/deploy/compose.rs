@@ -163,8 +163,8 @@ fn certificates_are_made_once_and_the_authoritys_key_stays_behind() {
     let service = &services["certificates"];
     assert_eq!(strings(&service["entrypoint"]), ["sh", "-euc"]);
     let root = tempfile::tempdir().expect("a temporary folder");
-    for folder in ["authority", "pki"] {
-        std::fs::create_dir(root.path().join(folder)).expect("a folder");
+    for directory in ["authority", "pki"] {
+        std::fs::create_dir(root.path().join(directory)).expect("a folder");
     }
     let script = strings(&service["command"])[0].replace("/etc/tessaridb", root.path().to_str().expect("UTF-8"));
     let program = paths::broker().parent().expect("a folder");

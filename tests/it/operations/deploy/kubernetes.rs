@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use tessaridb::config::Config;
 
-const FOLDER: &str = "deploy/kubernetes";
+const DIRECTORY: &str = "deploy/kubernetes";
 
 fn resources() -> Vec<String> {
     let kustomization = &checked("plain", &["deploy/kubernetes/kustomization.yaml"])[0];
@@ -14,7 +14,7 @@ fn resources() -> Vec<String> {
     let mut all = strings(&kustomization["resources"]);
     // Applied by hand, once the cluster has formed.
     all.extend(["clients/service.yaml", "clients/outside.yaml"].map(str::to_owned));
-    all.iter().map(|name| format!("{FOLDER}/{name}")).collect()
+    all.iter().map(|name| format!("{DIRECTORY}/{name}")).collect()
 }
 
 /// All manifests, by kind and name.

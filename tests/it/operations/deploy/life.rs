@@ -7,15 +7,15 @@ use std::process::Command;
 
 /// Runs a function of a script, with the programs in `tools`. Its network, mounts and processes end with it.
 fn run(script: &str, scenario: &str, tools: &[PathBuf]) {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "--net", "--pid", "--fork", "--kill-child"]);
     command.arg(python()).arg("-B").arg(file("tests/deploy").join(script));
     command.arg(scenario).arg(paths::broker().parent().expect("a folder"));
-    output(command.args(tools).current_dir(folder.path()));
+    output(command.args(tools).current_dir(directory.path()));
 }
 
-/// The folder with kubectl.
+/// The directory with kubectl.
 fn kubectl() -> PathBuf {
     install::conda_package("kubectl", "kubernetes-client=1.34.3")
 }

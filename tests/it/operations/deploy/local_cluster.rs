@@ -16,10 +16,10 @@ struct LocalCluster {
 
 impl LocalCluster {
     /// Starts the script and waits until it prints the next steps.
-    fn start(folder: &Path) -> Self {
+    fn start(directory: &Path) -> Self {
         let mut command = Command::new(file("deploy/local-cluster"));
         command
-            .arg(folder)
+            .arg(directory)
             .arg("--free-ports")
             .arg("--binary")
             .arg(paths::broker());
@@ -79,9 +79,9 @@ fn signal(pid: i32, signal: i32) -> bool {
     unsafe { libc::kill(pid, signal) == 0 }
 }
 
-fn stop(folder: &Path) -> (bool, String) {
+fn stop(directory: &Path) -> (bool, String) {
     let mut command = Command::new(file("deploy/local-cluster"));
-    let out = command.arg("stop").arg(folder).output().expect("it runs");
+    let out = command.arg("stop").arg(directory).output().expect("it runs");
     (out.status.success(), String::from_utf8_lossy(&out.stderr).into_owned())
 }
 
@@ -89,8 +89,8 @@ fn stop(folder: &Path) -> (bool, String) {
 #[ignore = "needs Python"]
 fn a_local_cluster_serves_clients_outlives_a_kill_and_goes_on_where_it_was_stopped() {
     let root = tempfile::tempdir().expect("a temporary folder");
-    let folder: PathBuf = root.path().join("cluster");
-    let mut cluster = LocalCluster::start(&folder);
+    let directory: PathBuf = root.path().join("cluster");
+    let mut cluster = LocalCluster::start(&directory);
     let records = cluster.paste("paste:");
     assert_eq!(records.lines().count(), 3, "{records}");
     let printed = cluster.paste("To see the members");
@@ -108,16 +108,16 @@ fn a_local_cluster_serves_clients_outlives_a_kill_and_goes_on_where_it_was_stopp
     let records = cluster.paste("paste:");
     assert_eq!(records.lines().count(), 3, "{records}");
 
-    let (stopped, error) = stop(&folder);
+    let (stopped, error) = stop(&directory);
     assert!(stopped, "{error}");
     assert!(cluster.script.ended().success(), "{:#?}", cluster.script.printed);
     for member in ["one", "two", "three"] {
         assert!(!signal(cluster.pid(member), 0), "{member} still runs");
     }
-    let (stopped, error) = stop(&folder);
+    let (stopped, error) = stop(&directory);
     assert!(!stopped && error.contains("nothing is running"), "{error}");
 
-    let mut again = LocalCluster::start(&folder);
+    let mut again = LocalCluster::start(&directory);
     let printed = again.paste("To see the members");
     let lasts: u32 = printed
         .match_indices("last: ")
@@ -155,7 +155,7 @@ fn a_local_cluster_names_a_port_that_is_in_use() {
 
 #[test]
 #[ignore = "needs Python"]
-fn a_folder_whose_members_run_is_left_alone() {
+fn a_directory_whose_members_run_is_left_alone() {
     let root = tempfile::tempdir().expect("a temporary folder");
     std::fs::create_dir(root.path().join("cluster")).expect("a folder");
     let held = std::fs::File::create(root.path().join("cluster/lock")).expect("a lock");

@@ -17,15 +17,15 @@ fn the_quickstart_runs_from_the_archive() {
     let archive = packages().join(format!("{name}.tar.gz"));
     let listed = output(Command::new("tar").args(["--numeric-owner", "-tvzf"]).arg(&archive));
     assert!(listed.lines().all(|line| line.contains(" 0/0 ")), "{listed}");
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     output(
         Command::new("tar")
             .arg("-C")
-            .arg(folder.path())
+            .arg(directory.path())
             .arg("-xzf")
             .arg(&archive),
     );
-    let root = folder.path().join(name);
+    let root = directory.path().join(name);
     for file in [
         "LICENSE",
         "NOTICES",

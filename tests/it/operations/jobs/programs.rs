@@ -19,9 +19,9 @@ const KAFKA_TOOLS: [(&str, &str); 2] = [
 
 /// The command that runs a program of the page, for a shell.
 pub fn command(language: &str, program: &str) -> String {
-    let folder = folder(language);
+    let directory = directory(language);
     let write = |name: &str, text: &str| {
-        let file = folder.join(name);
+        let file = directory.join(name);
         fs::write(&file, text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         file
     };
@@ -38,10 +38,10 @@ pub fn command(language: &str, program: &str) -> String {
             piped(
                 Command::new("go")
                     .args(["build", fast, "-o", "payments"])
-                    .current_dir(&folder),
+                    .current_dir(&directory),
                 b"",
             );
-            quoted(&Command::new(folder.join("payments")))
+            quoted(&Command::new(directory.join("payments")))
         }
         "js" => {
             // Node.js finds packages beside the program.
@@ -59,22 +59,22 @@ pub fn command(language: &str, program: &str) -> String {
     }
 }
 
-/// A folder with Apache Kafka's tools under their usual names.
+/// A directory with Apache Kafka's tools under their usual names.
 pub fn kafka_tools() -> PathBuf {
-    let folder = folder("tools");
+    let directory = directory("tools");
     for (name, class) in KAFKA_TOOLS {
         let java = quoted(install::java().arg(format!("org.apache.kafka.tools.{class}")));
-        let file = folder.join(name);
+        let file = directory.join(name);
         fs::write(&file, format!("#!/bin/sh\nexec {java} \"$@\"\n")).expect("written");
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).expect("executable");
     }
-    folder
+    directory
 }
 
-fn folder(name: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("jobs").join(name);
-    fs::create_dir_all(&folder).expect("a folder");
-    folder
+fn directory(name: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("jobs").join(name);
+    fs::create_dir_all(&directory).expect("a folder");
+    directory
 }
 
 /// A command as a shell reads it.

@@ -11,7 +11,7 @@ fn flip_applied_entry(node: &Process) {
     flip_in_log(node, &1_usize.to_be_bytes().repeat(100));
 }
 
-/// Waits until a member has repaired its write-ahead log, without giving up its folder.
+/// Waits until a member has repaired its write-ahead log, without giving up its data directory.
 fn until_log_is_repaired(node: &Process) {
     until("the log is repaired", || {
         assert!(!node.log().contains(REJOINS));
@@ -25,7 +25,7 @@ fn damage_batch_twice(store: &Store) {
     (0..2).for_each(|member| store.until_says("INFO FOR HEALTH", &format!("m{member} has damaged segments")));
 }
 
-/// Starts a stopped member on a copy of its folder, on a disk of its own with so many bytes free.
+/// Starts a stopped member on a copy of its data directory, on a disk of its own with so many bytes free.
 fn begin_on_full_disk(node: &mut Process, free: u64) {
     node.set_script(&format!(
         r#"exec unshare --mount --map-root-user sh -c 'cd "$1" && mount -t tmpfs -o size=400m tmpfs "$1" && cp -a . "$1" \
@@ -72,7 +72,7 @@ fn a_leader_that_reads_a_damaged_entry_sends_a_snapshot() {
 
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_damaged_folder_stays_while_another_disk_is_full() {
+fn a_damaged_data_dir_stays_while_another_disk_is_full() {
     let mut store = Store::with_records(3).stopped(2);
     begin_on_full_disk(&mut store.nodes_mut()[2], 150 << 20);
     store.until_says("INFO FOR HEALTH", "its disk is full");
@@ -93,7 +93,7 @@ fn a_damaged_folder_stays_while_another_disk_is_full() {
 
 #[test]
 #[ignore = "slow"]
-fn a_damaged_folder_stays_while_moves_are_paused() {
+fn a_damaged_data_dir_stays_while_moves_are_paused() {
     let mut store = Store::with_records(3).stopped(1);
     store.script("ALTER STORE PAUSE MOVES");
     fs::remove_file(store.nodes()[1].data().join("wal.anchor")).expect("the anchor");
@@ -149,7 +149,7 @@ fn an_empty_node_replaces_its_member_although_the_others_have_damage() {
 
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_damaged_member_without_a_free_byte_empties_its_folder() {
+fn a_damaged_member_without_a_free_byte_empties_its_data_dir() {
     let mut store = Store::with_records(3).stopped(2);
     let node = &mut store.nodes_mut()[2];
     flip_applied_entry(node);

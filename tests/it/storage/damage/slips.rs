@@ -1,4 +1,4 @@
-//! An operator starts the wrong folder, leaves out flags, or recovers a store that is not lost.
+//! An operator starts the wrong data directory, leaves out flags, or recovers a store that is not lost.
 
 use super::store::{Store, TOPIC, files};
 use super::{REJOINS, restore};
@@ -11,7 +11,7 @@ use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use std::fs;
 
-/// Runs `unsafe-recover` on the folder of a stopped node, and returns its report.
+/// Runs `unsafe-recover` on the data directory of a stopped node, and returns its report.
 fn recover(node: &Process, arguments: &[&str]) -> String {
     let (status, report, error) = run(&[&["unsafe-recover", "."], arguments].concat(), &node.data());
     assert_eq!(status, Some(0), "{error}");
@@ -73,7 +73,7 @@ fn a_copy_that_starts_before_its_member_gets_no_vote() {
 
 #[test]
 #[ignore = "slow"]
-fn an_old_folder_is_noticed_although_no_member_responds_at_its_start() {
+fn an_old_data_dir_is_noticed_although_no_member_responds_at_its_start() {
     let mut store = Store::with_records(3).stopped(0);
     let old = store.nodes()[0].copy();
     store.restart(0);
@@ -91,7 +91,7 @@ fn an_old_folder_is_noticed_although_no_member_responds_at_its_start() {
 
 #[test]
 #[ignore = "slow"]
-fn a_copy_of_a_folder_does_not_act_as_its_member() {
+fn a_copy_of_a_data_dir_does_not_act_as_its_member() {
     let mut store = Store::with_records(3).stopped(0);
     let mut copy = store.nodes()[0].copy();
     copy.begin();
@@ -107,7 +107,7 @@ fn a_copy_of_a_folder_does_not_act_as_its_member() {
 }
 
 #[test]
-fn the_folder_of_a_member_does_not_open_without_the_cluster_flags() {
+fn the_data_dir_of_a_member_does_not_open_without_the_cluster_flags() {
     let mut cluster = Cluster::form(2);
     cluster.nodes.iter_mut().for_each(Process::kill);
     let mut recovered = cluster.nodes[0].copy();
@@ -136,27 +136,27 @@ fn an_empty_node_creates_no_store_beside_damaged_members() {
 
 #[test]
 #[ignore = "slow"]
-fn a_damaged_folder_of_another_store_is_not_emptied() {
+fn a_damaged_data_dir_of_another_store_is_not_emptied() {
     // All these stores have a node with the id of the first member.
     let single = Store::with_records(1).stopped(0);
     let mut other = Cluster::form(2);
     other.nodes.iter_mut().for_each(Process::kill);
     let mut store = Store::with_records(3).stopped(0);
-    let folder = store.nodes()[0].data();
+    let data_dir = store.nodes()[0].data();
     let put_in_place = |foreign: &Process| {
-        restore(&foreign.data(), &folder);
-        fs::remove_file(folder.join("wal.anchor")).expect("the anchor");
-        files(&folder, "")
+        restore(&foreign.data(), &data_dir);
+        fs::remove_file(data_dir.join("wal.anchor")).expect("the anchor");
+        files(&data_dir, "")
     };
 
     let before = put_in_place(&single.nodes()[0]);
     assert!(store.refusal(0).contains("wal.anchor is missing"));
-    assert_eq!(files(&folder, ""), before);
+    assert_eq!(files(&data_dir, ""), before);
 
     let before = put_in_place(&other.nodes[0]);
     store.nodes_mut()[0].begin();
     store.until_says("INFO FOR NODE", "belongs to another store");
-    assert_eq!(files(&folder, ""), before);
+    assert_eq!(files(&data_dir, ""), before);
 }
 
 /// Declares a topic, stores records in all its partitions, and returns a check that a member reads them.

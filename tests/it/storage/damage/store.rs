@@ -150,10 +150,10 @@ impl Store {
             });
         }
         self.script("DROP TOPIC shop.orders.filler");
-        let folder = self.nodes()[member].data();
+        let data_dir = self.nodes()[member].data();
         until("only the topic's large records are left", || {
             self.until_checkpoint(member);
-            (1..=8).contains(&files(&folder, ".data").len())
+            (1..=8).contains(&files(&data_dir, ".data").len())
         });
         // The scrubbers would pause for minutes after a round with so many bytes.
         for member in self.running() {
@@ -184,7 +184,7 @@ impl Store {
         self.killed.retain(|killed| *killed != member);
     }
 
-    /// Starts a node that must refuse its folder, and returns its log.
+    /// Starts a node that must refuse its data directory, and returns its log.
     pub fn refusal(&mut self, member: usize) -> String {
         let node = &mut self.cluster.nodes[member];
         node.begin();
@@ -192,7 +192,7 @@ impl Store {
         node.log()
     }
 
-    /// Starts a member on an empty folder, and does not wait for it.
+    /// Starts a member on an empty data directory, and does not wait for it.
     pub fn replace_disk(&mut self, member: usize) {
         self.kill(member);
         let node = &mut self.cluster.nodes[member];
@@ -270,7 +270,7 @@ impl Store {
 
     /// Waits until a member's scrubber has looked at all its files after this call.
     pub fn until_scrubbed(&self, member: usize) {
-        let series = ["tessaridb_scrub_rounds_total", "tessaridb_folder_scrub_rounds_total"];
+        let series = ["tessaridb_scrub_rounds_total", "tessaridb_data_dir_scrub_rounds_total"];
         let rounds = || series.map(|series| self.nodes()[member].try_metric(series).unwrap_or(0));
         let (mut first, start) = (rounds(), Instant::now());
         loop {
@@ -304,10 +304,10 @@ fn compare(unread: &mut BTreeMap<i64, usize>, fetched: PartitionData) {
     }
 }
 
-/// The files below a folder whose names end so, in order.
-pub fn files(folder: &Path, suffix: &str) -> Vec<PathBuf> {
+/// The files below a data directory whose names end so, in order.
+pub fn files(data_dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in folder.read_dir().expect("a folder") {
+    for entry in data_dir.read_dir().expect("a folder") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             found.extend(files(&path, suffix));
@@ -327,7 +327,7 @@ pub fn flip(path: &Path, at: u64) {
 }
 
 /// Status and output of `tessaridb check`.
-pub fn check(folder: &Path) -> (Option<i32>, String) {
-    let (status, report, log) = run(&["check", folder.to_str().expect("UTF-8")], folder);
+pub fn check(data_dir: &Path) -> (Option<i32>, String) {
+    let (status, report, log) = run(&["check", data_dir.to_str().expect("UTF-8")], data_dir);
     (status, if status == Some(2) { log } else { report })
 }

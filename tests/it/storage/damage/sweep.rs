@@ -53,10 +53,10 @@ const DAMAGES: [Damage; 6] = [
     Damage::Misplaced,
 ];
 
-fn contents(folder: &Path, kind: &str) -> HashMap<PathBuf, Vec<u8>> {
+fn contents(data_dir: &Path, kind: &str) -> HashMap<PathBuf, Vec<u8>> {
     // A running node may have removed a file meanwhile.
     let read = |file: PathBuf| fs::read(&file).ok().map(|bytes| (file, bytes));
-    files(folder, kind).into_iter().filter_map(read).collect()
+    files(data_dir, kind).into_iter().filter_map(read).collect()
 }
 
 /// A kind of file, a damage, and whether the node runs meanwhile.
@@ -84,13 +84,13 @@ fn cases(default_count: u64) -> impl Iterator<Item = (Case, bool)> {
 
 /// Damages a file, and returns it. `earlier`: the files before the last records. `None` if that changes no such file.
 fn damage(
-    folder: &Path,
+    data_dir: &Path,
     Case(kind, damage, _): Case,
     earlier: &HashMap<PathBuf, Vec<u8>>,
     random: &mut StdRng,
 ) -> Option<(PathBuf, usize)> {
     (0..30).find_map(|_| {
-        let path = files(folder, kind).choose(random)?.clone();
+        let path = files(data_dir, kind).choose(random)?.clone();
         let before = fs::read(&path).ok()?;
         // Unused parts of files are zeros, and damage there would prove little.
         let mut places = (0..10_000).map(|_| random.random_range(0..before.len().max(1)));
@@ -125,12 +125,12 @@ fn filled(members: usize) -> (Store, StdRng) {
 
 /// Appends records, and returns a member's files as they were before.
 fn age(store: &mut Store, member: usize, Case(kind, damage, _): Case) -> HashMap<PathBuf, Vec<u8>> {
-    let folder = store.nodes()[member].data();
-    if kind == ".data" && files(&folder, kind).is_empty() {
+    let data_dir = store.nodes()[member].data();
+    if kind == ".data" && files(&data_dir, kind).is_empty() {
         store.release_log_files(member);
     }
     let earlier = if matches!(damage, Damage::Stale) {
-        contents(&folder, kind)
+        contents(&data_dir, kind)
     } else {
         HashMap::new()
     };
@@ -197,9 +197,9 @@ fn three_members_heal_any_damage_to_one_file() {
 }
 
 /// A node that starts without its newest index closes that segment. The restored index then lacks its last entry.
-fn rebuild_index(folder: &Path) {
+fn rebuild_index(data_dir: &Path) {
     let all = format!("give-up . --topic {TOPIC} --partition 0 --from 0 --to 1000000");
-    let (_, report, _) = run(&all.split(' ').collect::<Vec<_>>(), folder);
+    let (_, report, _) = run(&all.split(' ').collect::<Vec<_>>(), data_dir);
     assert!(!report.contains("gave up"), "{report}");
 }
 
@@ -209,14 +209,14 @@ fn rebuild_index(folder: &Path) {
 fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
     let (mut store, mut random) = filled(1);
     for (case @ Case(kind, how, runs), _) in cases(4) {
-        let (folder, earlier) = (store.nodes()[0].data(), age(&mut store, 0, case));
+        let (data_dir, earlier) = (store.nodes()[0].data(), age(&mut store, 0, case));
         if runs {
             store.until_scrubbed(0);
         } else {
             store.kill(0);
         }
-        let sound = contents(&folder, kind);
-        let damaged = damage(&folder, case, &earlier, &mut random);
+        let sound = contents(&data_dir, kind);
+        let damaged = damage(&data_dir, case, &earlier, &mut random);
         println!("{case:?}: {damaged:?}");
         let mut is_reported = true;
         if runs {
@@ -225,7 +225,7 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
             is_reported = !store.script("INFO FOR HEALTH").contains("state: 'ok'");
             store.kill(0);
         }
-        let (status, report) = check(&folder);
+        let (status, report) = check(&data_dir);
         assert!(
             status == Some(0) || status == Some(1) && is_reported,
             "{status:?} {report}"
@@ -253,7 +253,7 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
                         .expect("restored");
                 }
                 if kind == ".index" && !refuses && sound.keys().max() == Some(path) {
-                    rebuild_index(&folder);
+                    rebuild_index(&data_dir);
                 }
                 if refuses { "refused" } else { "served" }
             }

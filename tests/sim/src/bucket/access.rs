@@ -132,9 +132,9 @@ impl ObjectStorage for NodeAccess {
         })
     }
 
-    fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
+    fn list(&self, directory: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
         Box::pin(self.clone().request(move |objects| {
-            let inside = objects.stored.iter().filter(|(name, _)| name.starts_with(folder));
+            let inside = objects.stored.iter().filter(|(name, _)| name.starts_with(directory));
             let mut list = Vec::from_iter(inside.map(|(name, object)| StoredObject {
                 name: name.clone(),
                 bytes: object.len() as u64,

@@ -1,4 +1,4 @@
-//! A node serves only in its own store, and only from its own folder.
+//! A node serves only in its own store, and only from its own data directory.
 
 use super::{Checked, check};
 use uuid::Uuid;
@@ -10,7 +10,7 @@ const NAME: &str = "identity";
 pub struct Identity(Option<Uuid>);
 
 impl Identity {
-    /// A node is open at a member's address. `must_refuse`: it has another store's folder, or no cluster flags.
+    /// A node is open at a member's address. `must_refuse`: it has another store's data directory, or no cluster flags.
     pub fn is_open(&mut self, node: usize, incarnation: Option<Uuid>, must_refuse: bool) -> Checked {
         self.0 = self.0.or(incarnation);
         check(NAME, !must_refuse, || {

@@ -1,4 +1,5 @@
-//! No repair, move or drain takes a majority away: a member gives up a vote or a folder only if most voters still write.
+//! No repair, move or drain takes a majority away: a member gives up a vote or a data directory only if most voters
+//! still write.
 
 use super::{Checked, check};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,8 +37,8 @@ impl Majority {
         useful.try_for_each(|node| self.check_without(range, node, "vote"))
     }
 
-    /// A node stops serving from its damaged folder, or empties it.
-    pub fn gives_up_folder(&self, node: NodeId) -> Checked {
+    /// A node stops serving from its damaged data directory, or empties it.
+    pub fn gives_up_data_dir(&self, node: NodeId) -> Checked {
         let mut held = self.voters.iter().filter(|(_, (_, ever))| ever.contains(&node));
         held.try_for_each(|(range, _)| self.check_without(*range, node, "folder"))
     }

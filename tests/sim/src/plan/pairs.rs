@@ -40,13 +40,13 @@ fn fault(r: &mut StdRng, node: usize) -> Fault {
     let slips = [
         Slip::Drill,
         Slip::Copy,
-        Slip::OldFolder,
-        Slip::ForeignFolder,
+        Slip::OldDataDir,
+        Slip::ForeignDataDir,
         Slip::NoFlags,
     ];
     match r.random_range(0..20) {
         0 | 1 => damage(Damage::of_records(r)),
-        2..=4 => damage(Damage::of_folder(r)),
+        2..=4 => damage(Damage::of_data_dir(r)),
         5 | 6 => damage(Damage::of_running_log(r)),
         7 => Fault::Wipe { node },
         8 | 9 => Fault::Full {
@@ -83,7 +83,7 @@ fn episode(random: &mut StdRng, fault: Fault) -> Episode {
     let until = match fault {
         Fault::Damage { .. } | Fault::Wipe { .. } => at + random.random_range(50..2_500),
         Fault::Slip {
-            slip: Slip::Drill | Slip::OldFolder,
+            slip: Slip::Drill | Slip::OldDataDir,
             ..
         } => at + random.random_range(2_500..4_000),
         _ => random.random_range(8_000..LENGTH - 10),
@@ -106,16 +106,16 @@ fn delay_behind_outage(episodes: &mut [Episode]) {
     }
 }
 
-fn may_cost_folder(fault: &Fault) -> bool {
+fn may_cost_data_dir(fault: &Fault) -> bool {
     match fault {
-        Fault::Damage { damage, .. } => damage.may_cost_folder(),
-        Fault::Slip { slip, .. } => *slip == Slip::OldFolder,
+        Fault::Damage { damage, .. } => damage.may_cost_data_dir(),
+        Fault::Slip { slip, .. } => *slip == Slip::OldDataDir,
         other => matches!(other, Fault::Wipe { .. }),
     }
 }
 
 fn may_remove_voter(fault: &Fault) -> bool {
-    matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }) || may_cost_folder(fault)
+    matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }) || may_cost_data_dir(fault)
 }
 
 /// Whether the log of a running member is damaged while the other fault may remove a voter.
@@ -131,15 +131,15 @@ pub fn needs_entry_cache(plan: &Plan) -> bool {
 /// Whether the pair may leave a range without a majority for good, or can't be carried out.
 fn conflicts(one: &Fault, other: &Fault, is_same_member: bool) -> bool {
     match one {
-        // There is one spare machine, and one place for a folder that is put aside.
+        // There is one spare machine, and one place for a data directory that is put aside.
         Fault::Slip { .. } if matches!(other, Fault::Slip { .. }) => true,
         // The operator would wait for a node that no longer exists, or name a member that does not.
         Fault::Replace { .. } if is_same_member => true,
         Fault::Slip {
-            slip: Slip::ForeignFolder,
+            slip: Slip::ForeignDataDir,
             ..
         } => is_same_member,
         // One voter of two or three is left: that needs `unsafe-recover`.
-        _ => !is_same_member && may_cost_folder(one) && may_remove_voter(other),
+        _ => !is_same_member && may_cost_data_dir(one) && may_remove_voter(other),
     }
 }

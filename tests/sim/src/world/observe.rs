@@ -40,7 +40,7 @@ impl World {
                 // A power cut would make damage to the last writes look like an interrupted write.
                 self.kill(number, !self.plan.is_pair, false);
             } else if let Some(Ok(StopReason::Damaged)) = node.stop_reason.get() {
-                self.gives_up_folder(number);
+                self.gives_up_data_dir(number);
                 self.kill(number, false, false);
                 self.start(number);
             } else if let Some(Err(_)) = node.stop_reason.get()
@@ -53,23 +53,23 @@ impl World {
         }
     }
 
-    /// A power cut undoes damage to bytes that were not synced. If the store has given the node's place away by then, the
-    /// node ends and asks for an empty folder. The operator does that. Pairs have no power cuts.
+    /// A power cut undoes damage to bytes that were not synced. If the store has given the node's place away by then,
+    /// the node ends and asks for an empty data directory. The operator does that. Pairs have no power cuts.
     fn may_have_lost_its_damage(&self, number: usize) -> bool {
         self.machines[number].may_be_damaged && !self.plan.is_pair
     }
 
-    /// A node that opens under a new id has emptied its folder.
+    /// A node that opens under a new id has emptied its data directory.
     fn note_new_id(&mut self, number: usize) {
         if let Some(id) = self.open(number).map(|node| node.id)
             && id != self.machines[number].id
         {
-            self.gives_up_folder(number);
+            self.gives_up_data_dir(number);
             self.machines[number].id = id;
         }
     }
 
-    fn gives_up_folder(&self, number: usize) {
+    fn gives_up_data_dir(&self, number: usize) {
         let machine = &self.machines[number];
         self.history.note(format_args!("node {number} gives up its folder"));
         if !machine.may_be_damaged {
@@ -80,7 +80,7 @@ impl World {
         }
         // On a bad network, a decision may take effect much later.
         if self.plan.is_pair {
-            self.history.report(|i| i.majority.gives_up_folder(machine.id));
+            self.history.report(|i| i.majority.gives_up_data_dir(machine.id));
         }
     }
 

@@ -7,7 +7,8 @@ use std::io;
 use std::path::Path;
 use storage::fs::{self, FileSystem, MemoryFs};
 
-/// Milliseconds in which a running member reports the end of its log. The others notice an old folder only by that.
+/// Milliseconds in which a running member reports the end of its log. The others notice an old data directory only by
+/// that.
 const REPORTED_AFTER: u64 = 2_000;
 
 impl World {
@@ -16,11 +17,13 @@ impl World {
             return;
         }
         let copy = MemoryFs::new(self.now);
-        copy_folder(&self.machines[node].files, &copy, Path::new(DATA)).expect("files in memory can be copied");
+        copy_data_dir(&self.machines[node].files, &copy, Path::new(DATA)).expect("files in memory can be copied");
         match slip {
-            Slip::Drill | Slip::OldFolder => self.aside = Some(copy),
+            Slip::Drill | Slip::OldDataDir => self.aside = Some(copy),
             Slip::Copy => self.launch_spare(copy, Launch::Usual),
-            Slip::ForeignFolder => self.aside = Some(self.swap_folder(node, copy, Launch::RecoveredAndDamaged(node))),
+            Slip::ForeignDataDir => {
+                self.aside = Some(self.swap_data_dir(node, copy, Launch::RecoveredAndDamaged(node)))
+            }
             Slip::NoFlags => {
                 self.kill(node, false, false);
                 self.launch(node, Launch::WithoutClusterFlags);
@@ -34,42 +37,42 @@ impl World {
             .life
             .as_ref()
             .is_some_and(|life| life.since + REPORTED_AFTER < self.now);
-        // The old folder of a replaced node is refused, and an operator would have to empty it.
+        // The old data directory of a replaced node is refused, and an operator would have to empty it.
         let is_same_node = self.open(node).is_some_and(|open| open.id == crate::node::id_of(node));
         match (slip, self.aside.take()) {
             (Slip::Drill, Some(copy)) => self.launch_spare(copy, Launch::Recovered(node)),
-            (Slip::OldFolder, Some(old)) if has_reported && is_same_node => {
+            (Slip::OldDataDir, Some(old)) if has_reported && is_same_node => {
                 self.machines[node].may_be_damaged = true;
-                self.swap_folder(node, old, Launch::Usual);
+                self.swap_data_dir(node, old, Launch::Usual);
             }
-            (Slip::ForeignFolder, Some(own)) => drop(self.swap_folder(node, own, Launch::Usual)),
+            (Slip::ForeignDataDir, Some(own)) => drop(self.swap_data_dir(node, own, Launch::Usual)),
             (Slip::NoFlags, _) => self.start(node),
             _ => {}
         }
     }
 
     /// The spare machine runs until the simulation ends.
-    fn launch_spare(&mut self, folder: MemoryFs, launch: Launch) {
+    fn launch_spare(&mut self, data_dir: MemoryFs, launch: Launch) {
         self.machines[self.plan.nodes].configured_id = None;
-        self.swap_folder(self.plan.nodes, folder, launch);
+        self.swap_data_dir(self.plan.nodes, data_dir, launch);
     }
 
-    /// Restarts a node on another folder, and returns the one that it had.
-    fn swap_folder(&mut self, node: usize, folder: MemoryFs, launch: Launch) -> MemoryFs {
+    /// Restarts a node on another data directory, and returns the one that it had.
+    fn swap_data_dir(&mut self, node: usize, data_dir: MemoryFs, launch: Launch) -> MemoryFs {
         self.kill(node, false, false);
-        let before = std::mem::replace(&mut self.machines[node].files, folder);
+        let before = std::mem::replace(&mut self.machines[node].files, data_dir);
         self.launch(node, launch);
         before
     }
 }
 
 /// Copies all files at one moment, like a snapshot of a file system.
-fn copy_folder(from: &MemoryFs, to: &MemoryFs, dir: &Path) -> io::Result<()> {
+fn copy_data_dir(from: &MemoryFs, to: &MemoryFs, dir: &Path) -> io::Result<()> {
     to.create_dir(dir)?;
     for entry in from.list(dir)? {
         let path = dir.join(entry.name);
         if entry.is_dir {
-            copy_folder(from, to, &path)?;
+            copy_data_dir(from, to, &path)?;
         } else {
             fs::replace(to, &path, &fs::read(from, &path, u64::MAX)?)?;
         }

@@ -1,6 +1,6 @@
 //! Opens the files of a node, and tells damage from other errors.
 
-use crate::node::folder::{META, metadata_store};
+use crate::node::data_dir::{META, metadata_store};
 use crate::node::{StoreSettings, ranges};
 use broker::{log_checkpoints, range_marker};
 use cluster::catalog::CatalogMachine;
@@ -38,7 +38,7 @@ impl Storage {
         settings: &StoreSettings,
         peers: Option<Peers>,
     ) -> anyhow::Result<Self> {
-        check_folders(&*files, dir).map_err(|error| mark_damage(error.into()))?;
+        check_directories(&*files, dir).map_err(|error| mark_damage(error.into()))?;
         let wal = dir.join("wal");
         let host = RangeHost::open_with_peers(files.clone(), &wal, node, settings.host.clone(), peers).await;
         let host = host.map_err(|error| mark_damage(error.into()))?;
@@ -91,19 +91,20 @@ pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyho
     }
 }
 
-/// Fails if a file has taken the place of a folder.
-fn check_folders(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
-    for folder in ["wal", "wal/extents", "topics"].map(|name| dir.join(name)) {
+/// Fails if a file has taken the place of a data directory.
+fn check_directories(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    for data_dir in ["wal", "wal/extents", "topics"].map(|name| dir.join(name)) {
         // A path below it tells that without a listing, and follows links.
-        let below = files.open(&folder.join("absent"));
+        let below = files.open(&data_dir.join("absent"));
         if below.is_err_and(|error| error.kind() == io::ErrorKind::NotADirectory) {
-            return Err(damage(format!("{} is not a directory", folder.display())));
+            return Err(damage(format!("{} is not a directory", data_dir.display())));
         }
     }
     Ok(())
 }
 
-/// Fails if the checkpoint is older than the start of the write-ahead log. What is cut back to it could not be replayed.
+/// Fails if the checkpoint is older than the start of the write-ahead log. What is cut back to it could not be
+/// replayed.
 fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyhow::Result<()> {
     for range in host.ranges_in_log() {
         let marker = match range {
@@ -118,7 +119,7 @@ fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyh
     Ok(())
 }
 
-/// Marks an error of opening a folder whose files are damaged, missing or outdated.
+/// Marks an error of opening a data directory whose files are damaged, missing or outdated.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("this node's data directory is damaged")]
 pub struct Damaged;
@@ -145,7 +146,7 @@ fn io_causes(error: &anyhow::Error) -> impl Iterator<Item = &io::Error> {
     })
 }
 
-/// Marks an error of opening a folder as [`Damaged`], unless its cause lies outside of the files.
+/// Marks an error of opening a data directory as [`Damaged`], unless its cause lies outside of the files.
 pub(in crate::node) fn mark_damage(error: anyhow::Error) -> anyhow::Error {
     let is_damage = |cause: &(dyn std::error::Error + 'static)| {
         let kind = cause.downcast_ref().map(io::Error::kind);

@@ -1,13 +1,13 @@
 //! The scrubber for the files that only a start reads: the write-ahead log, the checkpoint, and the small files beside
 //! them. Without it, their damage would stay unknown until several members have some.
 //!
-//! Small files and the checkpoint are written again from memory, and the log takes a damaged segment out of use. Only if
-//! that fails, a member restarts, and `rejoin` does the rest.
+//! Small files and the checkpoint are written again from memory, and the log takes a damaged segment out of use. Only
+//! if that fails, a member restarts, and `rejoin` does the rest.
 
-use crate::node::folder::adoption::CLUSTER;
-use crate::node::folder::node_file::NodeFile;
-use crate::node::folder::open::{Damaged, is_disk_error, mark_damage};
-use crate::node::folder::{META, NODE, has_checksum};
+use crate::node::data_dir::adoption::CLUSTER;
+use crate::node::data_dir::node_file::NodeFile;
+use crate::node::data_dir::open::{Damaged, is_disk_error, mark_damage};
+use crate::node::data_dir::{META, NODE, has_checksum};
 use anyhow::Context;
 use broker::ScrubConfig;
 use partition_log::Logs;
@@ -29,9 +29,9 @@ const SMALL_FILE_BYTES: u64 = 4096;
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the node could not start from its files as they are now, if anything is known.
-pub type FolderDamage = watch::Receiver<Option<String>>;
+pub type DataDirDamage = watch::Receiver<Option<String>>;
 
-pub(in crate::node) struct FolderScrubber {
+pub(in crate::node) struct DataDirScrubber {
     pub files: Arc<dyn FileSystem>,
     pub dir: PathBuf,
     pub node_file: NodeFile,
@@ -42,7 +42,7 @@ pub(in crate::node) struct FolderScrubber {
     pub rounds: Counter,
 }
 
-impl FolderScrubber {
+impl DataDirScrubber {
     /// Scrubs until it is dropped, and reports to `damage`.
     pub async fn run(self, damage: watch::Sender<Option<String>>) {
         let scrubber = Arc::new(self);

@@ -1,18 +1,18 @@
-//! Checks that a folder which opens may also take part in its store. They run before any range starts.
+//! Checks that a data directory which opens may also take part in its store. They run before any range starts.
 //!
-//! | the folder | evidence | result |
+//! | the data directory | evidence | result |
 //! |---|---|---|
 //! | is a member's, and the cluster flags are missing | its catalog | the start fails |
 //! | is that of a dropped or lost node | another member | the start fails |
 //! | has missed a rise of the store version, and this build is too old | another member | the start fails |
 //! | is an old copy | another member has seen a longer write-ahead log | it counts as damaged |
 
-use crate::node::folder::open::{Damaged, Storage};
+use crate::node::data_dir::open::{Damaged, Storage};
 use crate::node::join::{CATALOG_WAIT, NO_CATALOG, dropped};
 use crate::node::peering::Peering;
 use anyhow::{anyhow, ensure};
 use cluster::catalog::{CatalogMachine, MemberPhase};
-use cluster::peer::{FolderState, Greeting, PeerError};
+use cluster::peer::{DataDirState, Greeting, PeerError};
 use futures::future::join_all;
 use http_api::NotReadyReason;
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// What each address has answered to Hello.
 type Greetings = Vec<(String, Result<Greeting, PeerError>)>;
 
-/// Runs the checks, and gives `peering` the store and the addresses that the folder has.
+/// Runs the checks, and gives `peering` the store and the addresses that the data directory has.
 pub(in crate::node) async fn run(
     storage: &Storage,
     node: NodeId,
@@ -82,7 +82,7 @@ async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyRea
         return Ok(Greetings::new());
     }
     // Members that start at the same time ask this node, too.
-    let unchecked = port.serve_unjoined(peers.node(), FolderState::Unchecked, |server| server)?;
+    let unchecked = port.serve_unjoined(peers.node(), DataDirState::Unchecked, |server| server)?;
     let started = Instant::now();
     loop {
         let was_called = unchecked.claimed.borrow().is_some();

@@ -120,7 +120,7 @@ pub(super) fn reset_version(files: &dyn FileSystem, dir: &Path) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::folder::open::{Damaged, mark_damage};
+    use crate::node::data_dir::open::{Damaged, mark_damage};
     use storage::fs::Disk;
     use storage::meta::Change;
     use storage::version::SUPPORTED_STORE_VERSION;

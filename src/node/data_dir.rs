@@ -1,4 +1,4 @@
-//! The folder of a store: its lock, and the node's id.
+//! The data directory of a store: its lock, and the node's id.
 
 pub(super) mod adoption;
 pub(super) mod ballast;
@@ -10,7 +10,7 @@ pub(super) mod scrub;
 pub(super) mod start_checks;
 
 use crate::config::Config;
-use crate::node::folder::open::damage;
+use crate::node::data_dir::open::damage;
 use anyhow::Context;
 use cluster::raft::RangeHost;
 use node_file::NodeFile;
@@ -22,8 +22,8 @@ use storage::ids::NodeId;
 use storage::meta::{Change, MetaStore};
 use storage::wal::Wal;
 
-/// The folder of a store, locked by this process.
-pub struct Folder {
+/// The data directory of a store, locked by this process.
+pub struct DataDir {
     /// Its file system.
     pub files: Arc<dyn FileSystem>,
     /// Its path.
@@ -32,13 +32,13 @@ pub struct Folder {
     pub lock: fs::Lock,
 }
 
-impl Folder {
-    /// Locks the folder. Creates a store only for a node or with `--create`. Otherwise a mistyped command would open an
-    /// empty store.
+impl DataDir {
+    /// Locks the data directory. Creates a store only for a node or with `--create`. Otherwise a mistyped command would
+    /// open an empty store.
     ///
     /// # Errors
-    /// Another process uses the folder; it has no store and none may be created; it contains other files; or this
-    /// build can't read its store version. Such a folder is left untouched.
+    /// Another process uses the data directory; it has no store and none may be created; it contains other files; or
+    /// this build can't read its store version. Such a data directory is left untouched.
     pub fn claim(config: &Config) -> anyhow::Result<Self> {
         let dir = config.path.as_deref().context("a store needs a data directory")?;
         if !is_store(&Disk, dir)? && !config.is_node() && !config.script.create {
@@ -51,7 +51,7 @@ impl Folder {
         Self::claim_at(dir)
     }
 
-    /// Like [`Self::claim`], for any folder that has a store.
+    /// Like [`Self::claim`], for any data directory that has a store.
     pub fn claim_existing(dir: &Path) -> anyhow::Result<Self> {
         anyhow::ensure!(
             is_store(&Disk, dir)?,
@@ -81,7 +81,7 @@ impl Folder {
     }
 }
 
-/// Whether a folder contains a store; `false` if it is missing or empty.
+/// Whether a data directory contains a store; `false` if it is missing or empty.
 ///
 /// # Errors
 /// It contains other files but no store. Mixing them would endanger both when one is deleted.
@@ -109,13 +109,14 @@ fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
 
 /// The file with the node's id.
 pub const NODE: &str = "node";
-/// Entries that a folder may have before its first node: leftovers of an interrupted first start, and those of a new
-/// file system.
+/// Entries that a data directory may have before its first node: leftovers of an interrupted first start, and those of
+/// a new file system.
 const BEFORE_NODE: [&str; 6] = ["lock", "wal", "wal.anchor", "wal.anchor.tmp", "node.tmp", "lost+found"];
-/// Files that a folder has only if it had a node.
+/// Files that a data directory has only if it had a node.
 const AFTER_NODE: [&str; 3] = ["cluster", META, META_ANCHOR];
 
-/// The id of the folder's node. A new folder gets an empty write-ahead log, and then `wanted` or a random id.
+/// The id of the data directory's node. A new data directory gets an empty write-ahead log, and then `wanted` or a
+/// random id.
 ///
 /// # Errors
 /// As [`existing_node_id`], or the id differs from `wanted`.
@@ -133,7 +134,7 @@ pub fn identify(files: &dyn FileSystem, dir: &Path, wanted: Option<NodeId>) -> a
     Ok(ids[0])
 }
 
-/// The id of the node that a folder has.
+/// The id of the node that a data directory has.
 ///
 /// # Errors
 /// Damage: the id can't be read, or the write-ahead log is missing. Without its log, the node would forget its data and
@@ -149,14 +150,15 @@ fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> 
     Ok(ids)
 }
 
-/// The id of a damaged folder's node, from the checkpoint or else from the `node` file.
+/// The id of a damaged data directory's node, from the checkpoint or else from the `node` file.
 pub fn former_node_id(files: &dyn FileSystem, dir: &Path, meta: Option<&MetaStore>) -> Option<NodeId> {
     let stored = meta.and_then(|meta| meta.get(NODE, b"id").ok()??.try_into().ok());
     let stored = stored.map(|bytes| NodeId(u128::from_be_bytes(bytes)));
     stored.or_else(|| Some(NodeFile::read(files, dir).ok()?.ids[0]))
 }
 
-/// Gives an empty folder its id. `configured`: the value of `--node-id`, which stays valid for this folder.
+/// Gives an empty data directory its id. `configured`: the value of `--node-id`, which stays valid for this data
+/// directory.
 pub fn replace_node_id(files: &dyn FileSystem, dir: &Path, id: NodeId, configured: Option<NodeId>) -> io::Result<()> {
     NodeFile::new([id, configured.unwrap_or(id)]).write(files, dir)
 }
@@ -280,7 +282,7 @@ mod tests {
         let store = dir.path().join("status");
         let claim = |more: &[&str]| {
             let words = [&["tessaridb", store.to_str().unwrap()], more].concat();
-            Folder::claim(&Config::read_from(words).unwrap())
+            DataDir::claim(&Config::read_from(words).unwrap())
         };
         let refused = claim(&[]).map(drop).unwrap_err().to_string();
         assert!(
@@ -296,14 +298,14 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_with_other_files_is_refused() {
+    fn a_data_dir_with_other_files_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("lost+found")).unwrap();
         let words = ["tessaridb", dir.path().to_str().unwrap(), "--serve", "127.0.0.1:0"];
         let config = Config::read_from(words).unwrap();
-        drop(Folder::claim(&config).unwrap());
+        drop(DataDir::claim(&config).unwrap());
         std::fs::write(dir.path().join("thesis.tex"), "..").unwrap();
-        let refused = Folder::claim(&config).map(drop).unwrap_err().to_string();
+        let refused = DataDir::claim(&config).map(drop).unwrap_err().to_string();
         assert!(refused.contains("thesis.tex"), "{refused}");
     }
 

@@ -1,14 +1,14 @@
-//! The `cluster` file: it stores the incarnation of the store that a node's folder belongs to. Also empties a folder for an
-//! adoption.
+//! The `cluster` file: it stores the incarnation of the store that a node's data directory belongs to. Also empties a
+//! data directory for an adoption.
 //!
 //! A member must know its store before it has the catalog: peers answer only members of their store, and after a crash
 //! the catalog comes from them.
 //!
-//! The file is one line of text: magic, state (`joining` until the folder is empty, then `joined`), the
+//! The file is one line of text: magic, state (`joining` until the data directory is empty, then `joined`), the
 //! store's id, and the CRC-32C of the text before it.
 
-use crate::node::folder::open::damage;
-use crate::node::folder::{META, META_ANCHOR, node_file, with_checksum};
+use crate::node::data_dir::open::damage;
+use crate::node::data_dir::{META, META_ANCHOR, node_file, with_checksum};
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogState};
 use std::io;
@@ -23,16 +23,16 @@ const MAGIC: &str = "tessaridb-cluster";
 pub(in crate::node) const CLUSTER: &str = "cluster";
 const JOINING: &str = "joining";
 const JOINED: &str = "joined";
-/// The folders with records.
+/// The data directories with records.
 const DATA: [&str; 2] = ["wal", "topics"];
 
 fn line(step: &str, store: Uuid) -> String {
     with_checksum(format!("{MAGIC} {step} {}", store.simple()))
 }
 
-/// The store with other members that this folder belongs to; `None` for a single-node store. Completes an interrupted
-/// adoption. A damaged file counts as a missing one: the catalog knows the store, too, and [`record_store`] writes it
-/// again.
+/// The store with other members that this data directory belongs to; `None` for a single-node store. Completes an
+/// interrupted adoption. A damaged file counts as a missing one: the catalog knows the store, too, and [`record_store`]
+/// writes it again.
 pub(in crate::node) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
     match read(files, dir) {
         Ok(Some((JOINING, store))) => adopt(files, dir, store).map(|()| Some(store)),
@@ -65,7 +65,7 @@ fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, 
         .ok_or_else(|| damage(format!("{} is damaged", path.display())))
 }
 
-/// Whether the folder contains a store, or the remains of one.
+/// Whether the data directory contains a store, or the remains of one.
 pub(in crate::node) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = files.list(dir).with_context(|| dir.display().to_string())?;
     let has_files = |name| {
@@ -76,11 +76,11 @@ pub(in crate::node) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::
     Ok(DATA.into_iter().any(has_files) || entries.iter().any(|entry| [META, META_ANCHOR].contains(&&*entry.name)))
 }
 
-/// Empties a folder, so that its node can join `store`. No process may have the folder open.
+/// Empties a data directory, so that its node can join `store`. No process may have the data directory open.
 pub(in crate::node) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
     fs::replace(files, &dir.join(CLUSTER), line(JOINING, store).as_bytes())?;
-    for folder in DATA {
-        empty(files, &dir.join(folder))?;
+    for directory in DATA {
+        empty(files, &dir.join(directory))?;
     }
     Wal::create(files, &dir.join("wal"))?;
     for name in [META, META_ANCHOR] {
@@ -91,36 +91,36 @@ pub(in crate::node) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) ->
     Ok(record(files, dir, store)?)
 }
 
-/// Deletes the records of a damaged folder. Needs no free space, and makes room for [`adopt`]. Until that, the folder
-/// stays damaged and keeps its ids.
+/// Deletes the records of a damaged data directory. Needs no free space, and makes room for [`adopt`]. Until that, the
+/// data directory stays damaged and keeps its ids.
 pub(in crate::node) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     fs::remove_if_exists(files, &dir.join("wal.anchor"))?;
     files.sync_dir(dir)?;
-    DATA.iter().try_for_each(|folder| empty(files, &dir.join(folder)))
+    DATA.iter().try_for_each(|directory| empty(files, &dir.join(directory)))
 }
 
-/// Writes down that the folder belongs to `store`.
+/// Writes down that the data directory belongs to `store`.
 pub(in crate::node) fn record(files: &dyn FileSystem, dir: &Path, store: Uuid) -> io::Result<()> {
     fs::replace(files, &dir.join(CLUSTER), line(JOINED, store).as_bytes())
 }
 
-/// Removes the content of a folder, durably. The folder stays, because it may be a mount point or a link to another
-/// disk.
-fn empty(files: &dyn FileSystem, folder: &Path) -> io::Result<()> {
-    let entries = match files.list(folder) {
+/// Removes the content of a data directory, durably. The data directory stays, because it may be a mount point or a
+/// link to another disk.
+fn empty(files: &dyn FileSystem, directory: &Path) -> io::Result<()> {
+    let entries = match files.list(directory) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(e) if e.kind() == io::ErrorKind::NotADirectory => return files.remove(folder),
+        Err(e) if e.kind() == io::ErrorKind::NotADirectory => return files.remove(directory),
         entries => entries?,
     };
     for entry in entries.iter().filter(|entry| entry.name != "lost+found") {
-        let path = folder.join(&entry.name);
+        let path = directory.join(&entry.name);
         if entry.is_dir {
             files.remove_dir(&path)
         } else {
             files.remove(&path)
         }?;
     }
-    files.sync_dir(folder)
+    files.sync_dir(directory)
 }
 
 /// Writes the `cluster` file of a node that created its store, once the store has other members. Run it in its own
@@ -143,7 +143,7 @@ mod tests {
 
     const STORE: Uuid = Uuid::from_u128(7);
 
-    fn folder() -> MemoryFs {
+    fn data_dir() -> MemoryFs {
         let files = MemoryFs::new(1);
         let dyn_files: &dyn FileSystem = &files;
         for dir in ["/d", "/d/wal", "/d/topics"] {
@@ -166,8 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn an_adopted_folder_keeps_the_node_id_and_has_an_empty_log() {
-        let files = folder();
+    fn an_adopted_data_dir_keeps_the_node_id_and_has_an_empty_log() {
+        let files = data_dir();
         assert_eq!(adopted(&files, Path::new("/d")).unwrap(), None);
         adopt(&files, Path::new("/d"), STORE).unwrap();
         assert_eq!(names(&files), ["cluster", "node", "topics", "wal", "wal.anchor"]);
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_adoption_is_completed_on_the_next_start() {
-        let files = folder();
+        let files = data_dir();
         fs::replace(&files, Path::new("/d/cluster"), line(JOINING, STORE).as_bytes()).unwrap();
         assert_eq!(adopted(&files, Path::new("/d")).unwrap(), Some(STORE));
         assert_eq!(names(&files), ["cluster", "node", "topics", "wal", "wal.anchor"]);
@@ -187,7 +187,7 @@ mod tests {
         let joining = "tessaridb-cluster joining 00000000000000000000000000000007 1ef400f9\n";
         let joined = "tessaridb-cluster joined 00000000000000000000000000000007 08ff8514\n";
         for (text, state) in [(joining, JOINING), (joined, JOINED)] {
-            let files = folder();
+            let files = data_dir();
             fs::replace(&files, Path::new("/d/cluster"), text.as_bytes()).unwrap();
             assert_eq!(read(&files, Path::new("/d")).unwrap(), Some((state, STORE)));
         }
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_damaged_file_empties_nothing() {
-        let files = folder();
+        let files = data_dir();
         let mut bad = line(JOINED, STORE);
         bad.replace_range(30..31, "z");
         fs::replace(&files, Path::new("/d/cluster"), bad.as_bytes()).unwrap();

@@ -1,22 +1,22 @@
-//! A member that can't open its folder returns as a new node, like one that lost its disk.
+//! A member that can't open its data directory returns as a new node, like one that lost its disk.
 //!
 //! ```text
-//!   damage --> answer peers under a new id --> the others ban the old id --> they adopt the new one --> empty the folder
-//!              the folder stays as it is        only if the folder is theirs, and may be given up
+//!   damage --> answer peers under a new id --> the others ban the old id --> they adopt the new one --> empty the data directory
+//!              the data directory stays as it is        only if the data directory is theirs, and may be given up
 //! ```
 //!
-//! It may have forgotten records and votes, so it never again acts under its old id. If the folder may have the last
-//! copy of anything, the others do not adopt the node, and the folder stays as it is. Meanwhile they may read its
-//! sound batches to repair their own.
+//! It may have forgotten records and votes, so it never again acts under its old id. If the data directory may have the
+//! last copy of anything, the others do not adopt the node, and the data directory stays as it is. Meanwhile they may
+//! read its sound batches to repair their own.
 
 use crate::node::StoreSettings;
-use crate::node::folder::adoption::{self, CLUSTER};
-use crate::node::folder::{Folder, META, former_node_id, replace_node_id};
+use crate::node::data_dir::adoption::{self, CLUSTER};
+use crate::node::data_dir::{DataDir, META, former_node_id, replace_node_id};
 use crate::node::peering::{PeerPort, wait_for_store};
 use broker::read_chunk;
 use cluster::catalog::CatalogMachine;
 use cluster::forward::serve_salvage;
-use cluster::peer::{FolderState, FormerIds};
+use cluster::peer::{DataDirState, FormerIds};
 use http_api::NotReadyReason;
 use partition_log::Logs;
 use std::io;
@@ -28,18 +28,18 @@ use storage::threads::blocking;
 use storage::wal::salvage_extents;
 use uuid::Uuid;
 
-/// Returns once the store has adopted the node, and its folder is empty. Writes nothing before that.
+/// Returns once the store has adopted the node, and its data directory is empty. Writes nothing before that.
 ///
 /// # Errors
-/// `damage`, unless the folder shows that it belongs to a store with other members.
+/// `damage`, unless the data directory shows that it belongs to a store with other members.
 pub(in crate::node) async fn rejoin(
-    folder: &Folder,
+    data_dir: &DataDir,
     settings: &StoreSettings,
     port: &PeerPort,
     damage: anyhow::Error,
     reason: &NotReadyReason,
 ) -> anyhow::Result<()> {
-    let Some(former) = former_ids(folder)? else {
+    let Some(former) = former_ids(data_dir)? else {
         return Err(damage);
     };
     let waits = format!(
@@ -48,7 +48,7 @@ pub(in crate::node) async fn rejoin(
     );
     tracing::error!("{waits}");
     reason.set(waits);
-    let logs = open_damaged(folder, settings).inspect_err(
+    let logs = open_damaged(data_dir, settings).inspect_err(
         |error| tracing::warn!(%error, "the other members can't read records from the damaged data directory"),
     );
     let readable = logs.as_ref().map(Arc::downgrade).unwrap_or_default();
@@ -57,14 +57,14 @@ pub(in crate::node) async fn rejoin(
         _ => Err(io::Error::other("the data directory has no records of this store")),
     };
     let id = NodeId::random();
-    let waiting = port.serve_unjoined(id, FolderState::Damaged(former), |server| {
+    let waiting = port.serve_unjoined(id, DataDirState::Damaged(former), |server| {
         serve_salvage(server, Arc::new(source))
     })?;
     let store = wait_for_store(waiting.membership.wanted()).await;
     tracing::warn!(%store, node = %id, "emptying the damaged data directory to join the store again");
     // Open files would keep their space.
     blocking(move || drop(logs)).await?;
-    let Folder { files, dir, .. } = folder;
+    let DataDir { files, dir, .. } = data_dir;
     adoption::delete_records(&**files, dir)?;
     replace_node_id(&**files, dir, id, settings.node_id)?;
     adoption::adopt(&**files, dir, store)?;
@@ -72,9 +72,9 @@ pub(in crate::node) async fn rejoin(
     Ok(())
 }
 
-/// The ids in a damaged folder. Each is in a file of its own and in the checkpoint. `None` if nothing shows that the
-/// store has other members.
-fn former_ids(Folder { files, dir, .. }: &Folder) -> anyhow::Result<Option<FormerIds>> {
+/// The ids in a damaged data directory. Each is in a file of its own and in the checkpoint. `None` if nothing shows
+/// that the store has other members.
+fn former_ids(DataDir { files, dir, .. }: &DataDir) -> anyhow::Result<Option<FormerIds>> {
     let view = Arc::new(Overlay::new(files.clone()));
     let meta = MetaStore::open(view, &dir.join(META)).ok().map(Arc::new);
     let catalog = meta.clone().and_then(|meta| CatalogMachine::open(meta).ok());
@@ -88,11 +88,11 @@ fn former_ids(Folder { files, dir, .. }: &Folder) -> anyhow::Result<Option<Forme
 }
 
 /// Opens the partition logs on a view that changes no file.
-fn open_damaged(folder: &Folder, settings: &StoreSettings) -> io::Result<Arc<Logs>> {
-    let files = Arc::new(Overlay::new(folder.files.clone()));
+fn open_damaged(data_dir: &DataDir, settings: &StoreSettings) -> io::Result<Arc<Logs>> {
+    let files = Arc::new(Overlay::new(data_dir.files.clone()));
     let mut log_config = settings.log.clone();
     // Without the write-ahead log, only the large batches are missing.
-    log_config.extents = salvage_extents(files.clone(), &folder.dir.join("wal"))
+    log_config.extents = salvage_extents(files.clone(), &data_dir.dir.join("wal"))
         .ok()
         .map(Arc::new);
     Logs::salvage(files, log_config)

@@ -1,5 +1,5 @@
-//! Decides whether a node with an empty folder creates a store or waits to join one. The node may be a member that lost
-//! its disk. If it created a store, clients could write data to it that is lost later.
+//! Decides whether a node with an empty data directory creates a store or waits to join one. The node may be a member
+//! that lost its disk. If it created a store, clients could write data to it that is lost later.
 //!
 //! ```text
 //!   members of another store treat this node as their own         --> wait for that store
@@ -9,10 +9,10 @@
 //!   without the flag:  no such call for a while                   --> create a store
 //! ```
 
-use crate::node::folder::adoption;
-use crate::node::folder::{Folder, identify};
+use crate::node::data_dir::adoption;
+use crate::node::data_dir::{DataDir, identify};
 use crate::node::peering::{PeerPort, wait_for_store};
-use cluster::peer::{FolderState, Greeting, PeerError, Peers};
+use cluster::peer::{DataDirState, Greeting, PeerError, Peers};
 use futures::future::join_all;
 use http_api::NotReadyReason;
 use std::time::Duration;
@@ -25,19 +25,20 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// ms, and abandon an attempt after 2 s.
 const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
-/// Returns once the node may open its folder: empty for a new store, or prepared for the store that adopts the node.
+/// Returns once the node may open its data directory: empty for a new store, or prepared for the store that adopts the
+/// node.
 pub(in crate::node) async fn settle(
-    folder: &Folder,
+    data_dir: &DataDir,
     node_id: Option<NodeId>,
     port: &PeerPort,
     reason: &NotReadyReason,
 ) -> anyhow::Result<()> {
-    let (files, dir) = (&*folder.files, &*folder.dir);
+    let (files, dir) = (&*data_dir.files, &*data_dir.dir);
     if adoption::adopted(files, dir)?.is_some() || (port.claimed.is_none() && adoption::has_begun(files, dir)?) {
         return Ok(());
     }
     let id = identify(files, dir, node_id)?;
-    let waiting = port.serve_unjoined(id, FolderState::Empty, |server| server)?;
+    let waiting = port.serve_unjoined(id, DataDirState::Empty, |server| server)?;
     let claim = async {
         match port.claimed {
             Some(store) => store,
@@ -87,15 +88,17 @@ async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
     }
 }
 
-/// Why a node with an empty folder may not create a store, given the responses from the members' addresses.
+/// Why a node with an empty data directory may not create a store, given the responses from the members' addresses.
 fn obstacle(responses: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
     let mut silent = Vec::new();
     for (at, response) in responses {
         match response {
-            Ok(greeting) if greeting.folder == FolderState::Empty => {}
-            Ok(greeting) if greeting.folder == FolderState::Unchecked => silent.push(format!("{at} (it is starting)")),
+            Ok(greeting) if greeting.data_dir == DataDirState::Empty => {}
+            Ok(greeting) if greeting.data_dir == DataDirState::Unchecked => {
+                silent.push(format!("{at} (it is starting)"))
+            }
             Ok(greeting) => {
-                let former = greeting.folder.former_ids().and_then(|ids| ids.store);
+                let former = greeting.data_dir.former_ids().and_then(|ids| ids.store);
                 let store = greeting.store.or(former).unwrap_or_default();
                 return Some(format!(
                     "{at} is a member of store {store}. This node has an empty data directory and waits to join the \
@@ -130,10 +133,10 @@ mod tests {
             node: NodeId(1),
             store: store.map(Uuid::from_u128),
             build: "test".into(),
-            folder: if occupied {
-                FolderState::Occupied
+            data_dir: if occupied {
+                DataDirState::Occupied
             } else {
-                FolderState::Empty
+                DataDirState::Empty
             },
             caller_log_end: 0,
             supported_store_version: 1,
