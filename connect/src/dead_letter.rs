@@ -45,10 +45,10 @@ pub struct DeadLetterOrigin {
 }
 
 /// Takes the added headers out of a dead letter, so that the record has its original ones. None: it is no dead letter.
-pub fn restore(letter: &mut Record) -> Option<DeadLetterOrigin> {
+pub fn restore(dead_letter: &mut Record) -> Option<DeadLetterOrigin> {
     // The record may have been a dead letter of somebody else's: only the last headers are ours.
-    let first = letter.headers.iter().rposition(|(name, _)| name == TOPIC_HEADER)?;
-    let mut ours = letter.headers.split_off(first);
+    let first = dead_letter.headers.iter().rposition(|(name, _)| name == TOPIC_HEADER)?;
+    let mut ours = dead_letter.headers.split_off(first);
     let mut take = |name: &str| {
         let value = ours.iter_mut().find(|(n, _)| n == name)?.1.take()?;
         String::from_utf8(value).ok()
@@ -63,7 +63,7 @@ pub fn restore(letter: &mut Record) -> Option<DeadLetterOrigin> {
         reference: take(REFERENCE_HEADER),
     };
     let is_added = |name: &str| ADDED_HEADERS.iter().any(|prefix| name.starts_with(prefix));
-    letter
+    dead_letter
         .headers
         .extend(ours.into_iter().filter(|(name, _)| !is_added(name)));
     Some(origin)
@@ -127,7 +127,7 @@ impl DeadLetters {
     }
 
     /// Writes a record with its original key, value and headers, or a reference if no codec makes it fit. The dead
-    /// letter is durable when this returns.
+    /// dead letter is durable when this returns.
     pub async fn write(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
         let (origin, details) = (self.origin(record), self.details(record, stage, failures));
         let whole = OutgoingRecord {
@@ -230,7 +230,7 @@ mod tests {
             header("tessari.group", "g"),
             header("added-by-a-mirror", "z"),
         ];
-        let mut letter = Record {
+        let mut dead_letter = Record {
             topic: "dead".into(),
             partition: 0,
             offset: 7,
@@ -239,16 +239,16 @@ mod tests {
             value: None,
             headers: own.iter().chain(&added).cloned().collect(),
         };
-        let origin = restore(&mut letter).unwrap();
+        let origin = restore(&mut dead_letter).unwrap();
         assert_eq!(
             (origin.topic.as_str(), origin.partition, origin.offset),
             ("payments", 3, 1042)
         );
         assert_eq!((origin.group.as_str(), origin.reason.as_str()), ("g", "422: no"));
-        assert_eq!(letter.headers[..3], own);
-        assert_eq!(letter.headers[3..], [header("added-by-a-mirror", "z")]);
+        assert_eq!(dead_letter.headers[..3], own);
+        assert_eq!(dead_letter.headers[3..], [header("added-by-a-mirror", "z")]);
 
-        letter.headers.truncate(1);
-        assert_eq!(restore(&mut letter), None);
+        dead_letter.headers.truncate(1);
+        assert_eq!(restore(&mut dead_letter), None);
     }
 }

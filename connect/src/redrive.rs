@@ -2,11 +2,11 @@
 //!
 //! It reads the dead-letter topic with a group of its own, and commits an offset there only after the copy is stored.
 //! So it may be interrupted and run again. Only a process that is killed, or a copy whose outcome is unknown, leaves
-//! letters that the next run copies a second time.
+//! dead letters that the next run copies a second time.
 
 mod copy;
-mod letters;
 mod original;
+mod reader;
 
 use crate::check::{self, Needs};
 use crate::config::{ConfigError, ConnectorConfig};
@@ -17,7 +17,7 @@ use crate::exit::{ConnectError, stop_signal};
 use crate::produce::{FittingPublisher, PublishError};
 use crate::record::Record;
 use copy::PendingCopy;
-use letters::Letters;
+use reader::DeadLetterReader;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ const MAX_IN_FLIGHT: usize = 1000;
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The group that remembers which letters were copied back.
+/// The group that remembers which dead letters were copied back.
 fn group(config: &ConnectorConfig) -> String {
     format!("{}-redrive", config.group())
 }
@@ -56,25 +56,25 @@ pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectEr
     Err(check::explain(&kafka, needs, error).await)
 }
 
-/// Copies those letters of `topic` that this group read from one of `sources`, until a signal comes. Blocks.
+/// Copies those dead letters of `topic` that this group read from one of `sources`, until a signal comes. Blocks.
 fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run: bool) -> Result<(), ConnectError> {
     let signal = tokio::spawn(stop_signal());
-    let mut letters = Letters::open(config, topic)?;
-    let sources = sources.iter().map(|t| Ok((t.as_str(), letters.partitions(t)?)));
+    let mut dead_letters = DeadLetterReader::open(config, topic)?;
+    let sources = sources.iter().map(|t| Ok((t.as_str(), dead_letters.partitions(t)?)));
     let sources: BTreeMap<&str, i32> = sources.collect::<Result<_, EngineError>>()?;
     let publisher = (!dry_run).then(|| FittingPublisher::new(&config.kafka)).transpose()?;
     let (mut listed, mut skipped, mut gone, mut interrupted) = (0u64, 0u64, 0u64, false);
     let mut copies = Copies::default();
-    while !letters.are_read() && copies.failed.is_none() {
+    while !dead_letters.are_read() && copies.failed.is_none() {
         if signal.is_finished() {
             interrupted = true;
             break;
         }
-        let Some(mut letter) = letters.next(POLL_INTERVAL)? else {
+        let Some(mut dead_letter) = dead_letters.next(POLL_INTERVAL)? else {
             continue;
         };
-        let place = (letter.partition, letter.offset);
-        let origin = dead_letter::restore(&mut letter).filter(|origin| origin.group == config.group());
+        let place = (dead_letter.partition, dead_letter.offset);
+        let origin = dead_letter::restore(&mut dead_letter).filter(|origin| origin.group == config.group());
         let found = origin.and_then(|origin| Some((*sources.get(origin.topic.as_str())?, origin)));
         let Some((partitions, origin)) = found else {
             skipped += 1;
@@ -86,14 +86,14 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
         let record = match (&origin.reference, partition) {
             (None, _) => Some(Record {
                 timestamp: origin.timestamp,
-                ..letter
+                ..dead_letter
             }),
             (Some(_), None) => None,
             (Some(_), Some(_)) => {
                 // If the read fails, the next run must not repeat the earlier copies.
                 if !dry_run {
                     copies.settle(0);
-                    copies.commit(&letters)?;
+                    copies.commit(&dead_letters)?;
                 }
                 original::read(config, &origin)?
             }
@@ -118,12 +118,12 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
         let copy = PendingCopy::submit(publisher, origin.topic, partition, record);
         copies.waiting.push_back((place, Some(copy)));
         copies.settle(if is_large { 0 } else { MAX_IN_FLIGHT });
-        copies.commit_if_due(&letters)?;
+        copies.commit_if_due(&dead_letters)?;
     }
     let mut text = if dry_run {
         format!("{listed} dead letters to copy back")
     } else {
-        format!("{} dead letters copied back", copies.finish(&letters)?)
+        format!("{} dead letters copied back", copies.finish(&dead_letters)?)
     };
     if skipped > 0 {
         text += &format!(", {skipped} skipped: they do not belong to this connector");
@@ -141,12 +141,12 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
     Ok(())
 }
 
-/// Copies whose outcome is not known yet, and how far the letters are done.
+/// Copies whose outcome is not known yet, and how far the dead letters are done.
 #[derive(Default)]
 struct Copies<'a> {
     /// Letters by partition and offset, in the order that they were read. Those without a copy are done.
     waiting: VecDeque<((i32, i64), Option<PendingCopy<'a>>)>,
-    /// The next letter to be copied, by partition.
+    /// The next dead letter to be copied, by partition.
     done: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
     commit_due: Option<Instant>,
@@ -175,9 +175,9 @@ impl Copies<'_> {
     }
 
     /// Waits for all outcomes, commits, and returns the number of stored copies.
-    fn finish(mut self, letters: &Letters) -> Result<u64, ConnectError> {
+    fn finish(mut self, dead_letters: &DeadLetterReader) -> Result<u64, ConnectError> {
         self.settle(0);
-        self.commit(letters)?;
+        self.commit(dead_letters)?;
         match self.failed {
             None => Ok(self.stored),
             Some((topic, error)) => Err(ConnectError::Incomplete(format!(
@@ -187,18 +187,18 @@ impl Copies<'_> {
         }
     }
 
-    fn commit_if_due(&mut self, letters: &Letters) -> Result<(), EngineError> {
+    fn commit_if_due(&mut self, dead_letters: &DeadLetterReader) -> Result<(), EngineError> {
         let now = Instant::now();
         if now < *self.commit_due.get_or_insert(now + COMMIT_INTERVAL) {
             return Ok(());
         }
         self.commit_due = Some(now + COMMIT_INTERVAL);
-        self.commit(letters)
+        self.commit(dead_letters)
     }
 
-    fn commit(&mut self, letters: &Letters) -> Result<(), EngineError> {
+    fn commit(&mut self, dead_letters: &DeadLetterReader) -> Result<(), EngineError> {
         if self.done != self.committed {
-            letters.commit(&self.done)?;
+            dead_letters.commit(&self.done)?;
             self.committed.clone_from(&self.done);
         }
         Ok(())

@@ -1,15 +1,15 @@
 //! Writes the dead letters of the queues whose partitions this node leads.
 //!
 //! ```text
-//!   rejected or exhausted --> read the records --> append their letters --> archive them in the window
+//!   rejected or exhausted --> read the records --> append their dead letters --> archive them in the window
 //! ```
 //!
-//! A crash between the last two steps doubles a letter, but never loses one. While letters can't be written, their
-//! records stay unfinished, so a queue stops when its window is full of them.
+//! A crash between the last two steps doubles a dead letter, but never loses one. While dead letters can't be written,
+//! their records stay unfinished, so a queue stops when its window is full of them.
 //!
 //! The writer acts for no user: permissions were checked when the topic was chosen.
 
-mod letter;
+mod format;
 
 use auth::Auth;
 use auth::topic_names::TopicNames;
@@ -17,8 +17,8 @@ use broker::queues::{Acknowledgement, Acknowledgements, QueueError, QueuePartiti
 use broker::{AppendError, Broker};
 use cluster::catalog::DeadLetterFault;
 use connections::rate_limited_log::RateLimitedLog;
+use format::DeadLetterFormat;
 use futures::StreamExt;
-use letter::LetterFormat;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::DatabaseId;
@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why dead letters were not written. Each attempt is repeated.
 #[derive(Debug, thiserror::Error)]
-enum LetterError {
+enum DeadLetterError {
     #[error(transparent)]
     Topic(#[from] DeadLetterFault),
     #[error("the database of the dead-letter topic is above its quota")]
@@ -90,7 +90,7 @@ impl DeadLetterWriter {
         })
     }
 
-    async fn archive(&self, target: QueuePartition) -> Result<i64, LetterError> {
+    async fn archive(&self, target: QueuePartition) -> Result<i64, DeadLetterError> {
         let queues = &self.broker.queues;
         let state = self.broker.catalog().view();
         let source = state.topic_by_id(target.partition().topic).ok_or(QueueError::Dropped)?;
@@ -98,7 +98,7 @@ impl DeadLetterWriter {
         let offsets = match state.queue_rules(queue).dead_letters {
             Some(chosen) => {
                 let topic = chosen.find(&state, source.id)?;
-                let format = LetterFormat::new(self, &state, queue, (source, target.index), topic);
+                let format = DeadLetterFormat::new(self, &state, queue, (source, target.index), topic);
                 self.write(target, format, topic.database).await?
             }
             None => {
@@ -119,24 +119,25 @@ impl DeadLetterWriter {
         let archived = Acknowledgements::of(Acknowledgement::Archive, offsets);
         loop {
             match queues.acknowledge(target, archived.clone()).await {
-                // Until the attempt's time is over, because the next one writes the letters again.
+                // Until the attempt's time is over, because the next one writes the dead letters again.
                 Err(QueueError::NoSpace) => sleep(PAUSE).await,
                 result => return Ok(result?),
             }
         }
     }
 
-    /// Appends the first letters of a partition. Returns their offsets, and those of records that are deleted by now.
+    /// Appends the first dead letters of a partition. Returns their offsets, and those of records that are deleted by
+    /// now.
     async fn write(
         &self,
         target: QueuePartition,
-        format: LetterFormat,
+        format: DeadLetterFormat,
         payer: DatabaseId,
-    ) -> Result<Vec<std::ops::Range<i64>>, LetterError> {
+    ) -> Result<Vec<std::ops::Range<i64>>, DeadLetterError> {
         let queues = &self.broker.queues;
         // A producer at its quota always has some debt. Letters must not wait for that to end.
         if self.auth.quotas.admit_database(payer).is_err() {
-            return Err(LetterError::AboveQuota);
+            return Err(DeadLetterError::AboveQuota);
         }
         let found = queues.read(target, queues.dead_records(target)?, READ_BYTES).await?;
         let runs = found.runs;

@@ -8,10 +8,10 @@ mod broker;
 mod ca_certificates;
 mod connector;
 mod console;
+mod dead_letters;
 pub mod file;
 #[cfg(target_os = "linux")]
 mod hangs;
-mod letters;
 mod move_in;
 mod on_kafka;
 mod order;

@@ -1,6 +1,6 @@
 //! Reads the record that a dead letter only refers to.
 
-use super::letters;
+use super::reader;
 use crate::config::ConnectorConfig;
 use crate::dead_letter::DeadLetterOrigin;
 use crate::engine::EngineError;
@@ -23,7 +23,7 @@ pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Resul
         ..
     } = origin;
     // A new consumer has nothing left of earlier fetches, so its first result decides.
-    let consumer = letters::consumer(config)?;
+    let consumer = reader::consumer(config)?;
     let mut place = TopicPartitionList::new();
     place.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
     consumer.assign(&place)?;

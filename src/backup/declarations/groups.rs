@@ -46,13 +46,13 @@ fn decode_setting(stored: proto::Setting) -> Result<(GroupSetting, SettingValue)
     Ok((GroupSetting::from_stored_name(&stored.name)?, value))
 }
 
-fn encode_dead_letters(letters: DeadLetterTopic) -> proto::DeadLetterTopic {
-    let [namespace, database, topic] = letters.path;
+fn encode_dead_letters(dead_letters: DeadLetterTopic) -> proto::DeadLetterTopic {
+    let [namespace, database, topic] = dead_letters.path;
     proto::DeadLetterTopic {
         namespace,
         database,
         topic,
-        given_name: letters.name,
+        given_name: dead_letters.name,
     }
 }
 

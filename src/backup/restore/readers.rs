@@ -213,9 +213,9 @@ impl<'r> Mapping<'r> {
         match &mut queue.kind {
             QueueKind::Share(home) => *home = self.add_group(&saved.group, *home, Some(topic))?,
             QueueKind::Message { rules, .. } => {
-                if let Some(letters) = &mut rules.dead_letters {
-                    self.move_dead_letters(&saved.group, letters, topic);
-                    self.check_dead_letters(&saved.group, letters);
+                if let Some(dead_letters) = &mut rules.dead_letters {
+                    self.move_dead_letters(&saved.group, dead_letters, topic);
+                    self.check_dead_letters(&saved.group, dead_letters);
                 }
             }
         }
@@ -241,18 +241,21 @@ impl<'r> Mapping<'r> {
     }
 
     /// Dead letters stay in the database of their topic, which may be another one now.
-    fn move_dead_letters(&mut self, group: &str, letters: &mut DeadLetterTopic, topic: TopicPair<'_>) {
+    fn move_dead_letters(&mut self, group: &str, dead_letters: &mut DeadLetterTopic, topic: TopicPair<'_>) {
         let TopicPair { before, now } = topic;
         if before.namespace_name != now.namespace_name || before.database_name != now.database_name {
-            letters.path[0].clone_from(&now.namespace_name);
-            letters.path[1].clone_from(&now.database_name);
-            letters.name = letters.path.join(".");
-            self.note(format!("the dead letters of {group:.255} now go to {}", letters.name));
+            dead_letters.path[0].clone_from(&now.namespace_name);
+            dead_letters.path[1].clone_from(&now.database_name);
+            dead_letters.name = dead_letters.path.join(".");
+            self.note(format!(
+                "the dead letters of {group:.255} now go to {}",
+                dead_letters.name
+            ));
         }
     }
 
-    fn check_dead_letters(&mut self, group: &str, letters: &DeadLetterTopic) {
-        let [namespace, database, name] = &letters.path;
+    fn check_dead_letters(&mut self, group: &str, dead_letters: &DeadLetterTopic) {
+        let [namespace, database, name] = &dead_letters.path;
         if !self.is_whole_store && self.catalog.topic(namespace, database, name).is_none() {
             self.note(format!(
                 "the dead-letter topic {namespace}.{database}.{name} of {group:.255} does not exist"
@@ -290,11 +293,11 @@ impl<'r> Mapping<'r> {
         }
         let mut settings = BTreeMap::clone(&saved);
         for value in settings.values_mut() {
-            if let (SettingValue::Topic(letters), Some(topic)) = (value, topic) {
+            if let (SettingValue::Topic(dead_letters), Some(topic)) = (value, topic) {
                 if self.scope(saved_home).is_none() {
-                    self.move_dead_letters(group, letters, topic);
+                    self.move_dead_letters(group, dead_letters, topic);
                 }
-                self.check_dead_letters(group, letters);
+                self.check_dead_letters(group, dead_letters);
             }
         }
         self.restored

@@ -1,7 +1,7 @@
 //! Cases that depend on Apache Kafka's transactions, retention and size limits. They share one node.
 
 use super::trouble::{file, records};
-use super::{Broker, Connector, Run, letters};
+use super::{Broker, Connector, Run, dead_letters};
 use differential::kafka::Kafka;
 use differential::scenarios::Setup;
 use harness::wait::{TIMEOUT, until};
@@ -14,9 +14,9 @@ fn commits_pass_aborted_records_and_no_dead_letter_vanishes() {
     let kafka = &Kafka::start(Setup::Plain).expect("Kafka starts");
     let cases = [
         the_commit_passes_aborted_records_and_markers,
-        letters::old_records_get_the_present_time,
-        letters::large_records_block_no_key,
-        letters::deleted_records_are_reported,
+        dead_letters::old_records_get_the_present_time,
+        dead_letters::large_records_block_no_key,
+        dead_letters::deleted_records_are_reported,
     ];
     std::thread::scope(|scope| {
         for case in cases {

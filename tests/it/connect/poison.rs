@@ -42,8 +42,11 @@ fn records_made_to_do_harm_become_dead_letters_as_they_were() {
     let records = (0..copies).flat_map(|n| poison.iter().map(move |value| (format!("k{n}"), value.clone())));
     broker.produce(&topic, records);
 
-    let letters = broker.read(&dead, copies * poison.len());
-    let found: BTreeSet<&[u8]> = letters.iter().filter_map(|letter| letter.payload()).collect();
+    let dead_letters = broker.read(&dead, copies * poison.len());
+    let found: BTreeSet<&[u8]> = dead_letters
+        .iter()
+        .filter_map(|dead_letter| dead_letter.payload())
+        .collect();
     assert_eq!(found, poison.iter().map(Vec::as_slice).collect());
     assert_eq!(run.book().deliveries, 0);
     let peak = connector.peak_memory_kib();

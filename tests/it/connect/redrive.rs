@@ -32,10 +32,12 @@ fn connector(node: &Process, group: &str) -> ConnectorFile {
     connector
 }
 
-/// Runs a connector until the dead-letter topic has `letters` records.
-fn bury(node: &Process, connector: &ConnectorFile, letters: usize) {
+/// Runs a connector until the dead-letter topic has `dead_letters` records.
+fn bury(node: &Process, connector: &ConnectorFile, dead_letters: usize) {
     let running = connector.start("run", &[]);
-    until_some("dead letters", || (read(node, "dead").len() == letters).then_some(()));
+    until_some("dead letters", || {
+        (read(node, "dead").len() == dead_letters).then_some(())
+    });
     running.interrupt();
     assert_eq!(running.end().status, Some(0));
 }
@@ -92,7 +94,7 @@ fn dead_letters_are_copied_back_once_and_as_they_were() {
 
 #[test]
 #[ignore = "needs Python"]
-fn letters_that_cannot_be_copied_stay() {
+fn dead_letters_that_cannot_be_copied_stay() {
     let node = node();
     let connector = connector(&node, "ours");
     let record = r#"{"key":"a","value":{"bad":1}}"#;

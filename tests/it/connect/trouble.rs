@@ -284,16 +284,16 @@ fn refused_and_undecodable_records_become_unchanged_dead_letters() {
         broker.produce(&topic, others.next());
         (connector.metric("tessari_connect_dead_letters_total{stage=\"deliver\"}") == 2.0).then_some(())
     });
-    let letters = broker.read(&dead, 3);
-    let mut found: Vec<(String, String, String)> = letters
+    let dead_letters = broker.read(&dead, 3);
+    let mut found: Vec<(String, String, String)> = dead_letters
         .iter()
-        .map(|letter| {
-            let headers = letter.headers().expect("headers");
+        .map(|dead_letter| {
+            let headers = dead_letter.headers().expect("headers");
             let header = |name: &str| {
                 let header = headers.iter().find(|h| h.key == name).expect(name);
                 String::from_utf8(header.value.expect("a value").to_vec()).expect("text")
             };
-            let value = String::from_utf8(letter.payload().expect("a value").to_vec()).expect("text");
+            let value = String::from_utf8(dead_letter.payload().expect("a value").to_vec()).expect("text");
             assert_eq!(header("__connect.errors.topic"), topic);
             (value, header("__connect.errors.stage"), header("tessari.attempts"))
         })
@@ -338,8 +338,8 @@ fn a_record_that_waits_for_the_dead_letter_topic_stops_no_probe_of_the_run() {
     broker.produce(&topic, records(10).skip(1));
     connector.wait("deliveries stop", |state| state["run"]["reason"].is_string());
     broker.topic("probed_dead", 1);
-    let letter = broker.read(&dead, 1).remove(0);
-    let status = letter
+    let dead_letter = broker.read(&dead, 1).remove(0);
+    let status = dead_letter
         .headers()
         .expect("headers")
         .iter()

@@ -73,7 +73,7 @@ fn dead_letters_count_against_the_quota_of_their_database() {
     run(&node, "root", DEFINE);
     let start = "ALTER QUOTA FOR DATABASE main.main WRITE 100; ALTER GROUP 'g' ON TOPIC jobs START AT 6";
     run(&node, "root", start);
-    // The first letter leaves a debt of half an hour.
+    // The first dead letter leaves a debt of half an hour.
     for position in [6, 7] {
         let reject = format!("READ FROM jobs FOR CONSUMER 'g' WAIT 30s; NACK jobs FOR CONSUMER 'g' AT {position}");
         run(&node, "root", &reject);
@@ -180,7 +180,7 @@ fn a_viewer_works_in_open_groups_but_can_neither_move_nor_drop_them() {
     assert_eq!(run(&node, "viewer", "INFO FOR QUEUES"), "[]\n");
 }
 
-const LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// Changes a setting of the share group `g`. Returns the error code.
@@ -202,7 +202,7 @@ fn configure(node: &Process, user: &str, key: &'static str, value: &'static str)
 #[test]
 fn copies_in_dead_letters_do_not_borrow_the_permissions_of_another_user() {
     let node = with_users();
-    assert_eq!(configure(&node, "root", LETTER_TOPIC, "dead"), 0);
+    assert_eq!(configure(&node, "root", DEAD_LETTER_TOPIC, "dead"), 0);
     run(
         &node,
         "root",
@@ -215,7 +215,7 @@ fn copies_in_dead_letters_do_not_borrow_the_permissions_of_another_user() {
 fn copies_in_dead_letters_need_the_permission_to_read_topics_that_the_group_gets_later() {
     let node = with_users();
     run(&node, "root", "GRANT all ON dead TO app; GRANT all ON GROUP 'g' TO app");
-    assert_eq!(configure(&node, "app", LETTER_TOPIC, "dead"), 0);
+    assert_eq!(configure(&node, "app", DEAD_LETTER_TOPIC, "dead"), 0);
     assert_eq!(configure(&node, "app", COPIES, "true"), TopicAuthorizationFailed.code());
     run(&node, "root", "ALTER USER app SET ROLE viewer");
     assert_eq!(configure(&node, "app", COPIES, "true"), 0);
@@ -269,20 +269,20 @@ fn a_share_group_copies_no_record_to_another_team_or_for_a_user_who_may_not_read
     );
     for (key, value) in [
         ("share.auto.offset.reset", "earliest"),
-        (LETTER_TOPIC, "a.db.dead"),
+        (DEAD_LETTER_TOPIC, "a.db.dead"),
         (COPIES, "true"),
     ] {
         assert_eq!(configure(&node, "root", key, value), 0);
     }
     reject_first(&node, "a.db.jobs");
     reject_first(&node, "b.db.jobs");
-    let letters = || run(&node, "root", "READ FROM a.db.dead");
-    until("both dead letters are written", || letters().lines().count() == 2);
+    let dead_letters = || run(&node, "root", "READ FROM a.db.dead");
+    until("both dead letters are written", || dead_letters().lines().count() == 2);
     // Values are shown in hexadecimal digits. These are those of "secret of a" and "secret of b".
-    let copied = ["736563726574206f662061", "736563726574206f662062"].map(|text| letters().contains(text));
-    assert_eq!(copied, [true, false], "{}", letters());
+    let copied = ["736563726574206f662061", "736563726574206f662062"].map(|text| dead_letters().contains(text));
+    assert_eq!(copied, [true, false], "{}", dead_letters());
     assert_eq!(
-        configure(&node, "app", LETTER_TOPIC, "a.db.dead"),
+        configure(&node, "app", DEAD_LETTER_TOPIC, "a.db.dead"),
         TopicAuthorizationFailed.code()
     );
 }

@@ -101,11 +101,11 @@ impl Workers {
     /// Waits until all records are finished. Each must be accepted or a dead letter, and none confirmed twice.
     fn assert_finished(&self, node: &Process, records: usize) {
         until_unfinished(node, 0);
-        let letters = dead_letters(node);
+        let dead = dead_letters(node);
         let mut confirmed = BTreeSet::new();
         for record in self.reported("confirmed") {
             assert!(
-                !letters.contains(&record) && confirmed.insert(record.clone()),
+                !dead.contains(&record) && confirmed.insert(record.clone()),
                 "{record} has ended twice"
             );
         }
@@ -114,10 +114,10 @@ impl Workers {
             "{} acceptances sent, {} confirmed, {} dead letters",
             sent.len(),
             confirmed.len(),
-            letters.len()
+            dead.len()
         );
         assert!(confirmed.len() > records / 2);
-        assert_eq!(sent.iter().chain(&letters).collect::<BTreeSet<_>>().len(), records);
+        assert_eq!(sent.iter().chain(&dead).collect::<BTreeSet<_>>().len(), records);
     }
 }
 
@@ -135,16 +135,16 @@ fn until_unfinished(node: &Process, most: usize) {
 
 /// The partitions and offsets in the headers of all dead letters.
 fn dead_letters(node: &Process) -> BTreeSet<String> {
-    let mut letters = Vec::new();
+    let mut dead_letters = Vec::new();
     loop {
-        let script = format!("READ FROM shop.orders.dead AFTER {} LIMIT 1000", letters.len());
+        let script = format!("READ FROM shop.orders.dead AFTER {} LIMIT 1000", dead_letters.len());
         let (_, page) = until_some("dead letters", || {
             node.ask(&script).filter(|(status, _)| *status == 200)
         });
         if page.is_empty() {
-            return letters.into_iter().collect();
+            return dead_letters.into_iter().collect();
         }
-        letters.extend(page.lines().map(|line| {
+        dead_letters.extend(page.lines().map(|line| {
             // In hexadecimal, a digit follows a 3.
             let hex = |name| {
                 line.split(&format!("{name}', value: 0x"))

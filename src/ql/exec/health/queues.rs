@@ -43,13 +43,15 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
     queues
         .iter()
         .zip(before.into_iter().zip(after))
-        .filter_map(|((topic, queue), (before, after))| problem(state, topic, queue, stuck_letters(before?, after?)?))
+        .filter_map(|((topic, queue), (before, after))| {
+            problem(state, topic, queue, stuck_dead_letters(before?, after?)?)
+        })
         .take(MAX_GROUPS)
         .collect()
 }
 
 /// How many dead letters have waited from one status to the next. `None` if some were written.
-fn stuck_letters(before: QueueStatus, after: QueueStatus) -> Option<i64> {
+fn stuck_dead_letters(before: QueueStatus, after: QueueStatus) -> Option<i64> {
     (before.archived == after.archived).then_some(before.unwritten.min(after.unwritten))
 }
 
@@ -82,8 +84,8 @@ mod tests {
             archived,
             ..QueueStatus::default()
         };
-        assert_eq!(stuck_letters(status(1, 7), status(1, 8)), None);
-        assert_eq!(stuck_letters(status(0, 7), status(1, 7)), Some(0));
-        assert_eq!(stuck_letters(status(1, 7), status(2, 7)), Some(1));
+        assert_eq!(stuck_dead_letters(status(1, 7), status(1, 8)), None);
+        assert_eq!(stuck_dead_letters(status(0, 7), status(1, 7)), Some(0));
+        assert_eq!(stuck_dead_letters(status(1, 7), status(2, 7)), Some(1));
     }
 }

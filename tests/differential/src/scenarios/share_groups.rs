@@ -25,7 +25,7 @@ pub const SCENARIOS: &[Scenario] = &[
     scenario("shares_locks", locks),
     scenario("shares_tools", tools),
     scenario("shares_settings", settings),
-    scenario("shares_letters", letters),
+    scenario("shares_letters", dead_letters),
 ];
 
 fn members(s: &mut Session) -> Result<()> {
@@ -370,7 +370,7 @@ fn settings(s: &mut Session) -> Result<()> {
     Ok(())
 }
 
-fn letters(s: &mut Session) -> Result<()> {
+fn dead_letters(s: &mut Session) -> Result<()> {
     let name = s.topic_with(
         "dead",
         1,

@@ -45,8 +45,8 @@ fn a_group_keeps_its_settings_when_the_database_of_its_first_topic_is_dropped() 
     let store = SharedStore::start(&[]);
     store.own("DEFINE TOPIC shop.db.dead");
     let mut app = ShareWorker::join(store.user("app", "ROLE viewer"), &[A, B]);
-    let letters = ("errors.deadletterqueue.topic.name", "shop.db.dead");
-    assert_eq!(configure(&mut store.wire("root"), "g", letters), Ok(()));
+    let dead_letters = ("errors.deadletterqueue.topic.name", "shop.db.dead");
+    assert_eq!(configure(&mut store.wire("root"), "g", dead_letters), Ok(()));
     store.own("DROP TOPIC legacy.db.t; USE NAMESPACE legacy; DROP DATABASE db; DROP NAMESPACE legacy");
     store.own(&hundred_jobs(B));
     assert_eq!(app.take(B), 100);

@@ -1,5 +1,5 @@
-//! A record whose acceptance was confirmed never returns. A queue passes a record only if a worker has accepted it, if it has
-//! a dead letter, or if it was deleted.
+//! A record whose acceptance was confirmed never returns. A queue passes a record only if a worker has accepted it, if
+//! it has a dead letter, or if it was deleted.
 
 use super::{Checked, check};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,13 +48,13 @@ impl Queues {
             .extend(records.filter(|record| self.tried.get(record).is_none_or(|count| *count == 0)));
     }
 
-    /// `letters`: the records with a dead letter.
-    pub fn end(&self, letters: &BTreeSet<RecordId>) -> Checked {
-        let lost = self.given_up.difference(letters).next();
+    /// `dead_letters`: the records with a dead letter.
+    pub fn end(&self, dead_letters: &BTreeSet<RecordId>) -> Checked {
+        let lost = self.given_up.difference(dead_letters).next();
         check(NAME, lost.is_none(), || {
             format!("{lost:?} is neither accepted nor a dead letter")
         })?;
-        let both = letters.iter().find(|record| self.confirmed.contains_key(record));
+        let both = dead_letters.iter().find(|record| self.confirmed.contains_key(record));
         check(NAME, both.is_none(), || {
             format!("{both:?} is accepted and a dead letter")
         })

@@ -150,7 +150,7 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
         },
         ..TopicSpec::default()
     };
-    declare_topic(endpoints, super::queues::LETTERS, one_partition()).await;
+    declare_topic(endpoints, super::queues::DEAD_LETTERS, one_partition()).await;
     [
         declare_topic(endpoints, "placed", plain).await,
         declare_topic(endpoints, "table", compacted).await,

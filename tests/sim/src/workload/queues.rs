@@ -22,7 +22,7 @@ use std::time::Duration;
 use storage::ids::{PartitionId, TopicId};
 
 /// The topic for dead letters.
-pub const LETTERS: &str = "letters";
+pub const DEAD_LETTERS: &str = "letters";
 
 const GROUP: &str = "workers";
 const LOCK_MS: u32 = 900;
@@ -30,15 +30,15 @@ const LOCK_MS: u32 = 900;
 /// Works until all records are finished, and then checks the dead letters.
 pub async fn run(clients: Clients) {
     let endpoints = &clients.endpoints;
-    let letters = DeadLetterTopic {
-        path: ["shop", "orders", LETTERS].map(String::from),
-        name: LETTERS.into(),
+    let dead_letters = DeadLetterTopic {
+        path: ["shop", "orders", DEAD_LETTERS].map(String::from),
+        name: DEAD_LETTERS.into(),
     };
     let changes = [
         (GroupSetting::LockDuration, LOCK_MS.into()),
         (GroupSetting::DeliveryLimit, 2.into()),
         (GroupSetting::MaxLocks, 300.into()),
-        (GroupSetting::DeadLetters, SettingValue::Topic(letters)),
+        (GroupSetting::DeadLetters, SettingValue::Topic(dead_letters)),
     ];
     let changes = changes.map(|(setting, value)| (setting, Some(value))).into();
     propose(
@@ -63,8 +63,8 @@ pub async fn run(clients: Clients) {
         _ = futures::future::join3(shared.watch(), table.watch(), share_member::run(&clients, GROUP)).boxed() => {}
     }
     let topic = clients.topic.id;
-    let letters = ask(&clients, move |broker| read_letters(broker, topic)).await;
-    endpoints.history.report(|i| i.queues.end(&letters));
+    let dead_letters = ask(&clients, move |broker| read_dead_letters(broker, topic)).await;
+    endpoints.history.report(|i| i.queues.end(&dead_letters));
 }
 
 /// The queue of a restored copy of the plain topic must not begin behind an unfinished record.
@@ -123,12 +123,12 @@ fn pass(clients: &Clients, partition: PartitionId, start: i64) {
 }
 
 /// The records of this topic that have a dead letter.
-async fn read_letters(broker: Arc<Broker>, topic: TopicId) -> Option<BTreeSet<RecordId>> {
-    let letters = broker.catalog().view().topic("shop", "orders", LETTERS)?.clone();
+async fn read_dead_letters(broker: Arc<Broker>, topic: TopicId) -> Option<BTreeSet<RecordId>> {
+    let dead_letters = broker.catalog().view().topic("shop", "orders", DEAD_LETTERS)?.clone();
     let mut found = BTreeSet::new();
     let mut at = Offset(0);
     loop {
-        let run = broker.queries.read_batches(&letters, 0, at, 1 << 20).await.ok()?;
+        let run = broker.queries.read_batches(&dead_letters, 0, at, 1 << 20).await.ok()?;
         for batch in run.batches.iter().map(|batch| &batch.bytes) {
             let mut records = RecordReader::new(batch, 1 << 20).expect("a valid batch");
             while let Some(record) = records.next().expect("a valid record") {

@@ -1,4 +1,5 @@
-//! The content of dead letters. If a record is too large for their topic, its letter only says where the record is.
+//! The content of dead letters. If a record is too large for their topic, its dead letter only says where the record
+//! is.
 
 use crate::DeadLetterWriter;
 use broker::AppendBatch;
@@ -12,21 +13,21 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// A batch takes no further letter once it has this size.
+/// A batch takes no further dead letter once it has this size.
 const BATCH_BYTES: usize = 512 << 10;
 
 /// The largest record that is copied, whatever the topic takes, and the most memory of its decoded value.
 const MAX_COPIED_BYTES: usize = 16 << 20;
 const MAX_DECODED_BYTES: usize = 64 << 20;
 
-/// How the letters of one partition of a queue look, and where they go.
-pub(crate) struct LetterFormat {
+/// How the dead letters of one partition of a queue look, and where they go.
+pub(crate) struct DeadLetterFormat {
     group: Arc<str>,
     /// The queue's topic, under the name that its clients use.
     source: String,
     partition: u32,
     layout: Layout,
-    /// A letter to another database only refers to its record, because another team may read it.
+    /// A dead letter to another database only refers to its record, because another team may read it.
     stays_in_database: bool,
     topic: Arc<Topic>,
     max_bytes: usize,
@@ -40,7 +41,7 @@ enum Layout {
     Message { has_partition: bool },
 }
 
-impl LetterFormat {
+impl DeadLetterFormat {
     pub fn new(
         writer: &DeadLetterWriter,
         state: &CatalogState,
@@ -79,7 +80,8 @@ impl LetterFormat {
         }
     }
 
-    /// A batch with the first letters, if there are records, and the offset of the first record that it lacks. Can take long.
+    /// A batch with the first dead letters, if there are records, and the offset of the first record that it lacks. Can
+    /// take long.
     pub fn encode(&self, found: &Records) -> Result<(Option<AppendBatch>, i64), QueueError> {
         let mut builder = BatchBuilder::new().append_time(self.now_ms);
         if matches!(self.layout, Layout::Message { .. }) {

@@ -15,15 +15,15 @@ use std::time::Duration;
 /// Time limit for a query of the first and last offsets.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The letters that were in the topic when it was opened, without those that the group has committed.
-pub(super) struct Letters {
+/// The dead letters that were in the topic when it was opened, without those that the group has committed.
+pub(super) struct DeadLetterReader {
     consumer: Arc<BaseConsumer<Logged>>,
     topic: Arc<str>,
-    /// Partitions that have letters left, and their ends.
+    /// Partitions that have dead letters left, and their ends.
     open: BTreeMap<i32, i64>,
 }
 
-impl Letters {
+impl DeadLetterReader {
     /// Looks up where to begin and where to end. Blocks.
     pub fn open(config: &ConnectorConfig, topic: &str) -> Result<Self, EngineError> {
         let consumer = consumer(config)?;
@@ -52,14 +52,14 @@ impl Letters {
         })
     }
 
-    /// Whether all letters were read.
+    /// Whether all dead letters were read.
     pub fn are_read(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// The next letter. None: there is none within `timeout`.
+    /// The next dead letter. None: there is none within `timeout`.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<Record>, EngineError> {
-        let (partition, next, letter) = match self.consumer.poll(timeout) {
+        let (partition, next, dead_letter) = match self.consumer.poll(timeout) {
             None => return Ok(None),
             Some(Err(KafkaError::PartitionEOF(partition))) => (partition, i64::MAX, None),
             Some(Err(e)) => {
@@ -73,8 +73,8 @@ impl Letters {
                 };
             }
             Some(Ok(message)) => {
-                let letter = Record::copy(&self.topic, &message);
-                (message.partition(), message.offset() + 1, Some(letter))
+                let dead_letter = Record::copy(&self.topic, &message);
+                (message.partition(), message.offset() + 1, Some(dead_letter))
             }
         };
         let Some(end) = self.open.get(&partition).copied() else {
@@ -84,7 +84,7 @@ impl Letters {
         if next >= end {
             self.open.remove(&partition);
         }
-        Ok(letter.filter(|letter| letter.offset < end))
+        Ok(dead_letter.filter(|dead_letter| dead_letter.offset < end))
     }
 
     /// How many partitions a topic has.
@@ -92,7 +92,7 @@ impl Letters {
         partitions(&self.consumer, topic)
     }
 
-    /// Commits offsets, by partition: the next letter to be read.
+    /// Commits offsets, by partition: the next dead letter to be read.
     pub fn commit(&self, offsets: &BTreeMap<i32, i64>) -> Result<(), EngineError> {
         let mut list = TopicPartitionList::new();
         for (partition, offset) in offsets {

@@ -73,10 +73,10 @@ fn header<'a>(message: &'a OwnedMessage, name: &str) -> Option<&'a [u8]> {
     message.headers()?.iter().find(|header| header.key == name)?.value
 }
 
-fn references(letters: &[OwnedMessage]) -> Vec<bool> {
-    letters
+fn references(dead_letters: &[OwnedMessage]) -> Vec<bool> {
+    dead_letters
         .iter()
-        .map(|letter| header(letter, "tessari.too-large").is_some())
+        .map(|dead_letter| header(dead_letter, "tessari.too-large").is_some())
         .collect()
 }
 
@@ -93,8 +93,8 @@ pub fn old_records_get_the_present_time(broker: &Broker) {
     let now = Timestamp::now().to_millis().expect("a time");
     let old = now - 10 * DAY_MS;
     topics.write(topics.record(b"1").timestamp(old));
-    let (letters, copies) = topics.round_trip(1);
-    for message in [&letters[0], &copies[0]] {
+    let (dead_letters, copies) = topics.round_trip(1);
+    for message in [&dead_letters[0], &copies[0]] {
         assert!(message.timestamp().to_millis() >= Some(now), "{message:?}");
         assert_eq!(header(message, "tessari.timestamp"), Some(old.to_string().as_bytes()));
     }
