@@ -220,7 +220,7 @@ impl Table {
     }
 
     /// The last time that this node stopped serving a data range which `leader` leads now.
-    pub fn lost_lead_to(&self, leader: NodeId) -> Option<Instant> {
+    pub fn lost_leadership_to(&self, leader: NodeId) -> Option<Instant> {
         let led = self
             .terms
             .iter()

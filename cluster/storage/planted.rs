@@ -20,7 +20,7 @@ pub enum Bug {
     /// The stamp on a batch depends on the node.
     UnevenStamp,
     /// A node that does not lead a partition serves reads from its copy.
-    ReadWithoutLead,
+    ReadWithoutLeadership,
     /// A leader answers queries for offsets without a read index.
     UnconfirmedOffsets,
     /// A member gives final answers from its own catalog without a read index.

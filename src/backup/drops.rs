@@ -196,9 +196,9 @@ impl Backup {
     /// Responds as the leader of the range.
     pub(crate) async fn close_topics(&self, request: CloseRequest) -> Result<CloseResponse> {
         let topics = request.topics.into_iter().map(TopicId).collect();
-        let lead = self.confirm_lead(RangeId(request.range)).await?;
-        within(SILENCE_TIMEOUT, "a range", lead.close_topics(&topics)).await?;
-        let found = lead
+        let led_range = self.confirm_leadership(RangeId(request.range)).await?;
+        within(SILENCE_TIMEOUT, "a range", led_range.close_topics(&topics)).await?;
+        let found = led_range
             .final_offsets(&topics)
             .ok_or_else(|| BackupError::unavailable("a dropped topic was deleted"))?;
         let mut response = CloseResponse::default();

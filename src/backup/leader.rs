@@ -72,7 +72,7 @@ impl Backup {
     }
 }
 
-/// Runs until it is dropped. A round goes on if the lead is lost meanwhile: the fence decides whether it counts.
+/// Runs until it is dropped. A round goes on if the leadership is lost meanwhile: the fence decides whether it counts.
 pub(crate) async fn run(backup: Arc<Backup>) {
     loop {
         backup.wait_for(|| backup.own_schedule()).await;

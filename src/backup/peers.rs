@@ -51,11 +51,11 @@ impl Backup {
             .map_err(|_| BackupError::Unavailable(format!("range {range} has no leader")))
     }
 
-    pub(crate) async fn confirm_lead(&self, range: RangeId) -> Result<LedRange> {
+    pub(crate) async fn confirm_leadership(&self, range: RangeId) -> Result<LedRange> {
         within(
             SILENCE_TIMEOUT,
             &format!("range {range}"),
-            self.broker.backup.lead(range),
+            self.broker.backup.led_range(range),
         )
         .await
     }
@@ -155,7 +155,7 @@ impl Backup {
 
     async fn list_readers(&self, query: ReaderQuery) -> Result<ReaderList> {
         let changed = self
-            .confirm_lead(RangeId(query.range))
+            .confirm_leadership(RangeId(query.range))
             .await?
             .changed_readers(query.since, query.token);
         let readers = changed.readers.into_iter().map(|(database, name, mut reader)| {

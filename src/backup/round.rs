@@ -180,7 +180,7 @@ pub(crate) fn topics_to_save(catalog: &CatalogState) -> Topics {
 /// The catalog with all earlier changes. Fails unless this member leads it.
 pub(crate) async fn current_catalog(backup: &Backup) -> Result<Arc<CatalogState>> {
     let catalog = backup.broker.catalog();
-    within(SILENCE_TIMEOUT, "the catalog", catalog.confirm_lead()).await?;
+    within(SILENCE_TIMEOUT, "the catalog", catalog.confirm_leadership()).await?;
     Ok(catalog.view())
 }
 

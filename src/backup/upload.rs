@@ -14,7 +14,7 @@ use crate::proto::{
     PartitionAddress, PartitionLag, PartitionUpdate, UploadContext, UploadMode, UploadRequest, Uploaded,
 };
 use broker::encode_clock;
-use source::{Source, confirm_leads};
+use source::{Source, confirm_leaderships};
 use std::time::Duration;
 use storage::planted::{self, Bug};
 use tokio::time::Instant;
@@ -90,15 +90,24 @@ pub(crate) async fn upload(backup: &Backup, request: UploadRequest) -> Result<Up
     let context = &request.context;
     let mut holds = backup.holds.take();
     backup.bucket()?;
-    let leads = confirm_leads(backup, request.tasks.iter().map(|task| task.partition.range).collect()).await;
+    let led_ranges = confirm_leaderships(backup, request.tasks.iter().map(|task| task.partition.range).collect()).await;
     let mut uploaded = Uploaded {
-        term: leads.values().flatten().map(|lead| lead.term).max().unwrap_or(0),
+        term: led_ranges
+            .values()
+            .flatten()
+            .map(|led_range| led_range.term)
+            .max()
+            .unwrap_or(0),
         ..Uploaded::default()
     };
     let mut sources = Vec::new();
     for task in request.tasks {
         let is_due = task.start > task.saved_start || mode == UploadMode::Overwrite;
-        match Source::new(task, &leads[&task.partition.range], holds.remove(&task.partition.id())) {
+        match Source::new(
+            task,
+            &led_ranges[&task.partition.range],
+            holds.remove(&task.partition.id()),
+        ) {
             Ok(source) if is_due || source.offsets.end != task.saved_end => sources.push(source),
             Ok(_) => {}
             Err(error) => uploaded.note_failure(context, task.partition, None, TaskError::Log(error)),

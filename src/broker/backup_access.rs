@@ -46,10 +46,10 @@ pub struct ChangedReaders {
     pub readers: Vec<(DatabaseId, String, ConsumerOffsets)>,
 }
 
-/// A range that this node leads. It has all that was acknowledged before [`BackupAccess::lead`] was called.
+/// A range that this node leads. It has all that was acknowledged before [`BackupAccess::led_range`] was called.
 pub struct LedRange {
     pub(super) held: Arc<LocalRange>,
-    /// The term of the lead.
+    /// The term of the leadership.
     pub term: u64,
 }
 
@@ -60,7 +60,7 @@ impl LedRange {
         self.held.view.logs.lock().get(&id).cloned()
     }
 
-    /// Whether the lead lasts, and the partition was neither dropped nor split off.
+    /// Whether the leadership lasts, and the partition was neither dropped nor split off.
     pub fn still_has(&self, id: PartitionId) -> bool {
         let view = &self.held.view;
         let now = self.held.leadership();
@@ -107,7 +107,7 @@ impl BackupAccess {
     ///
     /// # Errors
     /// It does not.
-    pub async fn lead(&self, range: RangeId) -> Result<LedRange, ProposeError> {
+    pub async fn led_range(&self, range: RangeId) -> Result<LedRange, ProposeError> {
         let held = self.ranges.get(range).ok_or_else(|| not_leader(range, None))?;
         let term = held.leadership().term;
         held.range.read_barrier().await?;

@@ -95,7 +95,7 @@ pub(super) struct MachineParts {
     pub(super) logs: Arc<Logs>,
     pub(super) meta: Arc<MetaStore>,
     pub(super) wakeups: Arc<Wakeups>,
-    /// Signals that a window or the lead of a range has changed.
+    /// Signals that a window or the leadership of a range has changed.
     pub(super) window_changes: watch::Sender<()>,
     pub(super) stored_ranges: Arc<StoredRanges>,
     pub(super) metrics: Arc<BrokerMetrics>,

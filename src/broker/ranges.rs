@@ -128,7 +128,7 @@ impl Ranges {
         let term_in = |range: RangeId| {
             let held = held.get(&range)?;
             let now = held.leadership();
-            let leads = now.serves_here || planted::has(Bug::ReadWithoutLead);
+            let leads = now.serves_here || planted::has(Bug::ReadWithoutLeadership);
             (leads && !held.view.moved.load().contains(&id)).then_some(now.term)
         };
         term_in(*topic.partitions.get(index as usize)?).or_else(|| term_in(self.current(id)?))
@@ -170,7 +170,7 @@ impl Ranges {
     }
 
     /// Resolves once this node leads the range. Waits briefly while the range starts or elects a leader.
-    pub async fn wait_for_local_lead(&self, range: RangeId) -> Result<(), ProposeError> {
+    pub async fn wait_for_local_leadership(&self, range: RangeId) -> Result<(), ProposeError> {
         match self.leader(range).await? {
             LeaderLocation::Here => Ok(()),
             LeaderLocation::At(leader) => Err(not_leader(range, Some(leader))),

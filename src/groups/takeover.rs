@@ -1,7 +1,7 @@
 //! Takes over the groups of a home, and makes sure that this node still coordinates them.
 //!
 //! A node that is cut off does not learn that it was replaced. It would keep members in a group that the new
-//! coordinator has removed them from. So it confirms its lead with a majority before it answers, once in a while.
+//! coordinator has removed them from. So it confirms its leadership with a majority before it answers, once in a while.
 
 use super::coordinator::Coordinator;
 use super::coordinator::LiveGroups;
@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// How long a confirmation of the lead is trusted, in milliseconds. Far below any session timeout.
+/// How long a confirmation of the leadership is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
-/// If the lead can't be confirmed for so many milliseconds, the groups leave memory. Their members must not expire
-/// while their heartbeats are refused.
+/// If the leadership can't be confirmed for so many milliseconds, the groups leave memory. Their members must not
+/// expire while their heartbeats are refused.
 const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a takeover is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -71,7 +71,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The last confirmation of the lead of a home's coordinator range.
+    /// The last confirmation of the leadership of a home's coordinator range.
     pub(super) fn confirmation(&self, groups: &LiveGroups, home: Scope) -> Option<Confirmation> {
         groups.confirmed.get(&self.placement.coordinator_range(home)?).copied()
     }
@@ -121,7 +121,8 @@ impl Coordinator {
         }
     }
 
-    /// Confirms the lead before a refusal that costs a member its partitions: the member may know a newer coordinator.
+    /// Confirms the leadership before a refusal that costs a member its partitions: the member may know a newer
+    /// coordinator.
     pub(super) async fn confirm_refusal(&self, home: Scope, refusal: Option<GroupError>) -> Result<(), GroupError> {
         if refusal.is_some_and(GroupError::ends_membership) && self.placement.storage(home).is_some() {
             self.confirm(home).await?;

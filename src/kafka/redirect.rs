@@ -3,7 +3,7 @@
 //! | this member | the client gets |
 //! |---|---|
 //! | is leaving the store | "not leader" for all that others lead. It might know no other member once this one is gone |
-//! | has lost a lead | "not leader" for a moment, or a hint. Forwarding would hide the new leader from the client |
+//! | has lost a leadership | "not leader" for a moment, or a hint. Forwarding would hide the new leader from the client |
 //! | has no majority | its response, and then the connection closes (`barrier.rs`). Clients ask for leaders on the connections they have |
 
 use crate::call::KafkaCall;
@@ -17,8 +17,8 @@ use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use tokio::time::Instant;
 
-/// When clients are told of a lost lead, counted from the loss. All members know the new leader by its start. By its
-/// end, clients have refreshed their metadata anyway.
+/// When clients are told of a lost leadership, counted from the loss. All members know the new leader by its start. By
+/// its end, clients have refreshed their metadata anyway.
 const NOTICE_PERIOD: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10 * 60);
 /// How long requests are refused, so that none overtakes the first. A client that stays is served again afterwards.
 const NOTICE_TIME: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl Redirects {
         self.last_request.store(correlation, Relaxed);
     }
 
-    /// Whether a request falls into the one notice of a lead that was lost at `lost`.
+    /// Whether a request falls into the one notice of a leadership that was lost at `lost`.
     fn gives_notice(&self, request: Repeatable, leader: NodeId, lost: Instant) -> bool {
         let mut notices = self.notices.lock();
         match notices.get(&(request, leader)) {
@@ -84,7 +84,7 @@ impl KafkaCall {
         let Some(request) = request.filter(|_| self.peer.library.get().is_some()) else {
             return false;
         };
-        let lost = self.broker().routes().table().lost_lead_to(leader);
+        let lost = self.broker().routes().table().lost_leadership_to(leader);
         lost.is_some_and(|lost| self.peer.redirects.gives_notice(request, leader, lost))
     }
 
@@ -94,7 +94,7 @@ impl KafkaCall {
     /// Its next batch then goes to the leader, and would overtake those that wait here. So only the last response has a
     /// hint.
     pub(crate) fn hints_at(&self, leader: NodeId) -> bool {
-        let lost = self.broker().routes().table().lost_lead_to(leader);
+        let lost = self.broker().routes().table().lost_leadership_to(leader);
         let is_last = self.peer.redirects.last_request.load(Relaxed) == self.correlation;
         is_last && lost.is_some_and(|lost| NOTICE_PERIOD.contains(&lost.elapsed())) && self.can_reach(leader)
     }
@@ -113,7 +113,7 @@ mod tests {
     use tokio::time::advance;
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_gets_one_notice_for_each_lost_lead() {
+    async fn a_client_gets_one_notice_for_each_lost_leadership() {
         let redirects = Redirects::default();
         for _ in 0..2 {
             let lost = Instant::now();

@@ -122,7 +122,7 @@ impl Catalog {
     ///
     /// # Errors
     /// This node does not lead the catalog.
-    pub async fn confirm_lead(&self) -> Result<(), ProposeError> {
+    pub async fn confirm_leadership(&self) -> Result<(), ProposeError> {
         self.range.read_barrier().await
     }
 

@@ -342,12 +342,12 @@ impl RangeHost {
         };
         inner.running.lock().insert(id, running);
         if alone {
-            self.wait_for_lead(&range).await?;
+            self.wait_for_leadership(&range).await?;
         }
         Ok(range)
     }
 
-    async fn wait_for_lead(&self, range: &Range) -> Result<(), HostError> {
+    async fn wait_for_leadership(&self, range: &Range) -> Result<(), HostError> {
         let mut leadership = range.leadership();
         tokio::select! {
             _ = leadership.wait_for(|now| now.serves_here) => Ok(()),

@@ -14,8 +14,8 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeader
 use storage::ids::NodeId;
 use storage::wal;
 
-/// The candidate of a forged vote. Answers carry that vote to the other members. One that found its own id there would take
-/// itself for a candidate, and would not give up the lead of an earlier term.
+/// The candidate of a forged vote. Answers carry that vote to the other members. One that found its own id there would
+/// take itself for a candidate, and would not give up the leadership of an earlier term.
 const NO_MEMBER: NodeId = NodeId(0);
 
 /// Ends the lease of the leader with `vote` on this follower, so that it grants votes to other candidates at once.

@@ -1,6 +1,6 @@
 //! Reads the starts of logs for a round, and keeps the records from there on readable until its upload.
 
-use super::source::confirm_leads;
+use super::source::confirm_leaderships;
 use crate::Backup;
 use crate::proto::{LogStart, StartList, StartsRequest};
 use parking_lot::Mutex;
@@ -50,23 +50,25 @@ impl Holds {
 }
 
 pub(crate) async fn read_starts(backup: &Backup, request: StartsRequest) -> StartList {
-    let leads = confirm_leads(
+    let led_ranges = confirm_leaderships(
         backup,
         request.partitions.iter().map(|partition| partition.range).collect(),
     )
     .await;
     let mut list = StartList::default();
-    for (range, lead) in &leads {
-        if let Err(error) = lead {
+    for (range, led_range) in &led_ranges {
+        if let Err(error) = led_range {
             list.failed_ranges.push(*range);
             list.problem = Some(error.to_string());
         }
     }
     let mut logs = BTreeMap::new();
     for partition in request.partitions {
-        let Ok(lead) = &leads[&partition.range] else { continue };
-        let held = lead.log(partition.id()).map(HeldLog::new);
-        if lead.still_has(partition.id()) {
+        let Ok(led_range) = &led_ranges[&partition.range] else {
+            continue;
+        };
+        let held = led_range.log(partition.id()).map(HeldLog::new);
+        if led_range.still_has(partition.id()) {
             let start = held.as_ref().map_or(0, |held| held.hold.start().0);
             list.starts.push(LogStart { partition, start });
             logs.extend(held.map(|held| (partition.id(), held)));

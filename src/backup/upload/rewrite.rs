@@ -1,6 +1,6 @@
 //! Uploads saved offsets again. A rewrite counts only if it is complete, and never moves the start of a partition.
 
-use super::source::{Source, confirm_leads};
+use super::source::{Source, confirm_leaderships};
 use super::{TaskError, TaskResult};
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, separate_damage};
@@ -27,17 +27,17 @@ const PARALLEL_READS: usize = 8;
 
 pub(crate) async fn rewrite(backup: &Backup, request: RewriteRequest) -> Result<Uploaded> {
     let RewriteRequest { context, mut rewrites } = request;
-    let leads = confirm_leads(
+    let led_ranges = confirm_leaderships(
         backup,
         rewrites.iter().map(|rewrite| rewrite.task.partition.range).collect(),
     )
     .await;
     rewrites.retain(|rewrite| {
         let partition = rewrite.task.partition;
-        let log = leads[&partition.range]
+        let log = led_ranges[&partition.range]
             .as_ref()
             .ok()
-            .and_then(|lead| lead.log(partition.id()));
+            .and_then(|led_range| led_range.log(partition.id()));
         log.is_some_and(|log| rewrite.whole_below.is_none_or(|bytes| log.size() < bytes))
     });
     let mut uploaded = Uploaded::default();
@@ -53,7 +53,7 @@ pub(crate) async fn rewrite(backup: &Backup, request: RewriteRequest) -> Result<
         }
         let partition = rewrite.task.partition;
         let attempt = async {
-            let source = Source::new(rewrite.task, &leads[&partition.range], None).map_err(TaskError::Log)?;
+            let source = Source::new(rewrite.task, &led_ranges[&partition.range], None).map_err(TaskError::Log)?;
             source.check_continues().await?;
             if rewrite.whole_below.is_some() {
                 return copy_whole(&mut packer, &source, source.offsets.start).await;
@@ -77,8 +77,8 @@ pub(crate) async fn rewrite(backup: &Backup, request: RewriteRequest) -> Result<
     Ok(uploaded)
 }
 
-/// Reads the records of saved runs: from the log if that has them all, and otherwise from the bucket. So a gap in the log
-/// replaces only a run that is damaged.
+/// Reads the records of saved runs: from the log if that has them all, and otherwise from the bucket. So a gap in the
+/// log replaces only a run that is damaged.
 async fn read_runs(
     bucket: &Bucket,
     source: &Source,
@@ -182,7 +182,7 @@ pub(crate) async fn read_run(backup: &Backup, RunQuery { partition, run }: RunQu
         partition,
         ..UploadTask::default()
     };
-    let source = Source::new(task, &backup.confirm_lead(RangeId(partition.range)).await, None)?;
+    let source = Source::new(task, &backup.confirm_leadership(RangeId(partition.range)).await, None)?;
     let chunk = source.read_all(run.from..run.to, run.bytes).await?;
     Ok(chunk.map(|chunk| chunk.bytes).unwrap_or_default())
 }

@@ -17,9 +17,9 @@ use storage::ids::RangeId;
 
 const READ_BYTES: usize = 1 << 20;
 
-pub(super) async fn confirm_leads(backup: &Backup, ranges: BTreeSet<u32>) -> BTreeMap<u32, Result<LedRange>> {
-    let leads = join_all(ranges.iter().map(|range| backup.confirm_lead(RangeId(*range)))).await;
-    ranges.into_iter().zip(leads).collect()
+pub(super) async fn confirm_leaderships(backup: &Backup, ranges: BTreeSet<u32>) -> BTreeMap<u32, Result<LedRange>> {
+    let led_ranges = join_all(ranges.iter().map(|range| backup.confirm_leadership(RangeId(*range)))).await;
+    ranges.into_iter().zip(led_ranges).collect()
 }
 
 /// A partition as its leader has it.
@@ -33,14 +33,14 @@ pub(super) struct Source {
 
 impl Source {
     /// `earlier`: the hold from the beginning of the round.
-    pub fn new(task: UploadTask, lead: &Result<LedRange>, earlier: Option<HeldLog>) -> Result<Self> {
-        let lead = lead.as_ref().map_err(Clone::clone)?;
-        let held = lead.log(task.partition.id()).map(|log| match earlier {
+    pub fn new(task: UploadTask, led_range: &Result<LedRange>, earlier: Option<HeldLog>) -> Result<Self> {
+        let led_range = led_range.as_ref().map_err(Clone::clone)?;
+        let held = led_range.log(task.partition.id()).map(|log| match earlier {
             Some(earlier) if Arc::ptr_eq(&earlier.log, &log) => earlier,
             _ => HeldLog::new(log),
         });
         let (start, end) = held.as_ref().map(|held| held.log.bounds()).unwrap_or_default();
-        if !lead.still_has(task.partition.id()) {
+        if !led_range.still_has(task.partition.id()) {
             return Err(BackupError::unavailable("its leader has changed"));
         }
         Ok(Self {
@@ -87,7 +87,8 @@ impl Source {
         }
     }
 
-    /// Reads the first batches with these offsets. The chunk begins later if some are deleted, and is `None` if all are.
+    /// Reads the first batches with these offsets. The chunk begins later if some are deleted, and is `None` if all
+    /// are.
     pub async fn read(&self, offsets: Range<i64>, max_bytes: usize) -> Result<Option<Chunk>> {
         let Some(held) = self.held.clone() else { return Ok(None) };
         blocking(move || Ok(Chunk::of(&read_intact(&held, offsets, max_bytes)?))).await

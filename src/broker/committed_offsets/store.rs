@@ -78,7 +78,7 @@ impl OffsetStore {
             now.serves_here && now.term == term
         });
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
-        // The lead may be lost and won again before the command is in the log.
+        // The leadership may be lost and won again before the command is in the log.
         let command = self.command(database, reader, changes, Some(term)).encode();
         changed(&held.range.propose(Payload::head(command)).await?)
     }
@@ -279,7 +279,7 @@ impl OffsetStore {
         read: impl FnOnce(&OffsetTable) -> T,
     ) -> Result<T, OffsetStoreError> {
         let range = self.coordinator_range(database)?;
-        self.ranges.wait_for_local_lead(range).await?;
+        self.ranges.wait_for_local_leadership(range).await?;
         self.read_led(range, read).await
     }
 

@@ -35,7 +35,7 @@ pub(super) struct QueueLeader {
     pub clock: Arc<Clock>,
     pub planner: Planner,
     pub metrics: Arc<BrokerMetrics>,
-    /// Signals that a window or a lead has changed.
+    /// Signals that a window or a leadership has changed.
     pub changes: watch::Sender<()>,
 }
 
@@ -245,7 +245,7 @@ impl QueueLeader {
         let mut next_due_ms = None;
         for (_, held) in self.local.ranges.led_here() {
             let term = held.leadership().term;
-            held.view.windows.lock().note_lead(term);
+            held.view.windows.lock().note_leadership(term);
             for (target, window) in held.view.windows.lock().iter() {
                 let topic = target.partition().topic;
                 // The backup still reads these windows. They are deleted with their topic.

@@ -76,11 +76,11 @@ impl LedWindow {
             max_unfinished: rules.max_unfinished.map_or(i64::MAX, i64::from),
             is_share_group: !matches!(queue.kind, QueueKind::Message { .. }),
         };
-        led.check_lead().map(|()| led)
+        led.check_leadership().map(|()| led)
     }
 
     /// A partition that has left this replica looks empty. So believe what was read only if this holds afterwards.
-    fn check_lead(&self) -> Result<(), QueueError> {
+    fn check_leadership(&self) -> Result<(), QueueError> {
         let now = self.held.leadership();
         let has_moved = self.held.view.moved.load().contains(&self.command.target.partition());
         if !now.serves_here || now.term != self.command.term || has_moved {
@@ -159,7 +159,7 @@ impl LedWindow {
             // A newer leader may know other workers.
             self.held.range.read_barrier().await?;
             if self.has_no_effect(change.as_ref()) {
-                return self.check_lead().map(|()| Changed::default());
+                return self.check_leadership().map(|()| Changed::default());
             }
         }
         if let Some(WindowChange::Reset(reset)) = &mut change {
@@ -198,7 +198,7 @@ impl LedWindow {
             });
             response = read.await.map_err(|_| QueueError::Unreadable)??;
         }
-        self.check_lead().map(|()| response)
+        self.check_leadership().map(|()| response)
     }
 
     pub fn inspect(&self, inspection: Inspection) -> QueueResult<InspectedWindow> {
@@ -209,11 +209,17 @@ impl LedWindow {
             ..list(window, inspection, now_ms)
         });
         // Any worker may have asked the last leader just before the election.
-        let led_for = self.held.view.windows.lock().note_lead(self.command.term).elapsed();
+        let led_for = self
+            .held
+            .view
+            .windows
+            .lock()
+            .note_leadership(self.command.term)
+            .elapsed();
         for known in &mut response.workers {
             known.seen_ms = known.seen_ms.max(now_ms - led_for.as_millis() as i64);
         }
-        self.check_lead().map(|()| response)
+        self.check_leadership().map(|()| response)
     }
 }
 

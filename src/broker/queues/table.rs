@@ -17,7 +17,7 @@ pub(crate) struct WindowTable {
     /// Those that have changed since the last [`Self::take_changed`].
     changed: BTreeSet<QueuePartition>,
     /// The last term in which this node has led the range, and when it noticed that.
-    lead: Option<(u64, Instant)>,
+    leadership: Option<(u64, Instant)>,
 }
 
 impl WindowTable {
@@ -55,9 +55,9 @@ impl WindowTable {
     }
 
     /// Notes that this node leads the range in `term`, and returns since when.
-    pub(super) fn note_lead(&mut self, term: u64) -> Instant {
-        self.lead.take_if(|(last, _)| *last < term);
-        self.lead.get_or_insert_with(|| (term, Instant::now())).1
+    pub(super) fn note_leadership(&mut self, term: u64) -> Instant {
+        self.leadership.take_if(|(last, _)| *last < term);
+        self.leadership.get_or_insert_with(|| (term, Instant::now())).1
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (QueuePartition, &Window)> {

@@ -1,4 +1,4 @@
-//! Confirms a lead before a client is told where a partition begins or ends.
+//! Confirms a leadership before a client is told where a partition begins or ends.
 //!
 //! A leader that is cut off serves reads until it notices. All that it returns is committed, but its successor may have
 //! more. If it called that offset out of range, or ended an epoch before it, the consumer would be reset. If it
@@ -12,8 +12,9 @@ use storage::planted::{self, Bug};
 use tokio::time::timeout;
 
 impl LocalReader {
-    /// Those of the partitions that this node surely leads. Their logs now have all that was committed before this call.
-    pub(crate) async fn confirm_leads(&self, partitions: &BTreeSet<PartitionId>) -> BTreeSet<PartitionId> {
+    /// Those of the partitions that this node surely leads. Their logs now have all that was committed before this
+    /// call.
+    pub(crate) async fn confirm_leaderships(&self, partitions: &BTreeSet<PartitionId>) -> BTreeSet<PartitionId> {
         let mut by_range: BTreeMap<RangeId, Vec<PartitionId>> = BTreeMap::new();
         for &id in partitions {
             if let Some(range) = self.ranges.current(id) {
@@ -30,7 +31,7 @@ impl LocalReader {
         join_all(barriers).await.into_iter().flatten().flatten().collect()
     }
 
-    /// The partitions that must refuse their queries, because the lead is in doubt.
+    /// The partitions that must refuse their queries, because the leadership is in doubt.
     pub(crate) async fn unconfirmed(&self, queries: &[(PartitionId, OffsetQuery)]) -> BTreeSet<PartitionId> {
         let needs_barrier = |query| match query {
             OffsetQuery::Unconfirmed | OffsetQuery::UnconfirmedFromId(_) => false,
@@ -39,6 +40,6 @@ impl LocalReader {
         };
         let queries = queries.iter().filter(|(_, query)| needs_barrier(*query));
         let partitions: BTreeSet<_> = queries.map(|(id, _)| *id).collect();
-        &partitions - &self.confirm_leads(&partitions).await
+        &partitions - &self.confirm_leaderships(&partitions).await
     }
 }

@@ -194,7 +194,7 @@ impl LocalReader {
     }
 
     /// Reads several partitions within one limit. `pass` reads each with [`ReadPass::read`]. It runs again if data had
-    /// to be loaded from the disk, or a lead had to be confirmed. Its last result counts.
+    /// to be loaded from the disk, or a leadership had to be confirmed. Its last result counts.
     pub async fn read_pass<T>(&self, limit: ReadLimit, mut pass: impl FnMut(&mut ReadPass) -> T) -> T {
         let mut confirmed = None;
         for _ in 0..MAX_WARM_PASSES {
@@ -203,7 +203,7 @@ impl LocalReader {
             if confirmed.is_none() && !reads.doubted.is_empty() {
                 drop(result);
                 // Boxed, because it is rare, and every fetch would have its size.
-                confirmed = Some(Box::pin(self.confirm_leads(&reads.doubted)).await);
+                confirmed = Some(Box::pin(self.confirm_leaderships(&reads.doubted)).await);
                 continue;
             }
             if reads.is_next_cold || !reads.cold.is_empty() {

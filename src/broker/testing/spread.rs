@@ -84,7 +84,7 @@ impl SpreadCluster {
             return;
         }
         leader.serve_range(id, Start::Bootstrap).await;
-        leader.broker.ranges.wait_for_local_lead(id).await.unwrap();
+        leader.broker.ranges.wait_for_local_leadership(id).await.unwrap();
         let term = leader.broker.ranges.leadership(id).unwrap().borrow().term;
         for member in self.members.values() {
             member.broker.routes().hear(id, term, Some(leader.id));

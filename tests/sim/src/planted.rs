@@ -35,7 +35,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::UnevenStamp => "offsets",
         Bug::AppliesUncommitted => "offsets:differs",
         Bug::UnconfirmedOffsets => "watermarks",
-        Bug::ReadWithoutLead | Bug::TrustsOwnEnd | Bug::LostWakeup => "fetches:acknowledged",
+        Bug::ReadWithoutLeadership | Bug::TrustsOwnEnd | Bug::LostWakeup => "fetches:acknowledged",
         Bug::TrustsOwnStart => "fetches:deleted",
         Bug::SilentAppend => "wakeups",
         Bug::TombstoneExpiresAlone => "tombstones",

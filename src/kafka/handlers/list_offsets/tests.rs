@@ -43,7 +43,7 @@ async fn every_member_reports_the_ends_of_earlier_epochs() {
     let (mut written, mut log_end) = (Vec::new(), 0);
     // One leader in the middle and one at the end write nothing.
     for (leader, records) in [(1, 3), (2, 0), (3, 4), (1, 2), (2, 0)] {
-        cluster.lead(range, leader).await;
+        cluster.transfer_leadership(range, leader).await;
         let broker = &cluster.many.member(leader).broker;
         let current = broker.ranges.leadership(range).unwrap().borrow().term as i32;
         if records > 0 {

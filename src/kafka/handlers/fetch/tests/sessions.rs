@@ -195,7 +195,7 @@ async fn an_idle_partition_sees_each_acknowledged_record_while_its_leader_change
     let topic = &cluster.topic;
     let mut session = SessionClient::open(cluster.client(1).await, topic).await;
     for (end, leader) in (1..).zip([1, 2, 2, 3, 3, 1]) {
-        cluster.lead(topic.partitions[0], leader).await;
+        cluster.transfer_leadership(topic.partitions[0], leader).await;
         let appender = &cluster.many.member(leader).broker.appender;
         appender
             .append(vec![to(topic, 0, batch_at(&[1]))])

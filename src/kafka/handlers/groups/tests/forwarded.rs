@@ -69,11 +69,11 @@ impl KafkaCluster {
 
     /// Makes `id` the coordinator of the namespace's groups.
     async fn coordinate(&self, id: u128) {
-        self.lead(self.coordinator_range, id).await;
+        self.transfer_leadership(self.coordinator_range, id).await;
     }
 
     /// Transfers the leadership of a range to `id`, and waits until every node knows it.
-    pub(in crate::handlers) async fn lead(&self, range: RangeId, id: u128) {
+    pub(in crate::handlers) async fn transfer_leadership(&self, range: RangeId, id: u128) {
         self.many.give(range, id).await;
         self.known(range, id).await;
     }
@@ -196,7 +196,7 @@ async fn members_at_two_nodes_are_one_group_and_one_that_goes_is_missed() {
     };
     until("all know the namespace", || (1..=3).all(knows)).await;
     let range = catalog.view().namespace("other").unwrap().coordinator;
-    cluster.lead(range, 1).await;
+    cluster.transfer_leadership(range, 1).await;
     let mut plain = join("@other:c", "");
     plain.protocol_type = "connect".into();
     let id = three.call(3, &plain).await;
@@ -382,7 +382,7 @@ async fn declare_members(cluster: &KafkaCluster) {
 async fn clients_of_a_leaving_member_are_sent_to_the_leader() {
     let cluster = KafkaCluster::new().await;
     declare_members(&cluster).await;
-    cluster.lead(cluster.topic.partitions[0], 2).await;
+    cluster.transfer_leadership(cluster.topic.partitions[0], 2).await;
     let mut client = cluster.client(3).await;
     let group = client.enter(9, "g").await.member_id.to_string();
 
