@@ -57,7 +57,7 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
     }
     let hash = Phc::new(phc).map_err(|_| InvalidHash)?;
     let params = Params::try_from(&hash).map_err(|_| InvalidHash)?;
-    let sound = hash.algorithm == Algorithm::Argon2id.ident()
+    let healthy = hash.algorithm == Algorithm::Argon2id.ident()
         && hash.version == Some(Version::V0x13.into())
         && (MEMORY_KIB..=MAX_MEMORY_KIB).contains(&params.m_cost())
         && (PASSES..=MAX_PASSES).contains(&params.t_cost())
@@ -70,7 +70,7 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
             salt.decode_b64(&mut bytes).is_ok_and(|salt| salt.len() >= 8)
         })
         && hash.hash.is_some_and(|output| (16..=64).contains(&output.len()));
-    if !sound {
+    if !healthy {
         return Err(InvalidHash);
     }
     Ok((hash, params))

@@ -8,7 +8,7 @@ fn parse(args: &[&str]) -> Result<Config, clap::Error> {
 }
 
 #[test]
-fn the_command_line_is_sound() {
+fn the_command_line_is_consistent() {
     Config::command().debug_assert();
 }
 

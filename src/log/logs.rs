@@ -83,8 +83,8 @@ impl Logs {
         }))
     }
 
-    /// Opens the directory without checkpoints, to read the batches that are still sound. The files have only committed
-    /// batches. The logs' bounds are unknown, so a read fails where the files end. Recovery writes: use an
+    /// Opens the directory without checkpoints, to read the batches that are still intact. The files have only
+    /// committed batches. The logs' bounds are unknown, so a read fails where the files end. Recovery writes: use an
     /// [`Overlay`](storage::fs::Overlay).
     ///
     /// # Errors

@@ -42,7 +42,7 @@ pub struct Repair {
     marks: CompactionMarks,
     /// The offsets that the draft still lacks.
     rest: Range<Offset>,
-    /// Whether sound batches of this replica are taken. That needs its index, which alone has their append times.
+    /// Whether intact batches of this replica are taken. That needs its index, which alone has their append times.
     takes_own: bool,
     /// Set by [`Self::distrust_own`].
     replaces_earlier: bool,
@@ -95,11 +95,11 @@ impl PartitionLog {
 }
 
 impl Repair {
-    /// Copies own batches as far as they are sound. Returns the offsets that the draft still lacks.
+    /// Copies own batches as far as they are intact. Returns the offsets that the draft still lacks.
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed meanwhile; otherwise I/O errors of the new files.
-    pub fn copy_sound(&mut self, pace: OnRead<'_>) -> RewriteResult<Range<Offset>> {
+    pub fn copy_intact(&mut self, pace: OnRead<'_>) -> RewriteResult<Range<Offset>> {
         let log = self.log.clone();
         let mut times = AppendTimes::new(&log);
         while self.takes_own && !self.rest.is_empty() {
@@ -184,24 +184,24 @@ impl Repair {
         Ok(())
     }
 
-    /// Completes the draft without another replica: it keeps the sound batches, and leaves out the damaged ones.
+    /// Completes the draft without another replica: it keeps the intact batches, and leaves out the damaged ones.
     /// Returns the offsets that it leaves out. Batches whose index is damaged lose their append times.
     ///
     /// # Errors
-    /// As for [`Self::copy_sound`].
+    /// As for [`Self::copy_intact`].
     pub fn skip_damaged(&mut self) -> RewriteResult<Vec<Range<Offset>>> {
         self.takes_own = true;
         let mut skipped = Vec::new();
         loop {
-            let lacking = self.copy_sound(&|_| Ok(()))?;
+            let lacking = self.copy_intact(&|_| Ok(()))?;
             if lacking.is_empty() {
                 return Ok(skipped);
             }
-            // Each offset is tried, so that no sound batch between damaged ones is lost.
-            let sound = (lacking.start.0..lacking.end.0)
+            // Each offset is tried, so that no intact batch between damaged ones is lost.
+            let intact = (lacking.start.0..lacking.end.0)
                 .map(Offset)
                 .find(|offset| self.log.is_readable(*offset));
-            self.rest.start = sound.unwrap_or(lacking.end).max(lacking.start + 1);
+            self.rest.start = intact.unwrap_or(lacking.end).max(lacking.start + 1);
             skipped.push(lacking.start..self.rest.start);
         }
     }

@@ -15,7 +15,7 @@ const ENTRIES_PER_READ: u64 = 4096;
 /// The result of [`PartitionLog::scrub`].
 #[derive(Debug)]
 pub struct Scrubbed {
-    /// Where the next step begins. After damaged batches, at the next sound one.
+    /// Where the next step begins. After damaged batches, at the next intact one.
     pub next: Offset,
     /// Bytes of batches that were verified.
     pub bytes: usize,
@@ -47,20 +47,20 @@ impl PartitionLog {
         Scrubbed { next, bytes, damage }
     }
 
-    /// The end of the damage at `damaged`: the next offset that can be read, or `end`. It may miss sound batches
+    /// The end of the damage at `damaged`: the next offset that can be read, or `end`. It may miss intact batches
     /// between two damaged places, if they are fewer than the damaged ones before them.
     fn next_readable(&self, mut damaged: Offset, end: Offset) -> Offset {
-        let is_sound = |offset| offset >= end || self.is_readable(offset);
+        let is_intact = |offset| offset >= end || self.is_readable(offset);
         let mut step = 1;
-        while !is_sound(damaged + step) {
+        while !is_intact(damaged + step) {
             (damaged, step) = (damaged + step, step * 2);
         }
-        let mut sound = end.min(damaged + step);
-        while sound - damaged > 1 {
-            let middle = damaged + (sound - damaged) / 2;
-            *(if is_sound(middle) { &mut sound } else { &mut damaged }) = middle;
+        let mut intact = end.min(damaged + step);
+        while intact - damaged > 1 {
+            let middle = damaged + (intact - damaged) / 2;
+            *(if is_intact(middle) { &mut intact } else { &mut damaged }) = middle;
         }
-        sound
+        intact
     }
 
     /// Whether a read of this offset meets no damage. Blocks.
@@ -80,8 +80,8 @@ impl PartitionLog {
         is_damaged
     }
 
-    /// Reports that a reader needs the lost append time of `offset`. If the index is damaged, its repair then need not wait
-    /// for the scrubber. Blocks.
+    /// Reports that a reader needs the lost append time of `offset`. If the index is damaged, its repair then need not
+    /// wait for the scrubber. Blocks.
     pub fn note_lost_time(&self, offset: Offset) {
         let (Some(id), _) = self.segment_around(offset) else {
             return;

@@ -301,7 +301,7 @@ impl LocalStore {
         let check = move |wanted| {
             let members = broker.routes().members();
             let disk = match host.disk_state() {
-                DiskState::Sound => None,
+                DiskState::Healthy => None,
                 DiskState::Full => Some("the disk is full: records are refused until space is freed".to_owned()),
                 DiskState::Slow => Some("the disk hangs, or is very slow".to_owned()),
             };

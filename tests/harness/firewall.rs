@@ -134,7 +134,7 @@ impl Firewall {
     }
 
     /// Ends all faults.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         nft("flush chain ip test faults; flush chain ip test throttles");
     }
 }

@@ -1,4 +1,4 @@
-//! Reads records from a member that can't open its data directory. It may have the last sound copy of a batch.
+//! Reads records from a member that can't open its data directory. It may have the last healthy copy of a batch.
 //!
 //! Such a member has given up its id and waits under a new one, so it is called by its address.
 

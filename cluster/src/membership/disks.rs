@@ -7,7 +7,7 @@ use crate::raft::DiskState;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{NodeId, RangeId};
 
-/// The voter that takes over a range from `me`, if the disk of `me` is not sound.
+/// The voter that takes over a range from `me`, if the disk of `me` is not healthy.
 pub(super) fn successor(
     state: &CatalogState,
     seen: &ClusterView,
@@ -15,7 +15,7 @@ pub(super) fn successor(
     range: RangeId,
     replicas: &BTreeMap<NodeId, Replica>,
 ) -> Option<NodeId> {
-    if seen.disk(me) == DiskState::Sound {
+    if seen.disk(me) == DiskState::Healthy {
         return None;
     }
     let preferred = state.range(range).and_then(|row| row.leader);
@@ -68,11 +68,14 @@ pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters
         .min()
 }
 
-/// Whether clients should leave `me` alone: its disk is not sound, and those of most members are.
+/// Whether clients should leave `me` alone: its disk is not healthy, and those of most members are.
 pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
     let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();
-    let is_sound = |node: NodeId| seen.recent(node).is_some_and(|report| report.disk == DiskState::Sound);
-    seen.disk(me) != DiskState::Sound && members.iter().filter(|node| is_sound(**node)).count() * 2 > members.len()
+    let is_healthy = |node: NodeId| {
+        seen.recent(node)
+            .is_some_and(|report| report.disk == DiskState::Healthy)
+    };
+    seen.disk(me) != DiskState::Healthy && members.iter().filter(|node| is_healthy(**node)).count() * 2 > members.len()
 }
 
 /// The replicas whose digest is not that of most copies at the same index.
@@ -133,7 +136,7 @@ mod tests {
                 let disk = if node.0 <= full {
                     DiskState::Full
                 } else {
-                    DiskState::Sound
+                    DiskState::Healthy
                 };
                 (
                     node,
@@ -151,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_range_refuses_records_only_without_a_majority_that_has_space() {
-        use DiskState::{Full, Slow, Sound};
+        use DiskState::{Full, Healthy, Slow};
         let lacks = |disks: [DiskState; 3]| {
             lacks_space(
                 &seen(disks.map(|disk| StatusReport {
@@ -161,8 +164,8 @@ mod tests {
                 RANGE,
             )
         };
-        assert!(!lacks([Sound, Sound, Full]) && !lacks([Slow, Slow, Full]));
-        assert!(lacks([Sound, Full, Full]));
+        assert!(!lacks([Healthy, Healthy, Full]) && !lacks([Slow, Slow, Full]));
+        assert!(lacks([Healthy, Full, Full]));
     }
 
     #[test]

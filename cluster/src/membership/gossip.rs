@@ -123,7 +123,7 @@ pub struct StatusReport {
     pub join_errors: BTreeMap<BrokerId, String>,
     /// What it does and uses; `None` while it starts.
     pub load: Option<MemberLoad>,
-    /// Unless it is sound, the member must not get leadership.
+    /// Unless it is healthy, the member must not get leadership.
     pub disk: DiskState,
     /// How far its catalog is.
     pub catalog: CatalogProgress,
@@ -312,7 +312,7 @@ impl ClusterView {
         self.recent(node)?.load.as_ref()
     }
 
-    /// The state of a member's disk. That of a silent member counts as sound.
+    /// The state of a member's disk. That of a silent member counts as healthy.
     pub fn disk(&self, node: NodeId) -> DiskState {
         self.recent(node).map(|report| report.disk).unwrap_or_default()
     }

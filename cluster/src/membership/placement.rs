@@ -113,8 +113,8 @@ fn best_split(seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(u
             let placed = &required.ranges[range];
             let (weight, largest) = placed.weight(measure);
             let is_divisible = placed.partitions > 1 && largest <= weight - weight.div_ceil(3);
-            let is_sound = |node: &NodeId| seen.live.contains(node) && seen.disk(*node) == DiskState::Sound;
-            placed.may_move && is_divisible && required.nodes(placed).0.iter().all(is_sound)
+            let is_healthy = |node: &NodeId| seen.live.contains(node) && seen.disk(*node) == DiskState::Healthy;
+            placed.may_move && is_divisible && required.nodes(placed).0.iter().all(is_healthy)
         };
         let ranges = best.split_candidates(measure, MIN_SPLIT_PERCENT, SPLITS_TRIED, may_split);
         let cut = |range: usize| [2, 3, 6].map(|parts| (range, (best.ranges[range].partitions / parts).max(1)));

@@ -103,14 +103,14 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     // A data directory that does not open could not stand in for another one that fails. Waiting would keep both
     // damaged.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
-    let mut unsound = complete.iter().filter_map(|(other, replica)| {
+    let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
         if replica.declines {
             Some(Obstacle::NotWritable(**other))
         } else {
             (replica.has_damaged_data_dir && can_stand_in).then_some(Obstacle::Damaged(**other))
         }
     });
-    match (unsound.nth(spare), loss) {
+    match (unhealthy.nth(spare), loss) {
         (Some(obstacle), _) => Err(obstacle),
         (
             None,
@@ -135,7 +135,7 @@ pub fn replicas(
             voter: report.voter,
             near: report.is_caught_up() && !report.lacks_committed,
             heard: report.heard,
-            declines: seen.stopping(node) || seen.disk(node) != DiskState::Sound,
+            declines: seen.stopping(node) || seen.disk(node) != DiskState::Healthy,
             is_held_down: false,
             gone: !report.heard && state.is_banned(node),
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),

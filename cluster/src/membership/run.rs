@@ -189,7 +189,7 @@ impl Membership {
         let seen = self.inner.gossip.seen_running();
         let loss = Loss::DataDir {
             is_serving: true,
-            can_replicate: !state.moves().is_paused && seen.disk(self.me()) == DiskState::Sound,
+            can_replicate: !state.moves().is_paused && seen.disk(self.me()) == DiskState::Healthy,
         };
         redundancy::check_node(state, &seen, self.me(), loss)
     }
@@ -313,7 +313,7 @@ impl Membership {
             tick.tick().await;
             let (state, live) = (store.catalog.view(), self.live());
             let all_run = state.members().all(|m| m.node.is_none_or(|node| live.contains(&node)));
-            if !all_run || store.host.disk_state() != DiskState::Sound {
+            if !all_run || store.host.disk_state() != DiskState::Healthy {
                 cadence.note_change();
             }
             if !cadence.skips_tick() {

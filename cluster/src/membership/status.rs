@@ -35,7 +35,7 @@ pub(super) fn status(
     let in_sync = ranges.filter_map(|range| {
         let mut in_sync = seen.range(range)?.in_sync();
         let leads = |node: NodeId| seen.recent(node).is_some_and(|report| report.led.contains_key(&range));
-        in_sync.retain(|node| seen.disk(*node) == DiskState::Sound || leads(*node));
+        in_sync.retain(|node| seen.disk(*node) == DiskState::Healthy || leads(*node));
         Some((range, in_sync))
     });
     // After a restart, the reports of the others say for a moment that they can't call this node.

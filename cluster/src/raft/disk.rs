@@ -1,7 +1,7 @@
 //! What a member does when its disk is full or slow.
 //!
 //! ```text
-//!   leader      hands over to a member with a sound disk (membership)
+//!   leader      hands over to a member with an intact disk (membership)
 //!               refuses records while its own disk is full, or those of too many voters
 //!   follower    with a full disk takes no records and no snapshots, and keeps its headroom to free space
 //! ```
@@ -31,7 +31,7 @@ impl RangeHost {
         } else if self.is_disk_slow() {
             DiskState::Slow
         } else {
-            DiskState::Sound
+            DiskState::Healthy
         }
     }
 
@@ -44,7 +44,8 @@ impl RangeHost {
     /// Whether this node takes these commands from a range's leader.
     ///
     /// With a full disk it takes what it would take as the leader, and more only if the range needs it. The leader then
-    /// keeps the same limits. What it has taken before must commit, because the commands that free space come behind it.
+    /// keeps the same limits. What it has taken before must commit, because the commands that free space come behind
+    /// it.
     pub(super) fn admit_as_follower<'a>(&self, id: RangeId, commands: impl Iterator<Item = &'a Payload>) -> bool {
         let log = &self.inner.log;
         let Some(space) = log.wal.full_space() else { return true };

@@ -18,7 +18,7 @@ pub struct MemberStatus {
     pub in_sync: Option<BTreeMap<RangeId, BTreeSet<NodeId>>>,
     /// Set while this node can't reach a majority of the catalog's voters.
     pub no_majority: Option<NoMajority>,
-    /// Whether this node's disk is full or slow, while those of most members are sound.
+    /// Whether this node's disk is full or slow, while those of most members are healthy.
     pub steps_back: bool,
     /// The replicas whose state differs from that of the other replicas at the same index.
     pub diverged: BTreeSet<(NodeId, RangeId)>,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Cache size in bytes. The store is read only at the start, and its users keep their data in memory.
 const CACHE_BYTES: usize = 4 << 20;
 
-/// Opens a sound store, or creates one if there never was one.
+/// Opens an intact store, or creates one if there never was one.
 pub(super) fn open(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(Database, Anchor), MetaError> {
     match (Anchor::open(&**files, path)?, fs::exists(&**files, path)?) {
         (Some(anchor), true) => {

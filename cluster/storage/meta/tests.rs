@@ -156,8 +156,8 @@ fn written() -> (MemoryFs, Vec<u8>) {
 
 #[test]
 fn a_flipped_bit_is_harmless_or_refused_and_the_file_stays() {
-    let (sound, _) = written();
-    let (bytes, anchor) = (content(&sound), Path::new("/meta.anchor"));
+    let (intact, _) = written();
+    let (bytes, anchor) = (content(&intact), Path::new("/meta.anchor"));
     // All of redb's header, and some of the pages in use.
     let places = (0..320).chain((320..bytes.len()).filter(|at| bytes[*at] != 0).step_by(331));
     let mut refused = 0;
@@ -165,7 +165,7 @@ fn a_flipped_bit_is_harmless_or_refused_and_the_file_stays() {
         let (files, mut damaged) = (MemoryFs::new(1), bytes.clone());
         damaged[at] ^= 1 << (at % 8);
         fs::replace(&files, Path::new(FILE), &damaged).unwrap();
-        fs::replace(&files, anchor, &fs::read(&sound, anchor, 32).unwrap()).unwrap();
+        fs::replace(&files, anchor, &fs::read(&intact, anchor, 32).unwrap()).unwrap();
         match open(&files) {
             Ok(store) => assert_eq!(store.scan("t", &[]).unwrap(), rows(2), "byte {at}"),
             Err(MetaError::Corrupt(_)) => {

@@ -149,7 +149,7 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
     Ok(())
 }
 
-/// The extents in `dir`, from all files whose header is sound, whatever else is damaged. Nothing is verified, and
+/// The extents in `dir`, from all files whose header is intact, whatever else is damaged. Nothing is verified, and
 /// recovery may write: use an [`Overlay`](crate::fs::Overlay).
 ///
 /// # Errors

@@ -3,7 +3,7 @@
 //! `Compactor::run` calls [`Repairer::run`] before each of its rounds, because both replace segments.
 //!
 //! ```text
-//!   a read or the scrubber notes damage --> Repairer::run --> begin --> own sound batches --> chunks of another replica --> commit
+//!   a read or the scrubber notes damage --> Repairer::run --> begin --> own intact batches --> chunks of another replica --> commit
 //! ```
 
 use crate::ranges::{LocalRange, Ranges};
@@ -116,7 +116,7 @@ impl Repairer {
         Ok(Attempt::Replaced)
     }
 
-    /// Fills the new segment with this replica's sound batches and with those of other replicas, and puts it in place.
+    /// Fills the new segment with this replica's intact batches and with those of other replicas, and puts it in place.
     async fn complete(
         &self,
         mut repair: Box<Repair>,
@@ -125,7 +125,7 @@ impl Repairer {
     ) -> RewriteResult<Attempt> {
         loop {
             let pace = self.pace.steady(held);
-            let (copied, lacking) = step(repair, move |repair| repair.copy_sound(&pace)).await?;
+            let (copied, lacking) = step(repair, move |repair| repair.copy_intact(&pace)).await?;
             if lacking.is_empty() {
                 threads::blocking(move || copied.commit()).await??;
                 return Ok(Attempt::Replaced);

@@ -356,7 +356,7 @@ fn a_repair_from_a_less_compacted_replica_does_not_bring_a_deleted_key_back_for_
     let RepairStart::Begun(mut repair) = compacted.log(0).begin_repair(Offset(0)).unwrap() else {
         panic!("a checkpoint covers everything");
     };
-    assert_eq!(repair.copy_sound(&|_| Ok(())).unwrap(), Offset(0)..Offset(2));
+    assert_eq!(repair.copy_intact(&|_| Ok(())).unwrap(), Offset(0)..Offset(2));
     repair
         .add_chunk(source.log(0).read_chunk(Offset(0), Offset(2), 1 << 20).unwrap())
         .unwrap();

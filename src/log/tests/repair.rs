@@ -70,7 +70,7 @@ impl Replica {
                 panic!("a checkpoint covers everything");
             };
             loop {
-                let lacking = repair.copy_sound(&|_| Ok(()))?;
+                let lacking = repair.copy_intact(&|_| Ok(()))?;
                 if lacking.is_empty() {
                     break;
                 }
@@ -118,7 +118,7 @@ fn a_file_that_is_cut_while_it_is_open_is_damaged_from_the_cut_on() {
 }
 
 #[test]
-fn giving_up_keeps_the_sound_batches_between_damaged_ones() {
+fn giving_up_keeps_the_intact_batches_between_damaged_ones() {
     let replica = Replica::new();
     for batch in [0, 1, 3, 7] {
         let byte = FILE_HEADER + batch * 300 + 200;
@@ -171,7 +171,7 @@ fn replicas_that_are_damaged_in_different_places_heal_each_other() {
 }
 
 #[test]
-fn a_repair_without_a_sound_replica_changes_nothing() {
+fn a_repair_without_an_intact_replica_changes_nothing() {
     let replicas = [Replica::new(), Replica::new()];
     for replica in &replicas {
         replica

@@ -134,7 +134,7 @@ pub(in crate::node) fn is_disk_error(error: &anyhow::Error) -> bool {
     io_causes(error).any(|cause| matches!(cause.raw_os_error(), Some(libc::EIO | libc::EBADMSG)))
 }
 
-/// Whether a start has failed at the disk, so that it is unknown whether the files are sound.
+/// Whether a start has failed at the disk, so that it is unknown whether the files are intact.
 pub(in crate::node) fn may_hide_damage(error: &anyhow::Error) -> bool {
     is_disk_error(error) || io_causes(error).any(storage::fs::is_full)
 }

@@ -7,7 +7,7 @@
 //!
 //! It may have forgotten records and votes, so it never again acts under its old id. If the data directory may have the
 //! last copy of anything, the others do not adopt the node, and the data directory stays as it is. Meanwhile they may
-//! read its sound batches to repair their own.
+//! read its intact batches to repair their own.
 
 use crate::node::StoreSettings;
 use crate::node::data_dir::adoption::{self, CLUSTER};

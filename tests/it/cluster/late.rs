@@ -128,7 +128,7 @@ fn a_forwarded_batch_is_not_stored_after_its_timeout() {
     assert!(client::try_append(follower, &client::append_request(11).with_timeout_ms(1000)).is_err());
     client::append(leader, 11);
     client::append(leader, 12);
-    store.firewall().mend();
+    store.firewall().heal();
     store.cluster.until_whole();
     assert_eq!(client::append_and_read(follower, 13), [10, 11, 12, 13]);
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 fn finish(what: &str, network: &Network, mut clients: Watch) {
     println!("{what}: {}", clients.longest_waits());
-    network.firewall.mend();
+    network.firewall.heal();
     network.cluster.until_whole();
     assert_eq!(clients.finish(), Ok(()));
 }
@@ -94,7 +94,7 @@ fn a_flapping_member_leads_again_only_after_its_hold_down() {
             });
         clients.pass(Duration::from_secs(2));
         clients.goes_on("a member is unplugged");
-        network.firewall.mend();
+        network.firewall.heal();
         network.cluster.until_whole();
         println!("outage {round}: {}", clients.longest_waits());
     }
@@ -159,7 +159,7 @@ fn a_producer_that_gave_up_a_batch_is_told_of_the_gap() {
     for (library, id) in producers {
         assert_ne!(send(&mut connect(library), id, 1), 0);
     }
-    network.firewall.mend();
+    network.firewall.heal();
     network.cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop");
     for (library, id) in producers {
         let mut wire = connect(library);

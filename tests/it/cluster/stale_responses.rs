@@ -121,7 +121,7 @@ fn a_setting_is_not_acknowledged_because_an_old_catalog_has_it() {
     let (old, majority) = store.cut_off_leader();
     until("the majority shortens it", || store.sets_retention(majority, "1000"));
     assert!(!store.sets_retention(old, WEEK_MS));
-    store.firewall.mend();
+    store.firewall.heal();
     until("the member is back", || store.sets_retention(old, WEEK_MS));
     let topic = store.cluster.anywhere(&[majority], &store.cluster.topic("t"));
     assert!(topic.contains("retain: 168h"), "{topic}");
@@ -147,7 +147,7 @@ fn a_producer_id_is_unknown_only_by_a_confirmed_catalog() {
         code.is_none_or(|code| code == ResponseError::NotLeaderOrFollower.code()),
         "{code:?}"
     );
-    store.firewall.mend();
+    store.firewall.heal();
     until("the batch is stored", || send(id) == Some(0));
     until("an id that was never issued is refused", || {
         send(id + 1_000_000) == Some(ResponseError::UnknownProducerId.code())
@@ -165,7 +165,7 @@ fn only_a_confirmed_leader_names_the_end_of_a_partition() {
         store.produce(majority, batch(1)) == Some(0)
     });
     assert_eq!(store.end(old), None);
-    store.firewall.mend();
+    store.firewall.heal();
     assert_ne!(until_some("the member is back", || store.end(old)), 0);
 }
 
@@ -210,7 +210,7 @@ fn redis_clients_learn_of_no_absence_from_an_old_catalog() {
     ] {
         assert_eq!(store.redis(old, command), None, "{command:?}");
     }
-    store.firewall.mend();
+    store.firewall.heal();
     assert_eq!(
         until_some("the member is back", || store.redis(old, &["EXISTS", NEW_TOPIC])),
         ":1"
@@ -230,7 +230,7 @@ fn scripts_learn_of_no_absence_from_an_old_catalog_but_can_diagnose() {
     let info = |what| store.cluster.anywhere(&[old], &format!("INFO FOR {what}"));
     assert!(info("HEALTH").contains("majority"));
     assert!(info("TOPICS").contains("unconfirmed: true"));
-    store.firewall.mend();
+    store.firewall.heal();
     until("the member is back", || !info("TOPICS").contains("unconfirmed"));
     assert!(info("TOPICS").contains("later"));
 }

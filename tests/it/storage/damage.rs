@@ -87,7 +87,7 @@ fn a_member_with_a_file_in_place_of_a_directory_is_copied_again() {
 
 #[test]
 #[ignore = "slow"]
-fn the_last_sound_batches_are_read_from_a_data_dir_that_does_not_open() {
+fn the_last_intact_batches_are_read_from_a_data_dir_that_does_not_open() {
     let mut store = Store::with_records(3).stopped(2);
     fs::remove_file(store.nodes()[2].data().join("meta.redb")).expect("the checkpoint");
     // Otherwise one could repair its copy before the other is damaged.

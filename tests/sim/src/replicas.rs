@@ -34,7 +34,7 @@ pub fn ends(world: &World, id: PartitionId) -> BTreeMap<u128, (i64, i64)> {
 }
 
 /// `false` if all nodes are open, and every replica has damage at this offset.
-pub fn may_be_sound_somewhere(world: &World, id: PartitionId, offset: Offset) -> bool {
+pub fn may_be_intact_somewhere(world: &World, id: PartitionId, offset: Offset) -> bool {
     let may_have = |node: &Node| match node.logs.get(id) {
         Some(log) => !matches!(log.read(offset, 1), Err(ReadError::Storage { .. })),
         // The records may still be in its write-ahead log.

@@ -31,7 +31,7 @@ use tokio::sync::watch;
 const COMPARE: u64 = 2_000;
 
 /// Milliseconds between two looks for damage, or for copies that have not settled.
-const SOUND: u64 = 200;
+const INTACT_CHECK_INTERVAL: u64 = 200;
 
 /// How a simulation ended.
 pub struct Outcome {
@@ -162,7 +162,8 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     work(world, "a waiting consumer gets no records", &|_| waiters.is_finished())?;
     stage.send_replace(Stage::Produced);
     work(world, "readers have not come to the end", &|_| working.have_read())?;
-    let is_settled = |world: &World| world.now.is_multiple_of(SOUND) && replicas::unsettled(world, plan).is_none();
+    let is_settled =
+        |world: &World| world.now.is_multiple_of(INTACT_CHECK_INTERVAL) && replicas::unsettled(world, plan).is_none();
     let explain = |world: &World, violation: Violation| Violation {
         what: format!(
             "{}: {}",
@@ -174,7 +175,9 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     work(world, "the copies have not settled", &is_settled).map_err(|violation| explain(world, violation))?;
     if plan.damages() {
         let rounds = RefCell::default();
-        let is_repaired = |world: &World| world.now.is_multiple_of(SOUND) && is_sound(world, &mut rounds.borrow_mut());
+        let is_repaired = |world: &World| {
+            world.now.is_multiple_of(INTACT_CHECK_INTERVAL) && is_intact(world, &mut rounds.borrow_mut())
+        };
         work(world, "a damaged copy is not repaired", &is_repaired)?;
         // The controller may have begun a move meanwhile.
         work(world, "the copies have not settled", &is_settled).map_err(|violation| explain(world, violation))?;
@@ -372,8 +375,8 @@ fn ensure_up(world: &mut World, plan: &Plan) {
 
 /// Whether each node's scrubber has made a whole round, and all that it found is repaired. `rounds`: how many it had
 /// made at the first call.
-fn is_sound(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
-    let mut is_sound = true;
+fn is_intact(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
+    let mut is_intact = true;
     for number in 0..world.endpoints.count() {
         let Some(node) = world.open(number) else { return false };
         let now = node.broker.metrics().scrub_rounds.get();
@@ -382,11 +385,11 @@ fn is_sound(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
             .entry(number)
             .and_modify(|first| *first = now.min(*first))
             .or_insert(now);
-        is_sound &=
+        is_intact &=
             now > *first + 1 && node.logs.damaged().is_empty() && node.host.extents().lists_to_rebuild().is_empty();
-        is_sound &= node.data_dir_damage.borrow().is_none() && node.host.wal().damaged_segments().borrow().is_empty();
+        is_intact &= node.data_dir_damage.borrow().is_none() && node.host.wal().damaged_segments().borrow().is_empty();
     }
-    is_sound
+    is_intact
 }
 
 /// Reads all replicas and compares them.
@@ -399,7 +402,7 @@ fn compare(world: &World, topic: &Topic) {
             while offset < log.log_end() {
                 // A node that is being crashed or fills up from a snapshot reads nothing now.
                 let Ok(slice) = log.read(offset, 1) else {
-                    let may_exist = replicas::may_be_sound_somewhere(world, partition, offset);
+                    let may_exist = replicas::may_be_intact_somewhere(world, partition, offset);
                     world
                         .history
                         .report(|i| i.replicas.unreadable(index, offset, may_exist));

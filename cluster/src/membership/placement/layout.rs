@@ -74,7 +74,7 @@ impl Placed<'_> {
 fn room(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Option<u64> {
     let report = seen
         .recent(node)
-        .filter(|report| report.disk == DiskState::Sound && !report.stopping)?;
+        .filter(|report| report.disk == DiskState::Healthy && !report.stopping)?;
     let Some(load) = &report.load else {
         return Some(u64::MAX / 2);
     };

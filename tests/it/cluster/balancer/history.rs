@@ -230,7 +230,7 @@ fn split(value: &str) -> Result<(&str, u64), String> {
 }
 
 /// A valid history of two clients and two partitions.
-fn sound() -> (History, Log) {
+fn valid() -> (History, Log) {
     let values = |all: &[&str]| all.iter().map(|v| (*v).to_owned()).collect::<Vec<_>>();
     let log = Log::from([(0, values(&["a-0", "b-0", "a-2"])), (1, values(&["b-1", "a-1", "a-3"]))]);
     let mut history = History::default();
@@ -306,14 +306,14 @@ fn sound() -> (History, Log) {
 }
 
 fn wrong(what: impl FnOnce(&mut History, &mut Log)) -> String {
-    let (mut history, mut log) = sound();
+    let (mut history, mut log) = valid();
     what(&mut history, &mut log);
     history.check(&log, 2).expect_err("it is wrong")
 }
 
 #[test]
-fn a_sound_history_is_accepted() {
-    let (history, log) = sound();
+fn a_valid_history_is_accepted() {
+    let (history, log) = valid();
     assert_eq!(history.check(&log, 2), Ok(()));
 }
 

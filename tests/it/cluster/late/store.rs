@@ -111,8 +111,8 @@ impl Store {
         firewall.cut(&self.cluster, &links, Loss::Everything);
     }
 
-    /// Sends a request to a member that is away, and calls `go_on` with another one. `leader` would execute the request.
-    /// Returns the first member, once it is back and has finished with the request.
+    /// Sends a request to a member that is away, and calls `go_on` with another one. `leader` would execute the
+    /// request. Returns the first member, once it is back and has finished with the request.
     pub fn deliver_late(&mut self, leader: usize, request: &LateRequest, go_on: impl FnOnce(&Process)) -> &Process {
         let (away, other) = match self.outage {
             Outage::Frozen => (other_than(leader), leader),
@@ -150,10 +150,10 @@ impl Store {
         match self.outage {
             Outage::Frozen => self.cluster.nodes[away].signal(libc::SIGCONT),
             Outage::Unplugged => {
-                self.firewall().mend();
+                self.firewall().heal();
                 self.firewall().close(port, None);
                 elect_preferred_leaders(&self.cluster.nodes[other]);
-                self.firewall().mend();
+                self.firewall().heal();
             }
         }
         connections.into_iter().for_each(until_closed);

@@ -39,6 +39,6 @@ fn an_idle_store_is_quiet_and_finds_a_link_that_drops_large_packets() {
         "{rate:.2} GB a day; the fault was reported after {:?}",
         cut_at.elapsed()
     );
-    firewall.mend();
+    firewall.heal();
     cluster.until_healthy(&ALL);
 }

@@ -89,7 +89,7 @@ impl Network {
 
     /// Ends all faults, and gives each member its leaderships back.
     pub fn restore(&self) {
-        self.firewall.mend();
+        self.firewall.heal();
         self.cluster.until_whole();
         elect_preferred_leaders(&self.cluster.nodes[0]);
     }

@@ -106,7 +106,7 @@ fn a_damaged_data_dir_stays_while_moves_are_paused() {
 
 #[test]
 #[ignore = "slow"]
-fn a_drained_member_keeps_the_last_sound_replica_until_the_others_have_it() {
+fn a_drained_member_keeps_the_last_intact_replica_until_the_others_have_it() {
     let mut store = Store::with_records(3).stopped(2);
     store.nodes_mut()[2].set_argument("--checkpoint-seconds", "3600");
     store.restart(2);

@@ -215,7 +215,7 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
         } else {
             store.kill(0);
         }
-        let sound = contents(&data_dir, kind);
+        let intact = contents(&data_dir, kind);
         let damaged = damage(&data_dir, case, &earlier, &mut random);
         println!("{case:?}: {damaged:?}");
         let mut is_reported = true;
@@ -248,11 +248,11 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
                         .write(true)
                         .create(true)
                         .truncate(!grows)
-                        .open(current_path(path, &sound[path]));
-                    file.and_then(|file| file.write_all_at(&sound[path], 0))
+                        .open(current_path(path, &intact[path]));
+                    file.and_then(|file| file.write_all_at(&intact[path], 0))
                         .expect("restored");
                 }
-                if kind == ".index" && !refuses && sound.keys().max() == Some(path) {
+                if kind == ".index" && !refuses && intact.keys().max() == Some(path) {
                     rebuild_index(&data_dir);
                 }
                 if refuses { "refused" } else { "served" }

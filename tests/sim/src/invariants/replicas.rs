@@ -24,9 +24,9 @@ impl Replicas {
         })
     }
 
-    /// A node can't read an offset. The last sound copy of it must stay.
-    pub fn unreadable(&self, partition: u32, offset: Offset, may_be_sound_elsewhere: bool) -> Checked {
-        check(NAME, may_be_sound_elsewhere, || {
+    /// A node can't read an offset. The last intact copy of it must stay.
+    pub fn unreadable(&self, partition: u32, offset: Offset, may_be_intact_elsewhere: bool) -> Checked {
+        check(NAME, may_be_intact_elsewhere, || {
             format!("partition {partition}: no sound copy of offset {offset} is left")
         })
     }

@@ -110,7 +110,7 @@ impl Store {
                 report.disk = if disk_free == 0 {
                     DiskState::Full
                 } else {
-                    DiskState::Sound
+                    DiskState::Healthy
                 };
             }
         }
