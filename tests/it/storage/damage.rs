@@ -1,7 +1,7 @@
 //! Damaged, lost and outdated files on real nodes. [`sweep`] tries many places; the tests here are single cases.
 
+mod operator_errors;
 mod pairs;
-mod slips;
 mod store;
 mod sweep;
 

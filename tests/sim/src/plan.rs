@@ -134,11 +134,11 @@ pub enum Fault {
         lasts: u64,
     },
     /// An operator makes a mistake.
-    Slip {
+    OperatorError {
         /// The node.
         node: usize,
         /// The mistake.
-        slip: Slip,
+        operator_error: OperatorError,
     },
     /// A node's clock is set, and set right again at the end.
     Clock {
@@ -170,7 +170,7 @@ pub enum Fault {
 
 /// A mistake of an operator with a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Slip {
+pub enum OperatorError {
     /// Its data directory is copied. At the end, the copy is recovered and started on a spare machine.
     Drill,
     /// A copy of its data directory is started on a spare machine as it is.
@@ -426,9 +426,14 @@ impl Plan {
     /// pass of compaction, by the clock of its member, and the value is served until the pass ends. A copy that is lost
     /// holds no tombstone back.
     pub fn promised_tombstone_ms(&self) -> u64 {
-        use Fault::{Clock, Damage, Pause, Replace, Slip, Stall, Wipe};
+        use Fault::{Clock, Damage, OperatorError, Pause, Replace, Stall, Wipe};
         let shifts_time = self.has(|fault| matches!(fault, Pause { .. } | Stall { .. } | Clock { .. }));
-        let loses_copy = self.has(|fault| matches!(fault, Wipe { .. } | Replace { .. } | Damage { .. } | Slip { .. }));
+        let loses_copy = self.has(|fault| {
+            matches!(
+                fault,
+                Wipe { .. } | Replace { .. } | Damage { .. } | OperatorError { .. }
+            )
+        });
         if shifts_time || loses_copy {
             return 0;
         }

@@ -47,16 +47,16 @@ fn every_kind_of_fault_comes_about() {
     assert!(has(|f| matches!(f, Fault::Slow { .. })));
     assert!(has(|f| matches!(f, Fault::PauseMoves { .. })));
     for wanted in [
-        Slip::Drill,
-        Slip::Copy,
-        Slip::OldDataDir,
-        Slip::ForeignDataDir,
-        Slip::NoFlags,
+        OperatorError::Drill,
+        OperatorError::Copy,
+        OperatorError::OldDataDir,
+        OperatorError::ForeignDataDir,
+        OperatorError::NoFlags,
     ] {
         assert!(
             plans
                 .iter()
-                .any(|e| matches!(e.fault, Fault::Slip { slip, .. } if slip == wanted))
+                .any(|e| matches!(e.fault, Fault::OperatorError { operator_error, .. } if operator_error == wanted))
         );
     }
 }

@@ -3,7 +3,7 @@
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
 use crate::plan::backups::{BucketFault, Deletion, LastingFault};
-use crate::plan::{Fault, Plan, Slip, links, pairs};
+use crate::plan::{Fault, OperatorError, Plan, links, pairs};
 use parking_lot::Mutex;
 use storage::planted::Bug;
 use strum::VariantArray;
@@ -67,7 +67,9 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let damages = |suffix, ways: &[How]| {
         plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.suffix == suffix && ways.contains(&damage.how)))
     };
-    let slips = |wanted| plan.has(|fault| matches!(fault, Fault::Slip { slip, .. } if *slip == wanted));
+    let operator_errors = |wanted| {
+        plan.has(|fault| matches!(fault, Fault::OperatorError { operator_error, .. } if *operator_error == wanted))
+    };
     let is_absent = |how: fn(&Fault) -> bool| plan.absent.is_some() && plan.has(how);
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
@@ -83,14 +85,14 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenBackupLeader),
         // While the original process answers, the members refuse its copy anyway.
         Bug::KeepsIncarnation => plan.episodes.iter().any(|drill| match drill.fault {
-            Fault::Slip {
+            Fault::OperatorError {
                 node: copied,
-                slip: Slip::Drill,
+                operator_error: OperatorError::Drill,
             } => plan.has(|fault| matches!(fault, Fault::Kill { node, .. } if *node == copied)),
             _ => false,
         }),
-        Bug::AdoptsAnyDataDir => slips(Slip::ForeignDataDir),
-        Bug::StartsOutdated => slips(Slip::OldDataDir) && !plan.moves_ranges(),
+        Bug::AdoptsAnyDataDir => operator_errors(OperatorError::ForeignDataDir),
+        Bug::StartsOutdated => operator_errors(OperatorError::OldDataDir) && !plan.moves_ranges(),
         Bug::IgnoresRemainingReplicas => match &plan.episodes[..] {
             [first, second] if second.at == first.at + pairs::LATE => matches!(
                 (&first.fault, &second.fault),

@@ -287,7 +287,7 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Grow { node } => world.operate(|endpoints| change_roles(endpoints, *node, 0)),
         Fault::PauseMoves { lasts } => world.operate(|endpoints| pause_moves(endpoints, *lasts)),
         Fault::Slow { node } => world.slow_syncs(*node, Some(1_500)),
-        Fault::Slip { node, slip } => world.begin_slip(*node, *slip),
+        Fault::OperatorError { node, operator_error } => world.begin_operator_error(*node, *operator_error),
         Fault::Split { range } => world.operate(|endpoints| split(endpoints, *range)),
         Fault::Scratch => world.operate(scratch),
         Fault::Full { node, left } => world.limit_space(*node, Some(*left)),
@@ -319,7 +319,7 @@ fn ends_fault(world: &mut World, fault: &Fault) {
         Fault::Clock { node, .. } => world.set_clock(*node, 0),
         Fault::Damage { node, damage } => world.damage(*node, *damage),
         Fault::Slow { node } => world.slow_syncs(*node, None),
-        Fault::Slip { node, slip } => world.end_slip(*node, *slip),
+        Fault::OperatorError { node, operator_error } => world.end_operator_error(*node, *operator_error),
         Fault::HandOver { .. }
         | Fault::PauseMoves { .. }
         | Fault::Replace { .. }

@@ -6,7 +6,7 @@
 
 mod drill;
 mod observe;
-mod slips;
+mod operator_errors;
 
 use crate::bucket::SimulatedBucket;
 use crate::damage::{self, Damage, Victim};

@@ -1,6 +1,6 @@
 //! Two faults of the fault model at the same time, on one member or on two.
 
-use super::{Episode, Fault, Plan, Slip, pick};
+use super::{Episode, Fault, OperatorError, Plan, pick};
 use crate::damage::Damage;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -37,12 +37,12 @@ pub fn draw(random: &mut StdRng, nodes: usize) -> Vec<Episode> {
 
 fn fault(r: &mut StdRng, node: usize) -> Fault {
     let damage = |damage| Fault::Damage { node, damage };
-    let slips = [
-        Slip::Drill,
-        Slip::Copy,
-        Slip::OldDataDir,
-        Slip::ForeignDataDir,
-        Slip::NoFlags,
+    let operator_errors = [
+        OperatorError::Drill,
+        OperatorError::Copy,
+        OperatorError::OldDataDir,
+        OperatorError::ForeignDataDir,
+        OperatorError::NoFlags,
     ];
     match r.random_range(0..20) {
         0 | 1 => damage(Damage::of_records(r)),
@@ -70,9 +70,9 @@ fn fault(r: &mut StdRng, node: usize) -> Fault {
         15 => Fault::Split {
             range: r.random_range(0..8),
         },
-        _ => Fault::Slip {
+        _ => Fault::OperatorError {
             node,
-            slip: *pick(r, &slips),
+            operator_error: *pick(r, &operator_errors),
         },
     }
 }
@@ -82,8 +82,8 @@ fn episode(random: &mut StdRng, fault: Fault) -> Episode {
     let at = random.random_range(500..2_500);
     let until = match fault {
         Fault::Damage { .. } | Fault::Wipe { .. } => at + random.random_range(50..2_500),
-        Fault::Slip {
-            slip: Slip::Drill | Slip::OldDataDir,
+        Fault::OperatorError {
+            operator_error: OperatorError::Drill | OperatorError::OldDataDir,
             ..
         } => at + random.random_range(2_500..4_000),
         _ => random.random_range(8_000..LENGTH - 10),
@@ -109,7 +109,7 @@ fn delay_behind_outage(episodes: &mut [Episode]) {
 fn may_cost_data_dir(fault: &Fault) -> bool {
     match fault {
         Fault::Damage { damage, .. } => damage.may_cost_data_dir(),
-        Fault::Slip { slip, .. } => *slip == Slip::OldDataDir,
+        Fault::OperatorError { operator_error, .. } => *operator_error == OperatorError::OldDataDir,
         other => matches!(other, Fault::Wipe { .. }),
     }
 }
@@ -132,11 +132,11 @@ pub fn needs_entry_cache(plan: &Plan) -> bool {
 fn conflicts(one: &Fault, other: &Fault, is_same_member: bool) -> bool {
     match one {
         // There is one spare machine, and one place for a data directory that is put aside.
-        Fault::Slip { .. } if matches!(other, Fault::Slip { .. }) => true,
+        Fault::OperatorError { .. } if matches!(other, Fault::OperatorError { .. }) => true,
         // The operator would wait for a node that no longer exists, or name a member that does not.
         Fault::Replace { .. } if is_same_member => true,
-        Fault::Slip {
-            slip: Slip::ForeignDataDir,
+        Fault::OperatorError {
+            operator_error: OperatorError::ForeignDataDir,
             ..
         } => is_same_member,
         // One voter of two or three is left: that needs `unsafe-recover`.

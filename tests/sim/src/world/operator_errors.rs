@@ -2,7 +2,7 @@
 
 use super::World;
 use crate::node::{DATA, Launch};
-use crate::plan::Slip;
+use crate::plan::OperatorError;
 use std::io;
 use std::path::Path;
 use storage::fs::{self, FileSystem, MemoryFs};
@@ -12,26 +12,26 @@ use storage::fs::{self, FileSystem, MemoryFs};
 const REPORTED_AFTER: u64 = 2_000;
 
 impl World {
-    pub fn begin_slip(&mut self, node: usize, slip: Slip) {
+    pub fn begin_operator_error(&mut self, node: usize, operator_error: OperatorError) {
         if self.open(node).is_none() {
             return;
         }
         let copy = MemoryFs::new(self.now);
         copy_data_dir(&self.machines[node].files, &copy, Path::new(DATA)).expect("files in memory can be copied");
-        match slip {
-            Slip::Drill | Slip::OldDataDir => self.aside = Some(copy),
-            Slip::Copy => self.launch_spare(copy, Launch::Usual),
-            Slip::ForeignDataDir => {
+        match operator_error {
+            OperatorError::Drill | OperatorError::OldDataDir => self.aside = Some(copy),
+            OperatorError::Copy => self.launch_spare(copy, Launch::Usual),
+            OperatorError::ForeignDataDir => {
                 self.aside = Some(self.swap_data_dir(node, copy, Launch::RecoveredAndDamaged(node)))
             }
-            Slip::NoFlags => {
+            OperatorError::NoFlags => {
                 self.kill(node, false, false);
                 self.launch(node, Launch::WithoutClusterFlags);
             }
         }
     }
 
-    pub fn end_slip(&mut self, node: usize, slip: Slip) {
+    pub fn end_operator_error(&mut self, node: usize, operator_error: OperatorError) {
         let machine = &self.machines[node];
         let has_reported = machine
             .life
@@ -39,14 +39,14 @@ impl World {
             .is_some_and(|life| life.since + REPORTED_AFTER < self.now);
         // The old data directory of a replaced node is refused, and an operator would have to empty it.
         let is_same_node = self.open(node).is_some_and(|open| open.id == crate::node::id_of(node));
-        match (slip, self.aside.take()) {
-            (Slip::Drill, Some(copy)) => self.launch_spare(copy, Launch::Recovered(node)),
-            (Slip::OldDataDir, Some(old)) if has_reported && is_same_node => {
+        match (operator_error, self.aside.take()) {
+            (OperatorError::Drill, Some(copy)) => self.launch_spare(copy, Launch::Recovered(node)),
+            (OperatorError::OldDataDir, Some(old)) if has_reported && is_same_node => {
                 self.machines[node].may_be_damaged = true;
                 self.swap_data_dir(node, old, Launch::Usual);
             }
-            (Slip::ForeignDataDir, Some(own)) => drop(self.swap_data_dir(node, own, Launch::Usual)),
-            (Slip::NoFlags, _) => self.start(node),
+            (OperatorError::ForeignDataDir, Some(own)) => drop(self.swap_data_dir(node, own, Launch::Usual)),
+            (OperatorError::NoFlags, _) => self.start(node),
             _ => {}
         }
     }
