@@ -111,15 +111,15 @@ impl Drops {
         }
     }
 
-    /// Notes the partitions and the homes that may still change.
-    pub fn note_lags(&self, uploaded: &mut Uploaded, failed_homes: &mut Vec<u32>) {
+    /// Notes the partitions and the group scopes that may still change.
+    pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {
                 if !self.closed.contains(&RangeId(partition.range)) {
                     uploaded.note_lag(partition, None);
                 }
             }
-            failed_homes.push(Scope::Namespace(kept.topic.namespace).storage_id().0);
+            failed_group_scopes.push(Scope::Namespace(kept.topic.namespace).storage_id().0);
             uploaded.problem = Some(format!(
                 "a range of the dropped topic {} does not respond",
                 kept.topic.full_name()
@@ -171,14 +171,14 @@ fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &RestorePoi
         let Some(group) = group_of_reader(&reader.name) else {
             continue;
         };
-        let home = Scope::of_storage_id(DatabaseId(reader.database));
-        let settings = if catalog.has_scope(home) {
-            catalog.group_settings(home, group)
+        let group_scope = Scope::of_storage_id(DatabaseId(reader.database));
+        let settings = if catalog.has_scope(group_scope) {
+            catalog.group_settings(group_scope, group)
         } else {
-            point.declarations.group_settings(home, group)
+            point.declarations.group_settings(group_scope, group)
         };
         if !settings.is_empty() {
-            group_settings.push(((home, group.to_owned()), settings));
+            group_settings.push(((group_scope, group.to_owned()), settings));
         }
     }
     let rows = SavedRows {

@@ -48,12 +48,12 @@ impl Lags {
         Self {
             partitions,
             namespaces: namespaces.collect(),
-            homes: Vec::new(),
+            group_scopes: Vec::new(),
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.partitions.is_empty() && self.homes.is_empty()
+        self.partitions.is_empty() && self.group_scopes.is_empty()
     }
 
     /// The partitions of a topic that are not saved up to their ends.
@@ -117,25 +117,28 @@ impl RestorePoint {
         lacks
     }
 
-    /// Whether the restore point has no committed offset in a topic, while a home that could not be read may have some.
+    /// Whether the restore point has no committed offset in a topic, while a group scope that could not be read may
+    /// have some.
     pub fn may_lack_all_offsets(&self, topic: TopicId) -> bool {
         let ids = || PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
         let mut committed_offsets = self
             .readers
             .values()
             .flat_map(|reader| reader.committed_offsets.range(ids()));
-        !self.lags.homes.is_empty() && committed_offsets.next().is_none()
+        !self.lags.group_scopes.is_empty() && committed_offsets.next().is_none()
     }
 
     /// Whether committed offsets in a topic may be missing, or older than the restore point.
     pub fn has_old_offsets(&self, topic: &Topic) -> bool {
-        let own_homes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::storage_id);
+        let own_group_scopes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::storage_id);
         let mut unread = self
             .readers
             .iter()
-            .filter(|((home, _), _)| self.lags.homes.contains(&home.0));
+            .filter(|((group_scope, _), _)| self.lags.group_scopes.contains(&group_scope.0));
         self.lags.since_ms(topic.namespace.0).is_some()
-            || own_homes.iter().any(|home| self.lags.homes.contains(&home.0))
+            || own_group_scopes
+                .iter()
+                .any(|group_scope| self.lags.group_scopes.contains(&group_scope.0))
             || unread.any(|(_, reader)| reader.committed_offsets.keys().any(|id| id.topic == topic.id))
             || self.may_lack_all_offsets(topic.id)
     }

@@ -63,7 +63,8 @@ pub struct RestorePlan {
     pub earlier_topic_ms: Option<i64>,
     /// The full names that the topics get.
     pub topics: BTreeSet<String>,
-    /// The home and the id of each consumer group that is set back. A copy under another name sets no group back.
+    /// The group scope and the id of each consumer group that is set back. A copy under another name sets no group
+    /// back.
     pub groups: BTreeSet<(Scope, String)>,
 }
 

@@ -123,7 +123,7 @@ impl Round {
         changes.header.store_version = store_version.max(point.header.store_version);
         changes.header.term = changes.header.term.max(uploaded.term);
         uploaded.lags.extend(committed_offsets.failed_queues());
-        drops.note_lags(&mut uploaded, &mut committed_offsets.failed_homes);
+        drops.note_lags(&mut uploaded, &mut committed_offsets.failed_group_scopes);
         let elapsed_ms = changes.header.elapsed_ms;
         changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags.clone(), elapsed_ms);
         let waiting = waiting_topics(&changes, &catalog);
@@ -131,7 +131,7 @@ impl Round {
             .lags
             .extend(add_updates(&mut changes, uploaded.updates, &tasks, &waiting));
         changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags, elapsed_ms);
-        changes.lags.homes = std::mem::take(&mut committed_offsets.failed_homes);
+        changes.lags.group_scopes = std::mem::take(&mut committed_offsets.failed_group_scopes);
         let why = starts
             .problem
             .or(uploaded.problem)

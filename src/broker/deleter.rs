@@ -58,9 +58,9 @@ impl Deleter {
     /// `by`: the drop is refused if this user's permissions have changed. `None`: no permissions are checked.
     pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {
         let view = self.catalog.view();
-        let homes = view.scopes_around(Scope::Database(topic.database));
-        let coordinators: Vec<_> = homes
-            .filter_map(|home| view.coordinator_range(home.storage_id()))
+        let group_scopes = view.scopes_around(Scope::Database(topic.database));
+        let coordinators: Vec<_> = group_scopes
+            .filter_map(|group_scope| view.coordinator_range(group_scope.storage_id()))
             .collect();
         let command = CatalogCommand::DropTopic { topic: topic.id };
         // Use the final row: the caller's may be outdated and have fewer partitions.

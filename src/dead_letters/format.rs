@@ -49,14 +49,14 @@ impl DeadLetterFormat {
         (source, partition): (&Topic, u32),
         topic: &Arc<Topic>,
     ) -> Self {
-        let (name, layout) = match queue.share_home() {
-            Some(home) => {
+        let (name, layout) = match queue.share_group_scope() {
+            Some(group_scope) => {
                 let copies_record = state
-                    .group_settings(home, &queue.group)
+                    .group_settings(group_scope, &queue.group)
                     .flag(GroupSetting::CopiesDeadRecords)
                     == Some(true);
                 (
-                    writer.names.for_scope(state, home).listed_name(source),
+                    writer.names.for_scope(state, group_scope).listed_name(source),
                     Layout::Share { copies_record },
                 )
             }

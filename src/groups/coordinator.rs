@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   Coordinator { GroupsLock }      locked for a step, never across an await
-//!     (home, group) -> LiveGroup { Group, waiting requests, writer, next timer }
+//!     (group scope, group) -> LiveGroup { Group, waiting requests, writer, next timer }
 //! ```
 //!
-//! The leader of a home's coordinator range coordinates its groups, for one term of that leadership. A coordinator
-//! writes only to the log of its own term, so a replaced coordinator can't change anything.
+//! The leader of a group scope's coordinator range coordinates its groups, for one term of that leadership. A
+//! coordinator writes only to the log of its own term, so a replaced coordinator can't change anything.
 //!
 //! The user whose request last made a group grow pays for all of its memory.
 
@@ -72,7 +72,7 @@ pub struct Coordinator {
     stop: CancellationToken,
 }
 
-/// The home and the group id.
+/// The group scope and the group id.
 pub(super) type GroupKey = (Scope, Arc<str>);
 
 /// The groups in memory.
@@ -261,11 +261,11 @@ impl Coordinator {
         payer: Option<Account>,
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
     ) -> Result<GroupLookup<R>, GroupError> {
-        let home = address.home;
-        self.coordinated(home).await?;
+        let group_scope = address.group_scope;
+        self.coordinated(group_scope).await?;
         let stepped = {
             let mut groups = self.groups.lock();
-            let key = (home, address.group.clone());
+            let key = (group_scope, address.group.clone());
             self.load(&mut groups, &key)?;
             self.run(&mut groups, &key, payer, step)
         };
@@ -273,13 +273,13 @@ impl Coordinator {
             durable.wait().await?;
             return Ok(GroupLookup::Live(result));
         }
-        let Some(database) = self.placement.storage(home) else {
-            return self.placement.term(home).map(|_| GroupLookup::Stored(None));
+        let Some(database) = self.placement.storage(group_scope) else {
+            return self.placement.term(group_scope).map(|_| GroupLookup::Stored(None));
         };
         self.broker.committed_offsets.read_barrier(database).await?;
-        let metadata = self.stored_metadata(home, &address.group);
+        let metadata = self.stored_metadata(group_scope, &address.group);
         // A node that has given up its copy meanwhile finds nothing.
-        self.placement.term(home)?;
+        self.placement.term(group_scope)?;
         Ok(GroupLookup::Stored(metadata))
     }
 
@@ -410,14 +410,17 @@ impl Coordinator {
             .lock()
             .confirmed
             .retain(|range, last| is_led(*range, last.term));
-        // Many groups share few homes.
+        // Many groups share few group scopes.
         let mut terms = HashMap::new();
-        self.remove_where(|home, term| {
-            *terms.entry(home).or_insert_with(|| self.placement.leadership(home)) != Ok(term)
+        self.remove_where(|group_scope, term| {
+            *terms
+                .entry(group_scope)
+                .or_insert_with(|| self.placement.leadership(group_scope))
+                != Ok(term)
         });
     }
 
-    /// Removes the groups from memory whose home and term match.
+    /// Removes the groups from memory whose group scope and term match.
     pub(super) fn remove_where(&self, mut matches: impl FnMut(Scope, CoordinatorTerm) -> bool) {
         let mut groups = self.groups.lock();
 
@@ -428,8 +431,8 @@ impl Coordinator {
         drop(groups);
     }
 
-    pub(super) fn is_in_memory(&self, home: Scope, group: &Arc<str>) -> bool {
-        let key = (home, group.clone());
+    pub(super) fn is_in_memory(&self, group_scope: Scope, group: &Arc<str>) -> bool {
+        let key = (group_scope, group.clone());
         self.groups.lock().by_key.contains_key(&key)
     }
 }

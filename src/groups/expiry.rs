@@ -57,7 +57,7 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
 }
 
 impl Coordinator {
-    /// Deletes what has expired at `now_ms`, in all homes that this node coordinates.
+    /// Deletes what has expired at `now_ms`, in all group scopes that this node coordinates.
     pub(super) async fn expire(&self, now_ms: i64) {
         self.sweep(now_ms, self.config.offsets_retention).await;
     }
@@ -65,17 +65,17 @@ impl Coordinator {
     /// The same, with this retention of offsets. `None` keeps them.
     async fn sweep(&self, now_ms: i64, retention: Option<Duration>) {
         self.remove_moved();
-        for (home, (_, term)) in self.placement.coordinated_homes() {
-            if let Err(error) = self.expire_groups(home, term, now_ms, retention).await {
+        for (group_scope, (_, term)) in self.placement.coordinated_group_scopes() {
+            if let Err(error) = self.expire_groups(group_scope, term, now_ms, retention).await {
                 tracing::info!(%error, "can't delete expired groups, will retry");
             }
         }
     }
 
-    /// Deletes the groups of a home that have no members, and no recent activity.
+    /// Deletes the groups of a group scope that have no members, and no recent activity.
     async fn expire_groups(
         &self,
-        home: Scope,
+        group_scope: Scope,
         term: u64,
         now_ms: i64,
         retention: Option<Duration>,
@@ -91,8 +91,8 @@ impl Coordinator {
         };
         let delete = |reader: String| async move {
             if let Some(group) = group_of_reader(&reader).map(Arc::<str>::from)
-                && !self.is_in_memory(home, &group)
-                && self.delete_stored(&group, home, term, is_old).await?
+                && !self.is_in_memory(group_scope, &group)
+                && self.delete_stored(&group, group_scope, term, is_old).await?
             {
                 tracing::info!(%group, "a group without members has expired");
             }
@@ -101,7 +101,7 @@ impl Coordinator {
         for batch in self
             .broker
             .committed_offsets
-            .local_readers(home.storage_id(), is_old)
+            .local_readers(group_scope.storage_id(), is_old)
             .chunks(BATCH_GROUPS)
         {
             join_all(batch.iter().cloned().map(delete))
@@ -113,14 +113,14 @@ impl Coordinator {
     }
 
     /// Deletes the stored state of a group that was removed from memory, unless it has offsets.
-    pub(super) fn forget(&self, (home, group): &GroupKey, term: u64) {
-        let (Some(_), Some(me)) = (self.placement.storage(*home), self.me.upgrade()) else {
+    pub(super) fn forget(&self, (group_scope, group): &GroupKey, term: u64) {
+        let (Some(_), Some(me)) = (self.placement.storage(*group_scope), self.me.upgrade()) else {
             return;
         };
-        let (home, group) = (*home, group.clone());
+        let (group_scope, group) = (*group_scope, group.clone());
         tasks::spawn("group-deletion", async move {
             let has_no_offsets = |stored: &ConsumerOffsets| stored.committed_offsets.is_empty();
-            if let Err(error) = me.delete_stored(&group, home, term, has_no_offsets).await {
+            if let Err(error) = me.delete_stored(&group, group_scope, term, has_no_offsets).await {
                 tracing::info!(%group, %error, "can't delete the state of an empty group");
             }
         });
@@ -131,12 +131,16 @@ impl Coordinator {
     async fn delete_stored(
         &self,
         group: &Arc<str>,
-        home: Scope,
+        group_scope: Scope,
         term: u64,
         may: impl Fn(&ConsumerOffsets) -> bool,
     ) -> Result<bool, OffsetStoreError> {
         let name = reader_name(group);
-        let stored = self.broker.committed_offsets.reader(home.storage_id(), &name).await?;
+        let stored = self
+            .broker
+            .committed_offsets
+            .reader(group_scope.storage_id(), &name)
+            .await?;
         if !may(&stored) {
             return Ok(false);
         }
@@ -152,7 +156,7 @@ impl Coordinator {
         match self
             .broker
             .committed_offsets
-            .change_in(term, home.storage_id(), &name, changes)
+            .change_in(term, group_scope.storage_id(), &name, changes)
             .await
         {
             Err(OffsetStoreError::Moved) => return Ok(false),

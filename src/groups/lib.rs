@@ -5,8 +5,8 @@
 //!                                                    \--> responses, which wait until the rows are durable
 //! ```
 //!
-//! A group has a home and an id. The coordinator range of its home stores its members and committed offsets under
-//! the reader `kafka:<group>`. The next coordinator continues from there.
+//! A group has a group scope and an id. The coordinator range of its group scope stores its members and committed
+//! offsets under the reader `kafka:<group>`. The next coordinator continues from there.
 
 mod classic;
 mod commits;
@@ -39,7 +39,7 @@ pub use coordinator::Coordinator;
 pub use list::ListedGroup;
 pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberClaim, SyncRequest};
 pub use offsets::PartitionCommit;
-pub use pages::{GroupPages, GroupSummary, home_of};
+pub use pages::{GroupPages, GroupSummary, group_scope_of};
 pub use placement::{GroupAddress, GroupPlacement, MAX_READER_NAME, group_of_reader, reader_name};
 pub use results::{
     DescribedMember, GroupDescription, GroupError, GroupState, GroupType, JoinResult, JoinedMember, SyncResult,

@@ -18,7 +18,7 @@ pub struct ListedGroup {
     /// The group id.
     pub group: Arc<str>,
     /// The database, the namespace or the store that it belongs to.
-    pub home: Scope,
+    pub group_scope: Scope,
     /// The group's type.
     pub group_type: GroupType,
     /// The group's state.
@@ -28,8 +28,8 @@ pub struct ListedGroup {
 }
 
 impl Coordinator {
-    /// The next groups within a scope, by home and id. Empty at the end. `after`: the last group of the page before.
-    /// `only`: list only the groups with this id.
+    /// The next groups within a scope, by group scope and id. Empty at the end. `after`: the last group of the page
+    /// before. `only`: list only the groups with this id.
     pub async fn list(
         &self,
         within: Scope,
@@ -37,20 +37,22 @@ impl Coordinator {
         only: Option<&str>,
     ) -> Result<Vec<ListedGroup>, GroupError> {
         let mut listed = Vec::new();
-        for home in self.placement.homes(within) {
+        for group_scope in self.placement.group_scopes(within) {
             let (from, most) = match (after, only) {
-                (Some((last, _)), _) if home < last || home == last && only.is_some() => continue,
+                (Some((last, _)), _) if group_scope < last || group_scope == last && only.is_some() => continue,
                 (_, Some(id)) => (id.to_owned(), 1),
-                (Some((last, id)), None) if home == last => (format!("{id}\0"), PAGE_GROUPS),
+                (Some((last, id)), None) if group_scope == last => (format!("{id}\0"), PAGE_GROUPS),
                 (_, None) => (String::new(), PAGE_GROUPS - listed.len()),
             };
-            match self.list_home(home, &from, most).await {
+            match self.list_group_scope(group_scope, &from, most).await {
                 Ok(groups) => listed.extend(groups.into_iter().filter(|row| only.is_none_or(|id| *id == *row.group))),
-                // Another member coordinates the home, maybe only since a moment ago.
+                // Another member coordinates the group scope, maybe only since a moment ago.
                 Err(GroupError::NotCoordinator) => {}
-                // The home stores nothing, or has no coordinator until its members return. List the other groups
+                // The group scope stores nothing, or has no coordinator until its members return. List the other groups
                 // anyway.
-                Err(_) if self.placement.storage(home).is_none() || !self.placement.can_be_coordinated(home) => {}
+                Err(_)
+                    if self.placement.storage(group_scope).is_none()
+                        || !self.placement.can_be_coordinated(group_scope) => {}
                 Err(refusal) => return Err(refusal),
             }
             if listed.len() >= PAGE_GROUPS {
@@ -60,15 +62,20 @@ impl Coordinator {
         Ok(listed)
     }
 
-    /// The first groups of a home from an id on. Fails if this node does not coordinate it.
-    async fn list_home(&self, home: Scope, from: &str, most: usize) -> Result<Vec<ListedGroup>, GroupError> {
-        self.placement.term(home)?;
-        self.coordinated_now(home).await?;
+    /// The first groups of a group scope from an id on. Fails if this node does not coordinate it.
+    async fn list_group_scope(
+        &self,
+        group_scope: Scope,
+        from: &str,
+        most: usize,
+    ) -> Result<Vec<ListedGroup>, GroupError> {
+        self.placement.term(group_scope)?;
+        self.coordinated_now(group_scope).await?;
         let select = |reader: &ConsumerOffsets| (reader.group.clone().unwrap_or_default(), !reader.members.is_empty());
-        let stored = self
-            .broker
-            .committed_offsets
-            .local_page(home.storage_id(), &reader_name(from), most, select);
+        let stored =
+            self.broker
+                .committed_offsets
+                .local_page(group_scope.storage_id(), &reader_name(from), most, select);
         let mut rows = BTreeMap::new();
         for (reader, (metadata, has_members)) in stored {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
@@ -76,7 +83,7 @@ impl Coordinator {
             };
             // A group with members is never listed as empty, also just after a takeover.
             if has_members {
-                self.load(&mut self.groups.lock(), &(home, group.clone()))?;
+                self.load(&mut self.groups.lock(), &(group_scope, group.clone()))?;
             }
             rows.insert(
                 group,
@@ -88,7 +95,7 @@ impl Coordinator {
             );
         }
         let catalog = self.broker.catalog().view();
-        let queues = catalog.share_queues_from(home, from);
+        let queues = catalog.share_queues_from(group_scope, from);
         for group in queues.map(|queue| &queue.group).dedup().take(most) {
             rows.insert(
                 group.clone(),
@@ -98,8 +105,8 @@ impl Coordinator {
         let groups = self.groups.lock();
         let in_memory = groups
             .by_key
-            .range((home, Arc::from(from))..)
-            .take_while(|((of, _), _)| *of == home);
+            .range((group_scope, Arc::from(from))..)
+            .take_while(|((of, _), _)| *of == group_scope);
         for ((_, id), live) in in_memory.take(most) {
             rows.insert(
                 id.clone(),
@@ -109,7 +116,7 @@ impl Coordinator {
         drop(groups);
         let row = |(group, (group_type, state, protocol_type))| ListedGroup {
             group,
-            home,
+            group_scope,
             group_type,
             state,
             protocol_type,

@@ -47,8 +47,8 @@ impl Coordinator {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
-        let database = address.home.storage_id();
-        let term = self.coordinated(address.home).await?;
+        let database = address.group_scope.storage_id();
+        let term = self.coordinated(address.group_scope).await?;
         let begun = self.commits.begin(database, &address.group);
         self.check_commit(address, claim, &mut commits).await?;
         let now = self.broker.now_ms();
@@ -94,7 +94,10 @@ impl Coordinator {
             live.group.check_commit(claim, commits, &topics, now)
         });
         match checked.await? {
-            GroupLookup::Live(checked) => self.confirm_refusal(address.home, checked.err()).await.and(checked),
+            GroupLookup::Live(checked) => self
+                .confirm_refusal(address.group_scope, checked.err())
+                .await
+                .and(checked),
             GroupLookup::Stored(Some(stored)) if stored.is_share => Err(GroupError::WrongType),
             // A group without members accepts only commits that claim no membership.
             GroupLookup::Stored(_) if claim.generation < 0 => Ok(()),
@@ -106,7 +109,7 @@ impl Coordinator {
     /// The group's committed offsets, including all commits accepted before. Empty for an unknown group. If they can't
     /// be read, this is an error, never an empty result.
     pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, CommittedOffset>, GroupError> {
-        let Some(database) = self.placement.storage(address.home) else {
+        let Some(database) = self.placement.storage(address.group_scope) else {
             return Ok(BTreeMap::new());
         };
         self.commits.settled(database, &address.group).await;
@@ -117,7 +120,7 @@ impl Coordinator {
 
     /// What `select` takes from this node's copy of the group's stored state.
     fn local<T>(&self, address: &GroupAddress, select: impl FnOnce(&ConsumerOffsets) -> T) -> Option<T> {
-        let database = address.home.storage_id();
+        let database = address.group_scope.storage_id();
         self.broker
             .committed_offsets
             .local_reader(database, &reader_name(&address.group), select)
@@ -144,7 +147,7 @@ impl Coordinator {
 
     /// About how many bytes a description of the group has.
     pub fn description_bytes(&self, address: &GroupAddress) -> usize {
-        let key = (address.home, address.group.clone());
+        let key = (address.group_scope, address.group.clone());
         self.groups.lock().by_key.get(&key).map_or(0, |live| live.group.bytes())
     }
 
@@ -169,8 +172,8 @@ impl Coordinator {
     }
 
     async fn snapshot(&self, address: &GroupAddress) -> Result<Option<GroupSnapshot>, GroupError> {
-        let (topics, home) = (self.topics(), address.home);
-        self.coordinated_now(home).await?;
+        let (topics, group_scope) = (self.topics(), address.group_scope);
+        self.coordinated_now(group_scope).await?;
         let taken = self.step(address, None, |live, _| live.group.snapshot(&topics));
         Ok(match taken.await? {
             GroupLookup::Live(snapshot) => Some(snapshot),
@@ -182,16 +185,16 @@ impl Coordinator {
 
     /// Deletes a group with its offsets or queues. The group must have no members.
     pub async fn delete(&self, address: &GroupAddress) -> Result<(), GroupError> {
-        let home = address.home;
-        let term = self.coordinated_now(home).await?;
+        let group_scope = address.group_scope;
+        let term = self.coordinated_now(group_scope).await?;
         let found = self.step(address, None, |_, _| ()).await?;
         let is_unknown = matches!(found, GroupLookup::Stored(None));
-        self.groups.lock().unload(&(home, address.group.clone()))?;
+        self.groups.lock().unload(&(group_scope, address.group.clone()))?;
         if is_unknown {
             return Err(GroupError::UnknownGroup);
         }
-        if let Some(database) = self.placement.storage(home) {
-            self.drop_queues(home, &address.group, |_| true).await?;
+        if let Some(database) = self.placement.storage(group_scope) {
+            self.drop_queues(group_scope, &address.group, |_| true).await?;
             let (name, changes) = (reader_name(&address.group), vec![ReaderChange::DeleteAll]);
             self.broker
                 .committed_offsets
@@ -214,8 +217,8 @@ impl Coordinator {
 
     /// Deletes the group's offsets in these partitions.
     pub async fn delete_offsets(&self, address: &GroupAddress, partitions: Vec<PartitionId>) -> Result<(), GroupError> {
-        let database = address.home.storage_id();
-        let term = self.coordinated(address.home).await?;
+        let database = address.group_scope.storage_id();
+        let term = self.coordinated(address.group_scope).await?;
         let changes = partitions.into_iter().map(ReaderChange::Delete).collect();
         let (committed_offsets, reader) = (&self.broker.committed_offsets, reader_name(&address.group));
         Ok(committed_offsets.change_in(term, database, &reader, changes).await?)

@@ -24,8 +24,8 @@ use storage::ids::{NodeId, PartitionId};
 const PAGE_OFFSETS: usize = 50_000;
 
 /// The database, the namespace or the store that a group belongs to.
-pub fn home_of(group: &GroupSummary) -> Scope {
-    decode_scope(group.home)
+pub fn group_scope_of(group: &GroupSummary) -> Scope {
+    decode_scope(group.group_scope)
 }
 
 /// The groups of the store, or those of one name.
@@ -48,7 +48,7 @@ impl GroupPages<'_> {
                 Some(node) => self.remote_page(node).await?,
             };
             let last = page.groups.last().filter(|_| page.more);
-            self.query.after_home = last.and_then(|last| last.home);
+            self.query.after_group_scope = last.and_then(|last| last.group_scope);
             self.query.after_group = last.map(|last| last.group.clone()).unwrap_or_default();
             if last.is_none() {
                 self.coordinators.pop_front();
@@ -72,7 +72,7 @@ impl GroupPages<'_> {
 }
 
 impl Coordinator {
-    /// All groups within a scope, or those of one name: several homes can have one.
+    /// All groups within a scope, or those of one name: several group scopes can have one.
     ///
     /// # Errors
     /// See [`crate::GroupPlacement::other_coordinators`].
@@ -92,8 +92,8 @@ impl Coordinator {
     /// The next groups that this node coordinates.
     pub(super) async fn page(&self, query: &GroupPageQuery) -> Result<GroupPage, GroupError> {
         let after = query
-            .after_home
-            .map(|home| (decode_scope(Some(home)), &*query.after_group));
+            .after_group_scope
+            .map(|group_scope| (decode_scope(Some(group_scope)), &*query.after_group));
         let listed = self
             .list(decode_scope(query.within), after, query.group.as_deref())
             .await?;
@@ -121,12 +121,12 @@ impl Coordinator {
         let stored =
             self.broker
                 .committed_offsets
-                .local_reader(row.home.storage_id(), &reader_name(&row.group), select);
+                .local_reader(row.group_scope.storage_id(), &reader_name(&row.group), select);
         let commits: Vec<Commit> = stored.unwrap_or_default();
 
         let snapshot = {
             let (view, mut groups) = (self.topics(), self.groups.lock());
-            let key = (row.home, row.group.clone());
+            let key = (row.group_scope, row.group.clone());
             self.run(&mut groups, &key, None, |live, _| live.group.snapshot(&view))
         };
         let described = snapshot.map(|(snapshot, _)| snapshot.into_description());
@@ -145,7 +145,7 @@ impl Coordinator {
         );
         GroupSummary {
             group: row.group.to_string(),
-            home: Some(encode_scope(row.home)),
+            group_scope: Some(encode_scope(row.group_scope)),
             state: row.state.name().to_owned(),
             members: members.len() as u32,
             group_type: row.group_type.name().to_owned(),

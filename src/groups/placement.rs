@@ -1,7 +1,8 @@
-//! Decides which node coordinates a group: the leader of the coordinator range of the group's home.
+//! Decides which node coordinates a group: the leader of the coordinator range of the group's scope.
 //!
-//! [`auth::group_names`] says which home a name means. A store without namespaces has no range for groups, and no topic
-//! to read. The catalog's leader then keeps the groups in memory, and their members join again when there is a range.
+//! [`auth::group_names`] says which group scope a name means. A store without namespaces has no range for groups, and
+//! no topic to read. The catalog's leader then keeps the groups in memory, and their members join again when there is a
+//! range.
 
 use super::results::GroupError;
 use broker::Broker;
@@ -26,7 +27,7 @@ pub struct GroupAddress {
     /// The group id.
     pub group: Arc<str>,
     /// The database, the namespace or the store that the group belongs to.
-    pub home: Scope,
+    pub group_scope: Scope,
     /// The name in the request: the id, or the full name.
     pub name: Arc<str>,
     /// Who pays for what the request adds.
@@ -45,12 +46,12 @@ pub fn group_of_reader(reader: &str) -> Option<&str> {
 
 impl GroupAddress {
     /// The address of a request without a user.
-    pub fn new(group: &str, home: Scope) -> Self {
+    pub fn new(group: &str, group_scope: Scope) -> Self {
         let group = Arc::<str>::from(group);
         Self {
             name: group.clone(),
             group,
-            home,
+            group_scope,
             account: Account::default(),
         }
     }
@@ -67,23 +68,25 @@ pub struct GroupPlacement {
 }
 
 impl GroupPlacement {
-    /// The storage id of a home; `None` while its groups are only in memory.
-    pub(super) fn storage(&self, home: Scope) -> Option<DatabaseId> {
-        (self.coordinator_range(home) != Some(SYSTEM_RANGE)).then(|| home.storage_id())
+    /// The storage id of a group scope; `None` while its groups are only in memory.
+    pub(super) fn storage(&self, group_scope: Scope) -> Option<DatabaseId> {
+        (self.coordinator_range(group_scope) != Some(SYSTEM_RANGE)).then(|| group_scope.storage_id())
     }
 
-    /// The range whose leader coordinates the groups of a home.
-    pub(super) fn coordinator_range(&self, home: Scope) -> Option<RangeId> {
-        match self.broker.catalog().view().coordinator_range(home.storage_id()) {
-            None if home == Scope::Store => Some(SYSTEM_RANGE),
+    /// The range whose leader coordinates the groups of a group scope.
+    pub(super) fn coordinator_range(&self, group_scope: Scope) -> Option<RangeId> {
+        match self.broker.catalog().view().coordinator_range(group_scope.storage_id()) {
+            None if group_scope == Scope::Store => Some(SYSTEM_RANGE),
             range => range,
         }
     }
 
-    /// The homes within a scope.
-    pub(super) fn homes(&self, scope: Scope) -> BTreeSet<Scope> {
+    /// The group scopes within a scope.
+    pub(super) fn group_scopes(&self, scope: Scope) -> BTreeSet<Scope> {
         let view = self.broker.catalog().view();
-        view.scopes().filter(|home| view.is_within(*home, scope)).collect()
+        view.scopes()
+            .filter(|group_scope| view.is_within(*group_scope, scope))
+            .collect()
     }
 
     /// Whether enough of a range's voters are alive to elect a leader.
@@ -95,17 +98,17 @@ impl GroupPlacement {
         }
     }
 
-    /// The range through which the groups of a home are coordinated, and its leader.
-    pub fn coordinator(&self, home: Scope) -> Result<(RangeId, NodeId), GroupError> {
+    /// The range through which the groups of a group scope are coordinated, and its leader.
+    pub fn coordinator(&self, group_scope: Scope) -> Result<(RangeId, NodeId), GroupError> {
         let table = self.broker.routes().table();
-        let range_id = self.coordinator_range(home);
+        let range_id = self.coordinator_range(group_scope);
         let leader = range_id.and_then(|range_id| Some((range_id, table.range(range_id)?.node)));
         leader.ok_or(GroupError::CoordinatorNotAvailable)
     }
 
-    /// The other node that must answer for the groups of a home; `None` if it is this node.
-    pub fn remote_coordinator(&self, home: Scope) -> Result<Option<NodeId>, GroupError> {
-        let (_, node) = self.coordinator(home)?;
+    /// The other node that must answer for the groups of a group scope; `None` if it is this node.
+    pub fn remote_coordinator(&self, group_scope: Scope) -> Result<Option<NodeId>, GroupError> {
+        let (_, node) = self.coordinator(group_scope)?;
         Ok((node != self.broker.routes().table().node()).then_some(node))
     }
 
@@ -121,9 +124,9 @@ impl GroupPlacement {
         }
         let mut nodes = BTreeSet::new();
         for range_id in self
-            .homes(scope)
+            .group_scopes(scope)
             .into_iter()
-            .filter_map(|home| self.coordinator_range(home))
+            .filter_map(|group_scope| self.coordinator_range(group_scope))
         {
             let leader = table.range(range_id).map(|leader| leader.node);
             match leader.filter(|node| !table.members().unreachable.contains(node)) {
@@ -136,28 +139,28 @@ impl GroupPlacement {
         Ok(nodes)
     }
 
-    /// Whether enough members are live to elect a coordinator for the home.
-    pub(super) fn can_be_coordinated(&self, home: Scope) -> bool {
-        self.coordinator_range(home)
+    /// Whether enough members are live to elect a coordinator for the group scope.
+    pub(super) fn can_be_coordinated(&self, group_scope: Scope) -> bool {
+        self.coordinator_range(group_scope)
             .is_some_and(|range| self.has_majority(range))
     }
 
-    /// The homes whose stored groups this node coordinates.
-    pub(super) fn coordinated_homes(&self) -> BTreeMap<Scope, CoordinatorTerm> {
-        let homes = self.homes(Scope::Store).into_iter();
-        let led = homes.filter_map(|home| Some((home, self.leadership(home).ok()?)));
+    /// The group scopes whose stored groups this node coordinates.
+    pub(super) fn coordinated_group_scopes(&self) -> BTreeMap<Scope, CoordinatorTerm> {
+        let group_scopes = self.group_scopes(Scope::Store).into_iter();
+        let led = group_scopes.filter_map(|group_scope| Some((group_scope, self.leadership(group_scope).ok()?)));
         led.filter(|(_, (range, _))| *range != SYSTEM_RANGE).collect()
     }
 
-    /// The term in which this node coordinates the groups of a home.
-    pub(super) fn term(&self, home: Scope) -> Result<u64, GroupError> {
-        self.leadership(home).map(|(_, term)| term)
+    /// The term in which this node coordinates the groups of a group scope.
+    pub(super) fn term(&self, group_scope: Scope) -> Result<u64, GroupError> {
+        self.leadership(group_scope).map(|(_, term)| term)
     }
 
     /// The same with its range. The store's groups can get another range, whose term may have the same number.
-    pub(super) fn leadership(&self, home: Scope) -> Result<CoordinatorTerm, GroupError> {
+    pub(super) fn leadership(&self, group_scope: Scope) -> Result<CoordinatorTerm, GroupError> {
         let table = self.broker.routes().table();
-        let range_id = self.coordinator_range(home).ok_or(GroupError::NotCoordinator)?;
+        let range_id = self.coordinator_range(group_scope).ok_or(GroupError::NotCoordinator)?;
         match table.range(range_id) {
             Some(leader) if leader.serves_here => Ok((range_id, leader.epoch)),
             Some(leader) if leader.node != table.node() => Err(GroupError::NotCoordinator),

@@ -21,12 +21,12 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 impl Coordinator {
     /// [`Coordinator::describe`] for a group on any coordinator.
     pub async fn describe_anywhere(&self, address: &GroupAddress) -> Result<Option<GroupDescription>, GroupError> {
-        let Some(node) = self.placement.remote_coordinator(address.home)? else {
+        let Some(node) = self.placement.remote_coordinator(address.group_scope)? else {
             return self.describe(address).await;
         };
         let query = Request::Group(GroupQuery {
             group: address.group.to_string(),
-            home: Some(encode_scope(address.home)),
+            group_scope: Some(encode_scope(address.group_scope)),
         });
         let response = self.broker.forward().request(node, query, RESPONSE_TIMEOUT).await;
         if let Ok(Part::Group(response)) = response {
@@ -47,8 +47,8 @@ impl Coordinator {
                     let groups = groups.ok_or_else(|| HandlerError("this node is stopping".into()))?;
                     let refused = |refusal: GroupError| HandlerError(refusal.to_string());
                     let part = match request {
-                        Request::Group(GroupQuery { group, home }) => {
-                            let address = GroupAddress::new(&group, decode_scope(home));
+                        Request::Group(GroupQuery { group, group_scope }) => {
+                            let address = GroupAddress::new(&group, decode_scope(group_scope));
                             let described = groups.describe(&address).await.map_err(refused)?;
                             let description = described.map(encode);
                             Part::Group(GroupResponse { description })

@@ -41,7 +41,7 @@ impl Coordinator {
         };
         match response.await? {
             GroupEffect::Joined(_, response) => self
-                .confirm_refusal(address.home, response.error)
+                .confirm_refusal(address.group_scope, response.error)
                 .await
                 .map(|()| response),
             GroupEffect::Synced(..) => Err(GroupError::NotCoordinator),
@@ -62,7 +62,7 @@ impl Coordinator {
         });
         match response.await?.await? {
             GroupEffect::Synced(_, response) => self
-                .confirm_refusal(address.home, response.error)
+                .confirm_refusal(address.group_scope, response.error)
                 .await
                 .map(|()| response),
             GroupEffect::Joined(..) => Err(GroupError::NotCoordinator),
@@ -101,7 +101,7 @@ impl Coordinator {
             .broker
             .catalog()
             .view()
-            .group_settings(address.home, &address.group);
+            .group_settings(address.group_scope, &address.group);
         let timing = Timing::new(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| {
             let group = match request.epoch {
@@ -147,7 +147,7 @@ impl Coordinator {
         }
         match self.step(address, Some(address.account), step).await? {
             GroupLookup::Live(result) => {
-                self.confirm_refusal(address.home, result.as_ref().err().copied())
+                self.confirm_refusal(address.group_scope, result.as_ref().err().copied())
                     .await?;
                 result
             }

@@ -61,7 +61,7 @@ impl Coordinator {
             .broker
             .catalog()
             .view()
-            .group_settings(address.home, &address.group);
+            .group_settings(address.group_scope, &address.group);
         let timing = Timing::of_share_group(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| match &mut live.group {
             Group::Share(group) => group.share_heartbeat(request, timing, &view, now),
@@ -74,9 +74,11 @@ impl Coordinator {
             }
             _ => self.on_member(address, step).await?,
         };
-        let missing = topics
-            .into_iter()
-            .filter(|topic| view.state.share_queue(address.home, &address.group, *topic).is_none());
+        let missing = topics.into_iter().filter(|topic| {
+            view.state
+                .share_queue(address.group_scope, &address.group, *topic)
+                .is_none()
+        });
         let may_read = |topic: &&Arc<Topic>| {
             let permissions = Permissions::of(&view.state, request.client.user);
             permissions.is_some_and(|permissions| permissions.may(Action::Read, AccessTarget::Topic(topic)))
@@ -108,7 +110,7 @@ impl Coordinator {
     /// Drops the queues that a share group without members has on these topics.
     pub async fn delete_share_offsets(&self, address: &GroupAddress, topics: &[TopicId]) -> Result<(), GroupError> {
         self.check_empty_share_group(address).await?;
-        self.drop_queues(address.home, &address.group, |topic| topics.contains(&topic))
+        self.drop_queues(address.group_scope, &address.group, |topic| topics.contains(&topic))
             .await
     }
 
@@ -124,20 +126,25 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn has_queues(&self, home: Scope, group: &str) -> bool {
-        self.broker.catalog().view().share_queues(home, group).next().is_some()
+    pub(super) fn has_queues(&self, group_scope: Scope, group: &str) -> bool {
+        self.broker
+            .catalog()
+            .view()
+            .share_queues(group_scope, group)
+            .next()
+            .is_some()
     }
 
     /// Drops a group's queues on the topics that match.
     pub(super) async fn drop_queues(
         &self,
-        home: Scope,
+        group_scope: Scope,
         group: &str,
         matches: impl Fn(TopicId) -> bool,
     ) -> Result<(), GroupError> {
         let view = self.broker.catalog().view();
         let queues: Vec<_> = view
-            .share_queues(home, group)
+            .share_queues(group_scope, group)
             .filter(|queue| matches(queue.topic))
             .collect();
         if queues.is_empty() {
@@ -156,7 +163,7 @@ impl Coordinator {
             .broker
             .catalog()
             .view()
-            .group_settings(address.home, &address.group);
+            .group_settings(address.group_scope, &address.group);
         let reset = settings
             .get(&GroupSetting::OffsetReset)
             .and_then(|value| OffsetReset::parse(&value.to_string()));
@@ -166,7 +173,7 @@ impl Coordinator {
                 id: Default::default(),
                 topic: topic.id,
                 group: address.group.clone(),
-                kind: QueueKind::Share(address.home),
+                kind: QueueKind::Share(address.group_scope),
                 starts: self.starts(topic, reset.unwrap_or_default()).await?,
                 stream_start: None,
                 account: address.account,

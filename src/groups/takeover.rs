@@ -1,4 +1,4 @@
-//! Takes over the groups of a home, and makes sure that this node still coordinates them.
+//! Takes over the groups of a group scope, and makes sure that this node still coordinates them.
 //!
 //! A node that is cut off does not learn that it was replaced. It would keep members in a group that the new
 //! coordinator has removed them from. So it confirms its leadership with a majority before it answers, once in a while.
@@ -28,7 +28,7 @@ pub(super) struct Confirmation {
     at: Millis,
 }
 
-/// Loads the groups of each home that this node begins to coordinate. Requests load their own group, but members
+/// Loads the groups of each group scope that this node begins to coordinate. Requests load their own group, but members
 /// that have died must expire, too.
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let Some(groups) = coordinator.upgrade() else { return };
@@ -37,11 +37,11 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
     drop(groups);
     let mut loaded = BTreeMap::new();
     while let Some(groups) = coordinator.upgrade() {
-        let coordinated = groups.placement.coordinated_homes();
-        loaded.retain(|home, term| coordinated.get(home) == Some(term));
-        for (&home, &term) in &coordinated {
-            if !loaded.contains_key(&home) && groups.load_all(home).await.is_ok() {
-                loaded.insert(home, term);
+        let coordinated = groups.placement.coordinated_group_scopes();
+        loaded.retain(|group_scope, term| coordinated.get(group_scope) == Some(term));
+        for (&group_scope, &term) in &coordinated {
+            if !loaded.contains_key(&group_scope) && groups.load_all(group_scope).await.is_ok() {
+                loaded.insert(group_scope, term);
             }
         }
         drop(groups);
@@ -55,52 +55,55 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
 }
 
 impl Coordinator {
-    /// Loads all groups of the home that have members and are not in memory.
-    async fn load_all(&self, home: Scope) -> Result<(), GroupError> {
-        self.coordinated(home).await?;
+    /// Loads all groups of the group scope that have members and are not in memory.
+    async fn load_all(&self, group_scope: Scope) -> Result<(), GroupError> {
+        self.coordinated(group_scope).await?;
         for reader in self
             .broker
             .committed_offsets
-            .local_readers(home.storage_id(), |reader| !reader.members.is_empty())
+            .local_readers(group_scope.storage_id(), |reader| !reader.members.is_empty())
         {
             if let Some(group) = group_of_reader(&reader) {
-                self.load(&mut self.groups.lock(), &(home, group.into()))?;
+                self.load(&mut self.groups.lock(), &(group_scope, group.into()))?;
             }
             tokio::task::consume_budget().await;
         }
         Ok(())
     }
 
-    /// The last confirmation of the leadership of a home's coordinator range.
-    pub(super) fn confirmation(&self, groups: &LiveGroups, home: Scope) -> Option<Confirmation> {
-        groups.confirmed.get(&self.placement.coordinator_range(home)?).copied()
+    /// The last confirmation of the leadership of a group scope's coordinator range.
+    pub(super) fn confirmation(&self, groups: &LiveGroups, group_scope: Scope) -> Option<Confirmation> {
+        groups
+            .confirmed
+            .get(&self.placement.coordinator_range(group_scope)?)
+            .copied()
     }
 
-    /// The term in which this node coordinates the home, as confirmed a moment ago. Waits briefly for a range that is
-    /// starting.
-    pub(super) async fn coordinated(&self, home: Scope) -> Result<u64, GroupError> {
-        let term = self.placement.term(home);
-        if term == Err(GroupError::NotCoordinator) || self.placement.storage(home).is_none() {
+    /// The term in which this node coordinates the group scope, as confirmed a moment ago. Waits briefly for a range
+    /// that is starting.
+    pub(super) async fn coordinated(&self, group_scope: Scope) -> Result<u64, GroupError> {
+        let term = self.placement.term(group_scope);
+        if term == Err(GroupError::NotCoordinator) || self.placement.storage(group_scope).is_none() {
             return term;
         }
-        let confirmed = self.confirmation(&self.groups.lock(), home);
+        let confirmed = self.confirmation(&self.groups.lock(), group_scope);
         match confirmed {
             Some(last) if term == Ok(last.term) && self.clock.now() < last.at + CONFIRMATION_LIFETIME => term,
-            _ => self.confirm(home).await,
+            _ => self.confirm(group_scope).await,
         }
     }
 
     /// Confirms with a majority that this node leads the coordinator range. Its copy then has all stored groups.
     /// Returns the term.
-    pub(super) async fn confirm(&self, home: Scope) -> Result<u64, GroupError> {
+    pub(super) async fn confirm(&self, group_scope: Scope) -> Result<u64, GroupError> {
         let at = self.clock.now();
         let range = self
             .placement
-            .coordinator_range(home)
+            .coordinator_range(group_scope)
             .ok_or(GroupError::NotCoordinator)?;
         // Boxed, because it is rare, and every request would have its size.
-        if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(home.storage_id())).await {
-            let last = self.confirmation(&self.groups.lock(), home);
+        if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(group_scope.storage_id())).await {
+            let last = self.confirmation(&self.groups.lock(), group_scope);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
                 self.groups.lock().confirmed.remove(&range);
                 self.remove_where(|of, _| self.placement.coordinator_range(of) == Some(range));
@@ -108,24 +111,28 @@ impl Coordinator {
             }
             return Err(error.into());
         }
-        let term = self.placement.term(home)?;
+        let term = self.placement.term(group_scope)?;
         self.groups.lock().confirmed.insert(range, Confirmation { term, at });
         Ok(term)
     }
 
     /// Like [`Self::coordinated`], but it trusts no earlier confirmation. For answers that a client takes as final.
-    pub(super) async fn coordinated_now(&self, home: Scope) -> Result<u64, GroupError> {
-        match (self.placement.term(home), self.placement.storage(home)) {
+    pub(super) async fn coordinated_now(&self, group_scope: Scope) -> Result<u64, GroupError> {
+        match (self.placement.term(group_scope), self.placement.storage(group_scope)) {
             (term @ Err(GroupError::NotCoordinator), _) | (term, None) => term,
-            (_, Some(_)) => self.confirm(home).await,
+            (_, Some(_)) => self.confirm(group_scope).await,
         }
     }
 
     /// Confirms the leadership before a refusal that costs a member its partitions: the member may know a newer
     /// coordinator.
-    pub(super) async fn confirm_refusal(&self, home: Scope, refusal: Option<GroupError>) -> Result<(), GroupError> {
-        if refusal.is_some_and(GroupError::ends_membership) && self.placement.storage(home).is_some() {
-            self.confirm(home).await?;
+    pub(super) async fn confirm_refusal(
+        &self,
+        group_scope: Scope,
+        refusal: Option<GroupError>,
+    ) -> Result<(), GroupError> {
+        if refusal.is_some_and(GroupError::ends_membership) && self.placement.storage(group_scope).is_some() {
+            self.confirm(group_scope).await?;
         }
         Ok(())
     }

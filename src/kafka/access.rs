@@ -78,10 +78,10 @@ impl<'s> Access<'s> {
     }
 
     /// As in Kafka, a grant to describe the cluster lists all of its groups.
-    pub(crate) fn may_list_groups(&self, home: Scope) -> bool {
+    pub(crate) fn may_list_groups(&self, group_scope: Scope) -> bool {
         self.permissions.is_some_and(|permissions| {
             permissions.has_store_grant(Action::Describe)
-                && self.names.group_home(self.state, permissions.scope()) == home
+                && self.names.group_scope_for(self.state, permissions.scope()) == group_scope
         })
     }
 
@@ -215,10 +215,10 @@ impl<'s> Access<'s> {
         }
     }
 
-    /// True if the caller has the permission to `action` on the group of this id in `home`.
-    pub(crate) fn may_group(&self, action: Action, home: Scope, group: &str) -> bool {
+    /// True if the caller has the permission to `action` on the group of this id in `group_scope`.
+    pub(crate) fn may_group(&self, action: Action, group_scope: Scope, group: &str) -> bool {
         self.permissions
-            .is_some_and(|permissions| permissions.may_group(action, home, group, &self.call.shared.names))
+            .is_some_and(|permissions| permissions.may_group(action, group_scope, group, &self.call.shared.names))
     }
 
     /// True if the caller has the permission to `action` on anything.
@@ -266,8 +266,8 @@ impl<'s> Access<'s> {
     }
 
     /// The allowed operations on a group, as Kafka's bit field.
-    pub(crate) fn group_operations(&self, home: Scope, group: &str) -> i32 {
-        bits(ResourceKind::Group, |action| self.may_group(action, home, group))
+    pub(crate) fn group_operations(&self, group_scope: Scope, group: &str) -> i32 {
+        bits(ResourceKind::Group, |action| self.may_group(action, group_scope, group))
     }
 
     /// Writes a denial to the audit log, notes it for the read barrier, and returns `error`.

@@ -87,7 +87,11 @@ fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<No
     // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
     let place = |name: &GroupId| {
         let address = groups::address(call, &access, Q::ACTION, name).ok()?;
-        call.shared.groups.placement.remote_coordinator(address.home).ok()?
+        call.shared
+            .groups
+            .placement
+            .remote_coordinator(address.group_scope)
+            .ok()?
     };
     request.groups(call.version).into_iter().map(place).collect()
 }

@@ -228,7 +228,8 @@ impl AclTrial<'_> {
 
     /// Whether the users of a scope find the moved topics and groups.
     fn reaches_move(&self, scope: Scope) -> bool {
-        self.state.is_within(self.database, scope) && self.names.group_home(&self.state, scope) == self.review.home
+        self.state.is_within(self.database, scope)
+            && self.names.group_scope_for(&self.state, scope) == self.review.group_scope
     }
 
     /// Reports a missing user once. The stand-in lets the trial find the other faults of its ACLs.

@@ -18,20 +18,20 @@ type ReaderOffsets = BTreeMap<(String, PartitionId), CommittedOffset>;
 
 impl MoveService {
     pub(crate) async fn store_offsets(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
-        let home = review.home.storage_id();
+        let group_scope = review.group_scope.storage_id();
         let wanted = self.wanted_offsets(review, topics)?;
-        let present = self.present_offsets(home, topics).await?;
+        let present = self.present_offsets(group_scope, topics).await?;
         // If the topics are still hidden, no client has committed what was read. So a late change can't undo a commit.
         let state = self.current_catalog().await?;
         if topics.iter().any(|topic| state.moving_topic(topic.id).is_none()) {
             return Err(ended());
         }
-        let account = state.scope_account(review.home);
+        let account = state.scope_account(review.group_scope);
         let mut readers = changes(present, wanted).into_iter();
         while readers.len() > 0 {
             let mut steps = Vec::new();
             for (reader, changes) in readers.by_ref().take(PARALLEL_STEPS) {
-                steps.push(self.broker.backup.change_offsets(home, reader, account, changes));
+                steps.push(self.broker.backup.change_offsets(group_scope, reader, account, changes));
             }
             try_join_all(steps).await.map_err(|error| match error {
                 OffsetStoreError::Propose(error) => not_stored(error),
@@ -75,14 +75,18 @@ impl MoveService {
     }
 
     /// The committed offsets in these topics. In hidden ones, an interrupted `Finish` has left them.
-    pub(crate) async fn present_offsets(&self, home: DatabaseId, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
-        let homes = BTreeSet::from([home]);
+    pub(crate) async fn present_offsets(
+        &self,
+        group_scope: DatabaseId,
+        topics: &[Arc<Topic>],
+    ) -> Result<ReaderOffsets> {
+        let group_scopes = BTreeSet::from([group_scope]);
         let mut present = ReaderOffsets::new();
         for topics in topics.chunks(PARALLEL_STEPS) {
             let lists = join_all(
                 topics
                     .iter()
-                    .map(|topic| self.broker.committed_offsets.in_databases(&homes, topic.id)),
+                    .map(|topic| self.broker.committed_offsets.in_databases(&group_scopes, topic.id)),
             );
             for ((rows, error), topic) in lists.await.into_iter().zip(topics) {
                 if let Some(error) = error {

@@ -1,6 +1,6 @@
 //! Compares the committed offsets, settings and grants of finished topics with Kafka's. The mover compares the records.
 
-use crate::review::{Destination, group_home, is_from};
+use crate::review::{Destination, group_scope_for, is_from};
 use crate::{MoveService, Result, acls, blocking};
 use cluster::catalog::{CatalogState, Topic};
 use consumer_groups::reader_name;
@@ -52,8 +52,8 @@ impl MoveService {
         let Some(first) = rows.first() else {
             return Ok(Vec::new());
         };
-        let home = group_home(state, &self.kafka.names, first.database);
-        let present = self.present_offsets(home.storage_id(), &rows).await?;
+        let group_scope = group_scope_for(state, &self.kafka.names, first.database);
+        let present = self.present_offsets(group_scope.storage_id(), &rows).await?;
         let mut lines = Vec::new();
         for (group, committed_offsets) in &source.groups {
             for found in committed_offsets {

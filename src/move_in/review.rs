@@ -58,8 +58,8 @@ impl Destination {
 pub(crate) struct Review {
     pub source: Arc<Source>,
     pub destination: Destination,
-    /// The home of the groups.
-    pub home: Scope,
+    /// The group scope of the groups.
+    pub group_scope: Scope,
     /// The topics that are not finished.
     pub topics: Vec<MovingTopic>,
     /// The grants, each with a line for the audit log.
@@ -85,11 +85,11 @@ impl MoveService {
     }
 }
 
-/// The home of the groups that read the topics of a database.
-pub(crate) fn group_home(state: &CatalogState, names: &TopicNames, database: DatabaseId) -> Scope {
+/// The group scope of the groups that read the topics of a database.
+pub(crate) fn group_scope_for(state: &CatalogState, names: &TopicNames, database: DatabaseId) -> Scope {
     match names.plain_database() {
         Some(_) => Scope::Database(database),
-        None => names.group_home(state, Scope::Store),
+        None => names.group_scope_for(state, Scope::Store),
     }
 }
 
@@ -113,7 +113,7 @@ impl Review {
         let mut review = Self {
             source: source.clone(),
             destination,
-            home: group_home(&state, names, database),
+            group_scope: group_scope_for(&state, names, database),
             topics: Vec::new(),
             grants: Vec::new(),
             findings: Findings::default(),
@@ -196,7 +196,7 @@ impl Review {
                 None => format!(
                     "database {database}: topics are named {prefix}<topic>, and groups {}; to keep the names, \
                      start the members with --kafka-plain-names",
-                    full_name(state, self.home, "<group>")
+                    full_name(state, self.group_scope, "<group>")
                 ),
             });
         }
@@ -207,7 +207,7 @@ impl Review {
                      and delete the group in Kafka"
                 ));
             } else if is_full_name(group) {
-                let name = full_name(state, self.home, group);
+                let name = full_name(state, self.group_scope, group);
                 differs.push(format!(
                     "group {group}: its id looks like a full name; set group.id to {name}"
                 ));

@@ -108,7 +108,7 @@ pub enum BackupCommand {
         saved: SavedCatalog,
         /// The queues of the restored topics. They begin with their first unfinished records.
         queues: Vec<Queue>,
-        /// The settings of groups, by their homes in this store.
+        /// The settings of groups, by their group scopes in this store.
         groups: Vec<((Scope, String), GroupSettings)>,
         report: RestoreReport,
     },

@@ -174,7 +174,7 @@ pub struct RangeRow {
     pub partitions: u32,
     /// Number of namespaces whose coordinator range it is.
     pub coordinated_namespaces: u32,
-    /// Whether it is the coordinator range of the groups whose home is the store.
+    /// Whether it is the coordinator range of the groups whose group scope is the store.
     pub coordinates_store: bool,
     /// The ranges that its first partitions came through by splits, the oldest first.
     pub ancestors: Vec<RangeId>,

@@ -49,7 +49,7 @@ pub struct StreamStart {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum QueueKind {
-    /// A share group of Kafka (KIP-932) with this home. The group's settings are its rules.
+    /// A share group of Kafka (KIP-932) with this group scope. The group's settings are its rules.
     Share(Scope),
     /// A message group, for TessariQL and Redis clients.
     Message {
@@ -144,13 +144,13 @@ impl Queue {
 
     /// `share` or `message`.
     pub fn type_name(&self) -> &'static str {
-        self.share_home().map_or("message", |_| "share")
+        self.share_group_scope().map_or("message", |_| "share")
     }
 
-    /// The home of its share group; `None` for a message group.
-    pub fn share_home(&self) -> Option<Scope> {
+    /// The group scope of its share group; `None` for a message group.
+    pub fn share_group_scope(&self) -> Option<Scope> {
         match self.kind {
-            QueueKind::Share(home) => Some(home),
+            QueueKind::Share(group_scope) => Some(group_scope),
             QueueKind::Message { .. } => None,
         }
     }

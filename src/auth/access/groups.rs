@@ -9,13 +9,13 @@ use crate::topic_names::TopicNames;
 use cluster::catalog::{ResourceKind, Role, Scope, Topic, User};
 
 impl Permissions<'_> {
-    /// True if `action` is allowed on the Kafka group with this id in `home`. The group need not exist.
-    pub fn may_group(&self, action: Action, home: Scope, group: &str, names: &TopicNames) -> bool {
+    /// True if `action` is allowed on the Kafka group with this id in `group_scope`. The group need not exist.
+    pub fn may_group(&self, action: Action, group_scope: Scope, group: &str, names: &TopicNames) -> bool {
         let Some(user) = self.user else { return true };
         let view = self.view;
-        // An id means the group in the grantee's own home. Kafka's `*` must not reach the groups of other teams.
-        let is_own = |scope| names.group_home(view, scope) == home;
-        let in_full = || full_name(view, home, group);
+        // An id means the group in the grantee's own group scope. Kafka's `*` must not reach the groups of other teams.
+        let is_own = |scope| names.group_scope_for(view, scope) == group_scope;
+        let in_full = || full_name(view, group_scope, group);
         let is_granted = |operation| {
             (is_own(user.scope) && user.grants.allow(operation, ResourceKind::Group, group))
                 || user.grants.allow_explicitly(operation, ResourceKind::Group, in_full())
@@ -24,8 +24,8 @@ impl Permissions<'_> {
             (is_own(scope) && view.is_group_granted(scope, group, |_| true))
                 || view.is_group_granted(scope, &in_full(), |_| true)
         };
-        view.is_within(home, user.scope)
-            && (self.role_allows(action, home, is_closed_by) || action.operation().is_some_and(is_granted))
+        view.is_within(group_scope, user.scope)
+            && (self.role_allows(action, group_scope, is_closed_by) || action.operation().is_some_and(is_granted))
     }
 
     /// True if `action` is allowed on a topic's message group or named reader. The caller checks the right on the
@@ -43,7 +43,8 @@ impl Permissions<'_> {
     }
 
     /// `is_closed_by` tells whether a grant to a user of a scope closes the group.
-    fn role_allows(&self, action: Action, home: Scope, is_closed_by: impl Fn(Scope) -> bool) -> bool {
-        self.role() >= action.role() && (self.role() > Role::Viewer || !self.view.scopes_around(home).any(is_closed_by))
+    fn role_allows(&self, action: Action, group_scope: Scope, is_closed_by: impl Fn(Scope) -> bool) -> bool {
+        self.role() >= action.role()
+            && (self.role() > Role::Viewer || !self.view.scopes_around(group_scope).any(is_closed_by))
     }
 }

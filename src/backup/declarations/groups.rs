@@ -9,18 +9,18 @@ use cluster::catalog::{
 };
 use storage::ids::{DatabaseId, NamespaceId, QueueId, TopicId, UserId};
 
-pub(super) fn encode_group(((home, id), settings): ((Scope, String), GroupSettings)) -> proto::Group {
+pub(super) fn encode_group(((group_scope, id), settings): ((Scope, String), GroupSettings)) -> proto::Group {
     proto::Group {
-        home: Some(encode_scope(home)),
+        group_scope: Some(encode_scope(group_scope)),
         id,
         settings: settings.iter().map(encode_setting).collect(),
     }
 }
 
 pub(super) fn decode_group(stored: proto::Group) -> Result<((Scope, String), GroupSettings)> {
-    let home = decode_scope(stored.home.unwrap_or_default());
+    let group_scope = decode_scope(stored.group_scope.unwrap_or_default());
     let settings: Result<GroupSettings> = stored.settings.into_iter().map(decode_setting).collect();
-    Ok(((home, stored.id), settings?))
+    Ok(((group_scope, stored.id), settings?))
 }
 
 fn encode_setting((setting, value): (&GroupSetting, &SettingValue)) -> proto::Setting {
@@ -65,7 +65,7 @@ fn decode_dead_letters(stored: proto::DeadLetterTopic) -> DeadLetterTopic {
 
 pub(super) fn encode_queue(row: Queue) -> proto::Queue {
     let kind = match row.kind {
-        QueueKind::Share(home) => Kind::Share(encode_scope(home)),
+        QueueKind::Share(group_scope) => Kind::Share(encode_scope(group_scope)),
         QueueKind::Message { partition, rules } => Kind::Message(proto::MessageGroup {
             partition,
             lock_ms: rules.lock_ms,
@@ -97,7 +97,7 @@ pub(super) fn encode_queue(row: Queue) -> proto::Queue {
 
 pub(super) fn decode_queue(stored: proto::Queue) -> Result<Queue> {
     let kind = match stored.kind {
-        Some(Kind::Share(home)) => QueueKind::Share(decode_scope(home)),
+        Some(Kind::Share(group_scope)) => QueueKind::Share(decode_scope(group_scope)),
         Some(Kind::Message(group)) => QueueKind::Message {
             partition: group.partition,
             rules: QueueRules {

@@ -1,7 +1,7 @@
 use super::proto::{queue::Kind, setting::Value};
 use super::*;
 
-const HOME: proto::Scope = proto::Scope {
+const GROUP_SCOPE: proto::Scope = proto::Scope {
     namespace: None,
     database: Some(2),
 };
@@ -74,7 +74,7 @@ fn user() -> proto::User {
     proto::User {
         id: 9,
         name: "ada".into(),
-        scope: Some(HOME),
+        scope: Some(GROUP_SCOPE),
         role: "viewer".into(),
         hash: "new".into(),
         old_hash: Some("old".into()),
@@ -121,7 +121,7 @@ fn declarations() -> proto::Declarations {
         }],
         topics: vec![topic()],
         groups: vec![proto::Group {
-            home: Some(HOME),
+            group_scope: Some(GROUP_SCOPE),
             id: "g".into(),
             settings: vec![
                 setting("offset_reset", Value::Text("earliest".into())),
@@ -130,7 +130,7 @@ fn declarations() -> proto::Declarations {
                 setting("dead_letters", Value::Topic(dead_letters())),
             ],
         }],
-        queues: vec![queue(1, Kind::Share(HOME)), queue(2, Kind::Message(rules))],
+        queues: vec![queue(1, Kind::Share(GROUP_SCOPE)), queue(2, Kind::Message(rules))],
         users: vec![user()],
         quotas: vec![proto::Quota {
             scope: vec!["shop".into(), "orders".into()],

@@ -131,6 +131,6 @@ fn quota_name(entity: &QuotaEntity) -> String {
 }
 
 /// The full name of a group, as operators write it. A very long id is cut.
-pub(super) fn group_name(catalog: &CatalogState, home: Scope, id: &str) -> String {
-    format!("@{}:{id:.255}", catalog.name_prefix(home).trim_end_matches('.'))
+pub(super) fn group_name(catalog: &CatalogState, group_scope: Scope, id: &str) -> String {
+    format!("@{}:{id:.255}", catalog.name_prefix(group_scope).trim_end_matches('.'))
 }

@@ -52,15 +52,15 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestoreP
         mapping.restored.queues.extend(queue);
     }
     if mapping.is_whole_store {
-        for (home, group) in point.declarations.groups_with_settings() {
-            mapping.add_group(group, *home, None);
+        for (group_scope, group) in point.declarations.groups_with_settings() {
+            mapping.add_group(group, *group_scope, None);
         }
     }
     Ok(mapping.restored)
 }
 
-/// The committed offsets that a restore gives to a topic, by the home and the name of their readers. `topic` has its id
-/// in the restore point, and its id in the store.
+/// The committed offsets that a restore gives to a topic, by the group scope and the name of their readers. `topic` has
+/// its id in the restore point, and its id in the store.
 pub(crate) fn restored_readers(
     point: &RestorePoint,
     topic: (TopicId, TopicId),
@@ -82,7 +82,8 @@ pub(crate) fn restored_readers(
     readers
 }
 
-/// The consumer groups that have committed offsets in some topics of a restore point, with their homes in `catalog`.
+/// The consumer groups that have committed offsets in some topics of a restore point, with their group scopes in
+/// `catalog`.
 pub(super) fn groups_in(
     point: &RestorePoint,
     topics: &BTreeSet<TopicId>,
@@ -92,9 +93,9 @@ pub(super) fn groups_in(
     for ((database, name), reader) in &point.readers {
         if let Some(group) = group_of_reader(name)
             && reader.committed_offsets.keys().any(|id| topics.contains(&id.topic))
-            && let Some(home) = catalog.same_scope(&point.declarations, Scope::of_storage_id(*database))
+            && let Some(group_scope) = catalog.same_scope(&point.declarations, Scope::of_storage_id(*database))
         {
-            groups.insert((home, group.to_owned()));
+            groups.insert((group_scope, group.to_owned()));
         }
     }
     groups
@@ -201,7 +202,7 @@ impl<'r> Mapping<'r> {
         committed_offsets.collect()
     }
 
-    /// The queue begins with its first unfinished records. `None` if its topic or its home is not restored.
+    /// The queue begins with its first unfinished records. `None` if its topic or its group scope is not restored.
     fn queue(&mut self, saved: &Queue) -> Option<Queue> {
         let topic = self.topic(saved.topic)?;
         let mut queue = Queue {
@@ -211,7 +212,7 @@ impl<'r> Mapping<'r> {
             ..saved.clone()
         };
         match &mut queue.kind {
-            QueueKind::Share(home) => *home = self.add_group(&saved.group, *home, Some(topic))?,
+            QueueKind::Share(group_scope) => *group_scope = self.add_group(&saved.group, *group_scope, Some(topic))?,
             QueueKind::Message { rules, .. } => {
                 if let Some(dead_letters) = &mut rules.dead_letters {
                     self.move_dead_letters(&saved.group, dead_letters, topic);
@@ -263,38 +264,38 @@ impl<'r> Mapping<'r> {
         }
     }
 
-    /// Returns the storage id of a reader's home. `None` if the reader is not restored.
+    /// Returns the storage id of a reader's group scope. `None` if the reader is not restored.
     fn add_reader(&mut self, saved_database: DatabaseId, name: &str, reader: &ConsumerOffsets) -> Option<DatabaseId> {
         let topic = reader.committed_offsets.keys().find_map(|id| self.topic(id.topic))?;
-        let home = match group_of_reader(name) {
+        let group_scope = match group_of_reader(name) {
             Some(group) => self.add_group(group, Scope::of_storage_id(saved_database), Some(topic))?,
             None => Scope::Database(topic.now.database),
         };
-        Some(home.storage_id())
+        Some(group_scope.storage_id())
     }
 
-    /// Restores the settings of a group, and returns its home.
-    fn add_group(&mut self, group: &str, saved_home: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
-        let home = self.home(group, saved_home, topic)?;
-        let saved = self.point.declarations.group_settings(saved_home, group);
-        let present = self.catalog.group_settings(home, group);
+    /// Restores the settings of a group, and returns its group scope.
+    fn add_group(&mut self, group: &str, saved_group_scope: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
+        let group_scope = self.group_scope(group, saved_group_scope, topic)?;
+        let saved = self.point.declarations.group_settings(saved_group_scope, group);
+        let present = self.catalog.group_settings(group_scope, group);
         if saved == present {
-            return Some(home);
+            return Some(group_scope);
         }
-        // A group whose home was never dropped has not lost its settings. A user has changed them since the restore
-        // point.
-        let has_lived_on = home == saved_home && self.catalog.store() == self.point.declarations.store();
+        // A group whose group scope was never dropped has not lost its settings. A user has changed them since the
+        // restore point.
+        let has_lived_on = group_scope == saved_group_scope && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(
                 "the group {} keeps its current settings",
-                group_name(self.catalog, home, group)
+                group_name(self.catalog, group_scope, group)
             ));
-            return Some(home);
+            return Some(group_scope);
         }
         let mut settings = BTreeMap::clone(&saved);
         for value in settings.values_mut() {
             if let (SettingValue::Topic(dead_letters), Some(topic)) = (value, topic) {
-                if self.scope(saved_home).is_none() {
+                if self.scope(saved_group_scope).is_none() {
                     self.move_dead_letters(group, dead_letters, topic);
                 }
                 self.check_dead_letters(group, dead_letters);
@@ -302,26 +303,29 @@ impl<'r> Mapping<'r> {
         }
         self.restored
             .settings
-            .insert((home, group.to_owned()), settings.into_iter().collect());
-        Some(home)
+            .insert((group_scope, group.to_owned()), settings.into_iter().collect());
+        Some(group_scope)
     }
 
-    /// The home of the same name. If the store has none, the groups of a topic's own database and namespace follow the
-    /// topic to its new name. Other groups have ended with their homes.
-    fn home(&mut self, group: &str, saved: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
-        if let Some(home) = self.scope(saved) {
-            return Some(home);
+    /// The group scope of the same name. If the store has none, the groups of a topic's own database and namespace
+    /// follow the topic to its new name. Other groups have ended with their group scopes.
+    fn group_scope(&mut self, group: &str, saved: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
+        if let Some(group_scope) = self.scope(saved) {
+            return Some(group_scope);
         }
-        let home = topic.and_then(|TopicPair { before, now }| match saved {
+        let group_scope = topic.and_then(|TopicPair { before, now }| match saved {
             Scope::Database(id) if id == before.database => Some(Scope::Database(now.database)),
             Scope::Namespace(id) if id == before.namespace => Some(Scope::Namespace(now.namespace)),
             _ => None,
         });
         let name = group_name(&self.point.declarations, saved, group);
-        self.note(match home {
-            Some(home) => format!("the group {name} is now {}", group_name(self.catalog, home, group)),
+        self.note(match group_scope {
+            Some(group_scope) => format!(
+                "the group {name} is now {}",
+                group_name(self.catalog, group_scope, group)
+            ),
             None => format!("the group {name} is not restored, because its database or namespace is not declared"),
         });
-        home
+        group_scope
     }
 }

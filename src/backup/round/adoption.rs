@@ -15,8 +15,8 @@ use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
 /// The partitions of the restored topics that the chain's restore point lacks. A topic whose source has expired or is
-/// damaged is left out, and is uploaded like a new one. `committed_offsets` gets what the restore gave to the homes
-/// that it lacks.
+/// damaged is left out, and is uploaded like a new one. `committed_offsets` gets what the restore gave to the group
+/// scopes that it lacks.
 pub(super) async fn find(
     chain: &Chain,
     catalog: &CatalogState,
@@ -46,7 +46,7 @@ pub(super) async fn find(
             if (read.id.number, read.id.checksum) != (number, source.checksum) {
                 continue;
             }
-            if !committed_offsets.failed_homes.is_empty() {
+            if !committed_offsets.failed_group_scopes.is_empty() {
                 let mut point = read.point.clone();
                 point.reopen(source.topic)?;
                 committed_offsets.adopt(

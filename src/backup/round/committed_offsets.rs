@@ -21,8 +21,8 @@ pub(super) struct RoundOffsets {
     readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
     /// `None` stands for a start that could not be read.
     queues: Vec<(QueuePartition, Option<i64>)>,
-    /// The storage ids of the homes whose readers could not be read.
-    pub failed_homes: Vec<u32>,
+    /// The storage ids of the group scopes whose readers could not be read.
+    pub failed_group_scopes: Vec<u32>,
     pub problem: Option<String>,
 }
 
@@ -64,8 +64,12 @@ impl RoundOffsets {
         query: ReaderQuery,
         failed: &BTreeSet<RangeId>,
     ) -> Self {
-        let homes = homes_by_range(catalog);
-        let lists = join_all(homes.keys().map(|range| read_readers(backup, *range, query, failed)));
+        let group_scopes = group_scopes_by_range(catalog);
+        let lists = join_all(
+            group_scopes
+                .keys()
+                .map(|range| read_readers(backup, *range, query, failed)),
+        );
         let queues = queues_by_range(catalog).into_iter();
         let queues = join_all(queues.map(|(range, targets)| read_queues(backup, range, targets, failed)));
         let (lists, queues) = join(lists, queues).await;
@@ -76,19 +80,29 @@ impl RoundOffsets {
         if committed_offsets.failed_queues().next().is_some() {
             committed_offsets.problem = Some("the leader of a queue does not respond".to_owned());
         }
-        for (homes, list) in homes.values().zip(lists) {
-            if let Err(error) = list.and_then(|list| committed_offsets.add_readers(point, homes, list)) {
-                committed_offsets.failed_homes.extend(homes.iter().map(|home| home.0));
+        for (group_scopes, list) in group_scopes.values().zip(lists) {
+            if let Err(error) = list.and_then(|list| committed_offsets.add_readers(point, group_scopes, list)) {
+                committed_offsets
+                    .failed_group_scopes
+                    .extend(group_scopes.iter().map(|group_scope| group_scope.0));
                 committed_offsets.problem = Some(error.to_string());
             }
         }
         committed_offsets
     }
 
-    fn add_readers(&mut self, point: &RestorePoint, homes: &BTreeSet<DatabaseId>, list: ReaderList) -> Result<()> {
+    fn add_readers(
+        &mut self,
+        point: &RestorePoint,
+        group_scopes: &BTreeSet<DatabaseId>,
+        list: ReaderList,
+    ) -> Result<()> {
         let mut readers = BTreeMap::new();
         if list.is_all {
-            let saved = point.readers.keys().filter(|(home, _)| homes.contains(home));
+            let saved = point
+                .readers
+                .keys()
+                .filter(|(group_scope, _)| group_scopes.contains(group_scope));
             readers.extend(saved.map(|key| (key.clone(), ConsumerOffsets::default())));
         }
         for saved in list.readers {
@@ -102,7 +116,7 @@ impl RoundOffsets {
     /// Adds the committed offsets of a restored topic to those readers of the restore point that could not be read.
     pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((DatabaseId, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
-            if self.failed_homes.contains(&key.0.0) {
+            if self.failed_group_scopes.contains(&key.0.0) {
                 let saved = point.readers.get(&key).unwrap_or(&restored);
                 let reader = self.readers.entry(key).or_insert_with(|| saved.clone());
                 reader.committed_offsets.extend(restored.committed_offsets);
@@ -187,14 +201,14 @@ fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     topic.moved_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 
-fn homes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<DatabaseId>> {
-    let mut homes: BTreeMap<RangeId, BTreeSet<DatabaseId>> = BTreeMap::new();
-    for home in catalog.scopes().map(|home| home.storage_id()) {
-        if let Some(range) = catalog.coordinator_range(home) {
-            homes.entry(range).or_default().insert(home);
+fn group_scopes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<DatabaseId>> {
+    let mut group_scopes: BTreeMap<RangeId, BTreeSet<DatabaseId>> = BTreeMap::new();
+    for group_scope in catalog.scopes().map(|group_scope| group_scope.storage_id()) {
+        if let Some(range) = catalog.coordinator_range(group_scope) {
+            group_scopes.entry(range).or_default().insert(group_scope);
         }
     }
-    homes
+    group_scopes
 }
 
 fn queues_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, Vec<QueuePartition>> {
@@ -259,13 +273,13 @@ mod tests {
     use cluster::catalog::{KafkaSource, SavedCatalog};
     use storage::ids::PartitionId;
 
-    fn reader(home: u32, topics: &[u64]) -> ((DatabaseId, String), ConsumerOffsets) {
+    fn reader(group_scope: u32, topics: &[u64]) -> ((DatabaseId, String), ConsumerOffsets) {
         let committed = |topic: &u64| (PartitionId::new(*topic, 0), CommittedOffset::default());
         let reader = ConsumerOffsets {
             committed_offsets: topics.iter().map(committed).collect(),
             ..ConsumerOffsets::default()
         };
-        ((DatabaseId(home), "billing".to_owned()), reader)
+        ((DatabaseId(group_scope), "billing".to_owned()), reader)
     }
 
     #[test]
@@ -273,7 +287,7 @@ mod tests {
         let mut point = RestorePoint::default();
         point.readers.extend([reader(1, &[7])]);
         let mut committed_offsets = RoundOffsets {
-            failed_homes: vec![1, 2],
+            failed_group_scopes: vec![1, 2],
             ..RoundOffsets::default()
         };
         committed_offsets.adopt(&point, vec![reader(1, &[8]), reader(2, &[8]), reader(3, &[8])]);
@@ -325,7 +339,7 @@ mod tests {
         let moved = point.declarations.topic_by_id(TopicId(8)).unwrap().clone();
         assert!(!point.has_old_offsets(&moved));
         assert!(saved_while_waiting(&point).is_empty(), "a new group waits");
-        point.lags.homes = vec![1];
+        point.lags.group_scopes = vec![1];
         assert!(point.has_old_offsets(&moved));
         assert_eq!(saved_while_waiting(&point), [8]);
     }

@@ -21,7 +21,7 @@ const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the committed offsets of readers and consumer groups.
 ///
-/// For a group, `database` is the [storage id](cluster::catalog::Scope::storage_id) of its home.
+/// For a group, `database` is the [storage id](cluster::catalog::Scope::storage_id) of its group scope.
 pub struct OffsetStore {
     catalog: Catalog,
     ranges: Arc<Ranges>,

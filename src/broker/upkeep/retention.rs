@@ -108,7 +108,7 @@ impl Retention {
     }
 }
 
-/// Some of the groups whose homes were dropped. Those with positions that the backup still needs stay.
+/// Some of the groups whose group scopes were dropped. Those with positions that the backup still needs stay.
 fn abandoned_readers(catalog: &CatalogState, committed_offsets: &OffsetTable) -> Vec<(DatabaseId, String)> {
     let ended = committed_offsets
         .databases()

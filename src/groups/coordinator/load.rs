@@ -42,23 +42,23 @@ impl Coordinator {
         Ok(term)
     }
 
-    fn stored(&self, (home, group): &GroupKey) -> Option<(GroupMetadata, MemberRows, Account)> {
+    fn stored(&self, (group_scope, group): &GroupKey) -> Option<(GroupMetadata, MemberRows, Account)> {
         let select = |reader: &ConsumerOffsets| Some((reader.group.clone()?, reader.members.clone(), reader.account));
         self.broker
             .committed_offsets
-            .local_reader(home.storage_id(), &reader_name(group), select)?
+            .local_reader(group_scope.storage_id(), &reader_name(group), select)?
     }
 
     /// The metadata of a group in this node's copy; `None` if the group does not exist. A share group exists as long as
     /// it has a queue.
-    pub(super) fn stored_metadata(&self, home: Scope, group: &str) -> Option<GroupMetadata> {
-        let stored = self
-            .broker
-            .committed_offsets
-            .local_reader(home.storage_id(), &reader_name(group), |reader| {
-                reader.group.clone().unwrap_or_default()
-            });
-        if self.has_queues(home, group) {
+    pub(super) fn stored_metadata(&self, group_scope: Scope, group: &str) -> Option<GroupMetadata> {
+        let stored =
+            self.broker
+                .committed_offsets
+                .local_reader(group_scope.storage_id(), &reader_name(group), |reader| {
+                    reader.group.clone().unwrap_or_default()
+                });
+        if self.has_queues(group_scope, group) {
             return Some(as_share(stored.unwrap_or_default()));
         }
         stored
@@ -67,12 +67,12 @@ impl Coordinator {
     /// Creates a group in memory, unless it is there. `new`: its metadata, if it does not exist.
     pub(crate) fn create(&self, address: &GroupAddress, new: GroupMetadata) -> Result<(), GroupError> {
         let mut groups = self.groups.lock();
-        let key = (address.home, address.group.clone());
+        let key = (address.group_scope, address.group.clone());
         let term = self.load(&mut groups, &key)?;
         if groups.by_key.contains_key(&key) {
             return Ok(());
         }
-        let stored = self.stored_metadata(address.home, &address.group);
+        let stored = self.stored_metadata(address.group_scope, &address.group);
         let group = self.restore(stored.unwrap_or(new), MemberRows::new());
         if empty_bytes(&key) + group.bytes() as u64 > groups.charges.room(address.account, self.config.max_bytes as u64)
         {
@@ -98,8 +98,8 @@ impl Coordinator {
         self.run(groups, key, None, |_, _| ());
     }
 
-    fn writer(&self, (home, group): &GroupKey, (range, term): CoordinatorTerm) -> Option<GroupWriter> {
-        (range != SYSTEM_RANGE).then(|| GroupWriter::new(self.broker.clone(), home.storage_id(), group, term))
+    fn writer(&self, (group_scope, group): &GroupKey, (range, term): CoordinatorTerm) -> Option<GroupWriter> {
+        (range != SYSTEM_RANGE).then(|| GroupWriter::new(self.broker.clone(), group_scope.storage_id(), group, term))
     }
 
     pub(crate) fn restore(&self, metadata: GroupMetadata, members: MemberRows) -> Group {

@@ -77,9 +77,9 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
         return Err(refusal);
     }
     match access.names.group(access.state(), access.scope(), name) {
-        Ok((home, id)) if access.may_group(action, home, id) => Ok(GroupAddress {
+        Ok((group_scope, id)) if access.may_group(action, group_scope, id) => Ok(GroupAddress {
             group: id.into(),
-            home,
+            group_scope,
             name: name.into(),
             account: access.account(),
         }),
@@ -88,11 +88,11 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
             log.log_limited(|more| tracing::warn!(more, "a group has no coordinator: {why}"));
             Err(GroupError::CoordinatorNotAvailable)
         }
-        // Only a caller who may use the groups of all homes learns that one is missing.
-        Err(GroupNameError::UnknownHome) if access.may(Action::Declare, AccessTarget::Store) => {
+        // Only a caller who may use the groups of all group scopes learns that one is missing.
+        Err(GroupNameError::UnknownGroupScope) if access.may(Action::Declare, AccessTarget::Store) => {
             Err(GroupError::InvalidGroupId)
         }
-        Ok(_) | Err(GroupNameError::UnknownHome) => {
+        Ok(_) | Err(GroupNameError::UnknownGroupScope) => {
             access.refused(action, name, ResponseError::GroupAuthorizationFailed);
             Err(GroupError::NotAuthorized)
         }
@@ -160,7 +160,12 @@ pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorR
             _ => return Err(ResponseError::InvalidRequest),
         }
         let address = address(call, &access, Action::Describe, key)?;
-        let (coordinator_range, node) = call.shared.groups.placement.coordinator(address.home).map_err(error)?;
+        let (coordinator_range, node) = call
+            .shared
+            .groups
+            .placement
+            .coordinator(address.group_scope)
+            .map_err(error)?;
         brokers
             .shown(node, coordinator_range)
             .ok_or(ResponseError::CoordinatorNotAvailable)

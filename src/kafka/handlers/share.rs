@@ -46,7 +46,7 @@ impl<'s> ShareAccess<'s> {
         let queue = self
             .access
             .state()
-            .share_queue(self.address.home, &self.address.group, topic.id);
+            .share_queue(self.address.group_scope, &self.address.group, topic.id);
         Ok((
             topic,
             QueuePartition::new(queue.ok_or(ResponseError::UnknownTopicOrPartition)?, index),
@@ -56,7 +56,7 @@ impl<'s> ShareAccess<'s> {
     fn settings(&self) -> GroupSettings {
         self.access
             .state()
-            .group_settings(self.address.home, &self.address.group)
+            .group_settings(self.address.group_scope, &self.address.group)
     }
 
     fn lock_ms(&self) -> i32 {

@@ -203,14 +203,14 @@ fn resolve_names(
     let Some(topic) = &mut statement.topic else {
         return Ok(None);
     };
-    let home = match topic.database.clone() {
-        Some(home) => home,
+    let group_scope = match topic.database.clone() {
+        Some(group_scope) => group_scope,
         None => permissions
             .database_of(topic)
             .map(|(namespace, database)| (namespace.name.clone(), database.name.clone()))?,
     };
     let complete = |name: &mut TopicName| {
-        let (namespace, database) = name.database.get_or_insert_with(|| home.clone()).clone();
+        let (namespace, database) = name.database.get_or_insert_with(|| group_scope.clone()).clone();
         [namespace, database, name.name.clone()]
     };
     let from = complete(topic);

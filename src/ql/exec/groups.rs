@@ -18,7 +18,7 @@ use consumer_groups::{
     Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, GroupType,
     consumer_protocol, group_of_reader, reader_name,
 };
-use consumer_groups::{GroupPages, home_of};
+use consumer_groups::{GroupPages, group_scope_of};
 use partition_log::Offset;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ pub(super) fn group_name(name: &str) -> &str {
     group_of_reader(name).unwrap_or(name)
 }
 
-/// The home and the id of the group that the caller means by a name without `kafka:`.
+/// The group scope and the id of the group that the caller means by a name without `kafka:`.
 pub(super) fn resolve<'n>(
     name: &'n str,
     permissions: &StatementPermissions<'_>,
@@ -80,10 +80,10 @@ pub(super) fn resolve<'n>(
 }
 
 /// The reverse of [`resolve`].
-pub(super) fn listed_name(home: Scope, id: &str, permissions: &StatementPermissions<'_>) -> String {
+pub(super) fn listed_name(group_scope: Scope, id: &str, permissions: &StatementPermissions<'_>) -> String {
     permissions
         .names
-        .group_name(permissions.state, permissions.access.scope(), home, id)
+        .group_name(permissions.state, permissions.access.scope(), group_scope, id)
 }
 
 pub(super) fn list_error(why: GroupError) -> ErrorKind {
@@ -118,7 +118,7 @@ impl GroupDirectory {
     ) -> Result<Value, ErrorKind> {
         let found = retry_without_leader(&self.broker, || self.find_group(name, permissions)).await?;
 
-        let described = self.describe(&found.group, home_of(&found)).await?;
+        let described = self.describe(&found.group, group_scope_of(&found)).await?;
         let described = described.ok_or_else(|| ErrorKind::NoSuchGroup(name.to_owned()))?;
         let mut backlogs = backlogs(&found, permissions);
         permissions
@@ -147,7 +147,7 @@ impl GroupDirectory {
             ("members", Value::Array(described.members.iter().map(member).collect())),
             (
                 "name",
-                reader_name(&listed_name(home_of(&found), &found.group, permissions)).into(),
+                reader_name(&listed_name(group_scope_of(&found), &found.group, permissions)).into(),
             ),
             ("protocol", protocol.map(str::to_owned).into()),
             ("state", described.state.name().into()),
@@ -228,7 +228,7 @@ impl GroupDirectory {
             && let Ok(Some(groups)) = pages.next().await
         {
             let seen = groups.into_iter().filter(|group| is_visible(group, permissions));
-            names.extend(seen.map(|group| listed_name(home_of(&group), &group.group, permissions)));
+            names.extend(seen.map(|group| listed_name(group_scope_of(&group), &group.group, permissions)));
         }
         names
     }
@@ -239,12 +239,12 @@ impl GroupDirectory {
         name: &str,
         permissions: &StatementPermissions<'_>,
     ) -> Result<GroupSummary, ErrorKind> {
-        let (home, id) = resolve(group_name(name), permissions)?;
-        let mut pages = self.coordinator.pages(home, Some(id)).map_err(list_error)?;
+        let (group_scope, id) = resolve(group_name(name), permissions)?;
+        let mut pages = self.coordinator.pages(group_scope, Some(id)).map_err(list_error)?;
         while let Some(groups) = next_page(&mut pages, permissions).await? {
             match groups
                 .into_iter()
-                .find(|group| home_of(group) == home && is_listed(group, permissions))
+                .find(|group| group_scope_of(group) == group_scope && is_listed(group, permissions))
             {
                 Some(group) if may_know(&group, permissions) => return Ok(group),
                 Some(_) => return Err(permissions.refusal(Action::Read, name)),
@@ -256,19 +256,19 @@ impl GroupDirectory {
 
     /// Refuses to move the position of a group with members, as Kafka does: they would continue
     /// from their own position and then commit it.
-    pub(super) async fn check_movable(&self, reader: &str, home: Scope) -> Result<(), ErrorKind> {
+    pub(super) async fn check_movable(&self, reader: &str, group_scope: Scope) -> Result<(), ErrorKind> {
         let Some(group) = group_of_reader(reader) else {
             return Ok(());
         };
-        match self.describe(group, home).await? {
+        match self.describe(group, group_scope).await? {
             Some(described) if !described.members.is_empty() => Err(ErrorKind::GroupHasMembers(reader.to_owned())),
             _ => Ok(()),
         }
     }
 
     /// Asks the group's coordinator; `None` if the group does not exist.
-    async fn describe(&self, group: &str, home: Scope) -> Result<Option<GroupDescription>, ErrorKind> {
-        let address = GroupAddress::new(group, home);
+    async fn describe(&self, group: &str, group_scope: Scope) -> Result<Option<GroupDescription>, ErrorKind> {
+        let address = GroupAddress::new(group, group_scope);
         retry_without_leader(&self.broker, || async {
             match self.coordinator.describe_anywhere(&address).await {
                 Err(GroupError::InvalidGroupId) => Ok(None),
@@ -338,7 +338,7 @@ fn topics_of<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -
 
 /// Whether the group belongs to the namespace, or reads one of its topics.
 fn concerns(group: &GroupSummary, namespace: NamespaceId, permissions: &StatementPermissions<'_>) -> bool {
-    permissions.state.namespace_of(home_of(group)) == Some(namespace)
+    permissions.state.namespace_of(group_scope_of(group)) == Some(namespace)
         || topics_of(group, permissions)
             .iter()
             .any(|topic| topic.namespace == namespace)
@@ -372,7 +372,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], permissions: &StatementPermi
             .unwrap_or_else(|| Topic::full_name(topic))
     };
     GroupRow {
-        name: listed_name(home_of(group), &group.group, permissions),
+        name: listed_name(group_scope_of(group), &group.group, permissions),
         namespace: namespace_of(group, permissions).map(|namespace| namespace.name.clone()),
         state: group.state.clone(),
         group_type: group.group_type.clone(),
@@ -393,13 +393,13 @@ fn selected_namespace(permissions: &StatementPermissions<'_>) -> Option<Namespac
 fn namespace_of<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Option<&'s Namespace> {
     let namespace = permissions
         .state
-        .namespace_by_id(permissions.state.namespace_of(home_of(group))?);
+        .namespace_by_id(permissions.state.namespace_of(group_scope_of(group))?);
     namespace.map(|namespace| &**namespace)
 }
 
 /// Whether Kafka's tools list the group for the caller.
 fn is_listed(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
-    permissions.may_group(Action::Describe, home_of(group), &group.group)
+    permissions.may_group(Action::Describe, group_scope_of(group), &group.group)
 }
 
 fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
@@ -408,9 +408,9 @@ fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> b
 
 /// True if the caller may describe all existing topics that the members read. Otherwise the group is hidden, as over
 /// Kafka. Another member may have other flags, so a name that is invalid here needs the permission to see the whole
-/// home.
+/// group scope.
 fn may_know(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
-    let home = AccessTarget::of_scope(permissions.state, home_of(group)).unwrap_or(AccessTarget::Store);
+    let group_scope = AccessTarget::of_scope(permissions.state, group_scope_of(group)).unwrap_or(AccessTarget::Store);
     let names = member_names(group, permissions);
     group
         .topics
@@ -418,13 +418,13 @@ fn may_know(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> boo
         .all(|name| match names.topic(permissions.state, name) {
             Ok(topic) => permissions.sees(AccessTarget::Topic(topic)),
             Err(NameError::Unknown) => true,
-            Err(NameError::Invalid) => permissions.sees_all(home),
+            Err(NameError::Invalid) => permissions.sees_all(group_scope),
         })
 }
 
 /// How the members of a group name topics.
 pub(super) fn member_names<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Cow<'s, TopicNames> {
-    permissions.names.for_scope(permissions.state, home_of(group))
+    permissions.names.for_scope(permissions.state, group_scope_of(group))
 }
 
 /// Approximate memory of [`member`] and of its argument.

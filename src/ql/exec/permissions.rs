@@ -104,15 +104,15 @@ impl<'v> StatementPermissions<'v> {
         found.ok_or_else(|| unknown(ObjectKind::Topic, &name))
     }
 
-    /// Whether the caller may do this with the group of this id in `home`.
-    pub(super) fn may_group(&self, action: Action, home: Scope, group: &str) -> bool {
-        self.access.may_group(action, home, group, self.names)
+    /// Whether the caller may do this with the group of this id in `group_scope`.
+    pub(super) fn may_group(&self, action: Action, group_scope: Scope, group: &str) -> bool {
+        self.access.may_group(action, group_scope, group, self.names)
     }
 
     /// Checks that the caller may move a group's positions in a topic that it reads. `name` stands for the group in the
     /// error.
-    pub(super) fn may_move(&self, home: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
-        if !self.may_group(Action::Move, home, group) {
+    pub(super) fn may_move(&self, group_scope: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
+        if !self.may_group(Action::Move, group_scope, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));
         }
         Ok(())

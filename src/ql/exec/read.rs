@@ -117,13 +117,16 @@ impl MessageReader {
             let scan = self.scanner.scan(work.scan(start)).await?;
             return Ok(work.finish(scan, Vec::new()));
         };
-        let (home, reader) = find_reader(consumer, topic, work.permissions)?;
+        let (group_scope, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
-            work.permissions.may_move(home, group, consumer)?;
+            work.permissions.may_move(group_scope, group, consumer)?;
         }
-        self.groups.check_movable(&reader, home).await?;
+        self.groups.check_movable(&reader, group_scope).await?;
         for _ in 0..MAX_MOVE_RETRIES {
-            if let Some(response) = self.advance(work, start.as_deref(), home.storage_id(), &reader).await? {
+            if let Some(response) = self
+                .advance(work, start.as_deref(), group_scope.storage_id(), &reader)
+                .await?
+            {
                 return Ok(response);
             }
         }

@@ -1,6 +1,6 @@
-//! Finds the readers of a topic and their homes.
+//! Finds the readers of a topic and their group scopes.
 //!
-//! A named reader belongs to the topic's database. A Kafka group (`kafka:..`) has the home that its name means.
+//! A named reader belongs to the topic's database. A Kafka group (`kafka:..`) has the group scope that its name means.
 
 use super::super::error::ErrorKind;
 use super::groups::{listed_name, resolve};
@@ -30,20 +30,25 @@ pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffs
     }
 }
 
-/// The storage ids of the other homes whose groups the caller may be allowed to know.
-fn other_homes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
-    let homes = permissions
+/// The storage ids of the other group scopes whose groups the caller may be allowed to know.
+fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
+    let group_scopes = permissions
         .state
         .scopes()
-        .filter(|home| permissions.state.is_within(*home, permissions.access.scope()));
-    homes
+        .filter(|group_scope| permissions.state.is_within(*group_scope, permissions.access.scope()));
+    group_scopes
         .map(Scope::storage_id)
         .filter(|id| *id != topic.database)
         .collect()
 }
 
 /// The name of a stored reader for the caller; `None` if the caller may not know it.
-fn visible_name(permissions: &StatementPermissions<'_>, topic: &Topic, home: Scope, reader: String) -> Option<String> {
+fn visible_name(
+    permissions: &StatementPermissions<'_>,
+    topic: &Topic,
+    group_scope: Scope,
+    reader: String,
+) -> Option<String> {
     let Some(id) = group_of_reader(&reader) else {
         return permissions
             .access
@@ -51,8 +56,8 @@ fn visible_name(permissions: &StatementPermissions<'_>, topic: &Topic, home: Sco
             .then_some(reader);
     };
     permissions
-        .may_group(Action::Describe, home, id)
-        .then(|| reader_name(&listed_name(home, id, permissions)))
+        .may_group(Action::Describe, group_scope, id)
+        .then(|| reader_name(&listed_name(group_scope, id, permissions)))
 }
 
 /// Reserves the memory of positions that have arrived.
@@ -83,7 +88,7 @@ pub(super) async fn readers_of(
     reserve(permissions, own.iter().map(|(reader, _, position)| (reader, position)))?;
     let (in_others, missed) = broker
         .committed_offsets
-        .in_databases(&other_homes(permissions, topic), topic.id)
+        .in_databases(&other_group_scopes(permissions, topic), topic.id)
         .await;
     reserve(
         permissions,
@@ -107,19 +112,19 @@ pub(super) async fn readers_of(
     Ok(Some(readers))
 }
 
-/// The home of the reader that the caller means by a name, and the name under which it is stored there.
+/// The group scope of the reader that the caller means by a name, and the name under which it is stored there.
 pub(super) fn find_reader(
     name: &str,
     topic: &Topic,
     permissions: &StatementPermissions<'_>,
 ) -> Result<(Scope, String), ErrorKind> {
-    let (home, reader) = match group_of_reader(name) {
-        Some(group) => resolve(group, permissions).map(|(home, id)| (home, reader_name(id)))?,
+    let (group_scope, reader) = match group_of_reader(name) {
+        Some(group) => resolve(group, permissions).map(|(group_scope, id)| (group_scope, reader_name(id)))?,
         None => (Scope::Database(topic.database), name.to_owned()),
     };
     if reader.is_empty() || reader.len() > MAX_READER_NAME {
         let message = format!("a reader's name must have 1 to {MAX_READER_NAME} bytes");
         return Err(ErrorKind::InvalidValue(message));
     }
-    Ok((home, reader))
+    Ok((group_scope, reader))
 }

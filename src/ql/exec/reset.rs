@@ -14,7 +14,7 @@ use crate::MessagePosition;
 use auth::Action;
 use broker::{Broker, OffsetQuery, PartitionQuery, ReaderChange};
 use cluster::catalog::Topic;
-use consumer_groups::home_of;
+use consumer_groups::group_scope_of;
 use consumer_groups::reader_name;
 use partition_log::Offset;
 use std::sync::Arc;
@@ -43,9 +43,9 @@ async fn reset_once(
     permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
     let group = groups.find_group(&reset.group, permissions).await?;
-    let home = home_of(&group);
+    let group_scope = group_scope_of(&group);
     if !reset.preview {
-        permissions.may_move(home, &group.group, &reset.group)?;
+        permissions.may_move(group_scope, &group.group, &reset.group)?;
     }
     if !reset.preview && group.members > 0 {
         return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
@@ -96,7 +96,12 @@ async fn reset_once(
     if !reset.preview {
         changes.push(ReaderChange::ChargeTo(permissions.access.account()));
         let reader = reader_name(&group.group);
-        with_commit_timeout(broker.committed_offsets.change(home.storage_id(), &reader, changes)).await??;
+        with_commit_timeout(
+            broker
+                .committed_offsets
+                .change(group_scope.storage_id(), &reader, changes),
+        )
+        .await??;
     }
     Ok(Value::Array(rows))
 }

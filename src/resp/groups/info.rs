@@ -29,7 +29,7 @@ pub(crate) fn groups_of(call: &RespCall<'_>, stream: &StreamPartition) -> Result
     let topic = &stream.topic;
     let groups = view
         .queues_of(topic.id)
-        .filter(|queue| queue.share_home().is_none() && queue.partitions(topic).contains(&stream.index))
+        .filter(|queue| queue.share_group_scope().is_none() && queue.partitions(topic).contains(&stream.index))
         .filter(|queue| permissions.may_message_group(Action::Describe, topic, &queue.group));
     Ok(groups.sorted_by_key(|queue| &queue.group).cloned().collect())
 }

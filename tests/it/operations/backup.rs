@@ -140,15 +140,15 @@ fn a_dropped_topic_returns_with_its_bytes_times_id_and_positions() {
 }
 
 #[test]
-fn groups_of_the_same_id_return_to_their_own_homes() {
+fn groups_of_the_same_id_return_to_their_own_group_scopes() {
     let bucket = DirectoryBucket::new();
     let mut original = bucket.node();
-    let read = |home: &str| format!("READ FROM paid FOR CONSUMER 'kafka:@{home}:g'");
+    let read = |group_scope: &str| format!("READ FROM paid FOR CONSUMER 'kafka:@{group_scope}:g'");
     // The restore declares `early` first, so both namespaces get other ids.
     original.script("DEFINE NAMESPACE early; INSERT INTO paid (n) VALUES (4), (5)");
     let positions = [("", 1), ("main", 2), ("main.main", 3), ("early", 4)];
-    for (home, position) in positions {
-        original.script(&format!("{} LIMIT {position}", read(home)));
+    for (group_scope, position) in positions {
+        original.script(&format!("{} LIMIT {position}", read(group_scope)));
     }
     original.script("BACKUP STORE; DEFINE TOPIC later; BACKUP STORE");
     original.kill();
@@ -156,8 +156,12 @@ fn groups_of_the_same_id_return_to_their_own_homes() {
     let node = bucket.empty_node();
     assert_says(&node, "RESTORE STORE", "state: 'done'");
     assert_says(&node, "INFO FOR GROUP 'g'", "position: 3");
-    for (home, position) in positions {
-        assert_eq!(node.script(&read(home)).lines().count(), 5 - position, "{home}");
+    for (group_scope, position) in positions {
+        assert_eq!(
+            node.script(&read(group_scope)).lines().count(),
+            5 - position,
+            "{group_scope}"
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the catalog knows of Kafka's groups: their coordinator ranges and their settings.
 //!
-//! A group is identified by its *home* and its id. The home is a database, a namespace or the store. A group ends with
-//! its home.
+//! A group is identified by its *group scope* and its id. The group scope is a database, a namespace or the store. A
+//! group ends with its group scope.
 
 use super::CatalogState;
 use super::pool::DEFAULT_REPLICAS;
@@ -12,12 +12,12 @@ use crate::catalog::model::Scope;
 use storage::ids::{DatabaseId, RangeId};
 
 impl CatalogState {
-    /// The range that has the groups and readers with this [storage id](Scope::storage_id). `None` if their home is not
-    /// declared, or if the store has no namespace.
+    /// The range that has the groups and readers with this [storage id](Scope::storage_id). `None` if their group scope
+    /// is not declared, or if the store has no namespace.
     pub fn coordinator_range(&self, storage_id: DatabaseId) -> Option<RangeId> {
         match Scope::of_storage_id(storage_id) {
             Scope::Store => self.store_coordinator(),
-            home => Some(self.namespace_by_id(self.namespace_of(home)?)?.coordinator),
+            group_scope => Some(self.namespace_by_id(self.namespace_of(group_scope)?)?.coordinator),
         }
     }
 
@@ -51,36 +51,36 @@ impl CatalogState {
         }
     }
 
-    /// Whether the home with this storage id was dropped. False for one that this state has not seen yet.
+    /// Whether the group scope with this storage id was dropped. False for one that this state has not seen yet.
     pub fn has_ended(&self, storage_id: DatabaseId) -> bool {
-        let home = Scope::of_storage_id(storage_id);
-        let was_declared = match home {
+        let group_scope = Scope::of_storage_id(storage_id);
+        let was_declared = match group_scope {
             Scope::Store => true,
             Scope::Namespace(id) => id.0 < self.next.namespace,
             Scope::Database(id) => id.0 < self.next.database,
         };
-        was_declared && !self.has_scope(home)
+        was_declared && !self.has_scope(group_scope)
     }
 
     /// The settings of a group, which need not exist.
-    pub fn group_settings(&self, home: Scope, group: &str) -> GroupSettings {
-        let found = self.group_settings.get(&(home, group.to_owned()));
+    pub fn group_settings(&self, group_scope: Scope, group: &str) -> GroupSettings {
+        let found = self.group_settings.get(&(group_scope, group.to_owned()));
         found.cloned().unwrap_or_default()
     }
 
-    /// The home and the id of each group that has settings.
+    /// The group scope and the id of each group that has settings.
     pub fn groups_with_settings(&self) -> impl Iterator<Item = &(Scope, String)> {
         self.group_settings.keys()
     }
 
-    /// Settings are charged to the group's home, like declarations.
+    /// Settings are charged to the group's scope, like declarations.
     pub(super) fn alter_group(
         &mut self,
-        home: &ScopeName,
+        group_scope: &ScopeName,
         group: String,
         changes: Vec<(GroupSetting, Option<SettingValue>)>,
     ) -> Result<(), CatalogError> {
-        let key = (self.find_scope(home)?, group);
+        let key = (self.find_scope(group_scope)?, group);
         let mut settings = self.take_group_settings(&key);
         for (setting, value) in changes {
             match value {
@@ -103,14 +103,14 @@ impl CatalogState {
         settings
     }
 
-    /// Removes the settings and the queues of the groups in a home that is being dropped.
-    pub(super) fn end_groups_of(&mut self, home: Scope) {
+    /// Removes the settings and the queues of the groups in a group scope that is being dropped.
+    pub(super) fn end_groups_of(&mut self, group_scope: Scope) {
         let settings = self.group_settings.clone();
-        for key in settings.keys().filter(|(of, _)| *of == home) {
+        for key in settings.keys().filter(|(of, _)| *of == group_scope) {
             self.take_group_settings(key);
         }
         let queues = self
-            .share_queues_from(home, "")
+            .share_queues_from(group_scope, "")
             .map(|queue| (queue.topic, queue.id))
             .collect();
         self.drop_queues(queues);

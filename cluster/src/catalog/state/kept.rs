@@ -88,18 +88,18 @@ impl CatalogState {
         let queues: Vec<_> = self.queues_of(topic.id).cloned().collect();
         let groups = queues
             .iter()
-            .filter_map(|queue| Some((queue.share_home()?, queue.group.to_string())));
+            .filter_map(|queue| Some((queue.share_group_scope()?, queue.group.to_string())));
         let group_settings: Vec<_> = groups
             .filter_map(|key| self.group_settings.get(&key).cloned().map(|settings| (key, settings)))
             .collect();
         let (account, bytes) = self.topic_charge(topic);
-        let homes = self.scopes_around(Scope::Database(topic.database));
+        let group_scopes = self.scopes_around(Scope::Database(topic.database));
         let kept = KeptTopic {
             topic: topic.clone(),
             namespace: self.namespace_by_id(topic.namespace)?.clone(),
             database: self.database_by_id(topic.database)?.clone(),
-            coordinators: homes
-                .filter_map(|home| self.coordinator_range(home.storage_id()))
+            coordinators: group_scopes
+                .filter_map(|group_scope| self.coordinator_range(group_scope.storage_id()))
                 .collect(),
             charge: (account, bytes + row_bytes(&(&queues, &group_settings))),
             group_settings,

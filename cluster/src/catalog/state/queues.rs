@@ -23,7 +23,7 @@ const PARTITION_BYTES: u64 = 256;
 /// A topic remembers so many dropped message groups, in eight bytes each.
 const MAX_DROPPED_GROUPS: usize = 64;
 
-/// The home of a share group, the group, the topic, and the only partition.
+/// The group scope of a share group, the group, the topic, and the only partition.
 type NameKey = (Option<Scope>, Arc<str>, TopicId, Option<u32>);
 
 /// The declared queues.
@@ -69,7 +69,7 @@ impl From<DeclaredQueues> for QueueRows {
 
 fn name_key(queue: &Queue) -> NameKey {
     (
-        queue.share_home(),
+        queue.share_group_scope(),
         queue.group.clone(),
         queue.topic,
         queue.only_partition(),
@@ -176,31 +176,31 @@ impl CatalogState {
     }
 
     /// The queue of a share group on a topic.
-    pub fn share_queue(&self, home: Scope, group: &str, topic: TopicId) -> Option<&Arc<Queue>> {
-        self.queues.by_name.get(&(Some(home), group.into(), topic, None))
+    pub fn share_queue(&self, group_scope: Scope, group: &str, topic: TopicId) -> Option<&Arc<Queue>> {
+        self.queues.by_name.get(&(Some(group_scope), group.into(), topic, None))
     }
 
     /// The queues of a share group.
-    pub fn share_queues(&self, home: Scope, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
-        self.share_queues_from(home, group)
+    pub fn share_queues(&self, group_scope: Scope, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
+        self.share_queues_from(group_scope, group)
             .take_while(move |queue| *queue.group == *group)
     }
 
-    /// The queues of a home's share groups, from a group id on.
-    pub fn share_queues_from(&self, home: Scope, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
+    /// The queues of a group scope's share groups, from a group id on.
+    pub fn share_queues_from(&self, group_scope: Scope, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
         let later = self
             .queues
             .by_name
-            .range((Some(home), Arc::from(group), TopicId(0), None)..);
+            .range((Some(group_scope), Arc::from(group), TopicId(0), None)..);
         later
             .map(|(_, queue)| queue)
-            .take_while(move |queue| queue.share_home() == Some(home))
+            .take_while(move |queue| queue.share_group_scope() == Some(group_scope))
     }
 
     /// The rules that a queue has now.
     pub fn queue_rules(&self, queue: &Queue) -> QueueRules {
         match &queue.kind {
-            QueueKind::Share(home) => self.group_settings(*home, &queue.group).share_rules(),
+            QueueKind::Share(group_scope) => self.group_settings(*group_scope, &queue.group).share_rules(),
             QueueKind::Message { rules, .. } => rules.clone(),
         }
     }
@@ -218,15 +218,19 @@ impl CatalogState {
                 .zip(other.only_partition())
                 .is_none_or(|(own, other)| own == other)
         };
-        let is_taken = match queue.share_home() {
-            Some(home) if !self.has_scope(home) => {
+        let is_taken = match queue.share_group_scope() {
+            Some(group_scope) if !self.has_scope(group_scope) => {
                 return Err(unknown(ObjectKind::Group, &queue.group));
             }
-            Some(home) => self.share_queue(home, &queue.group, queue.topic).is_some(),
+            Some(group_scope) => self.share_queue(group_scope, &queue.group, queue.topic).is_some(),
             None => self.message_queues(queue.topic, &queue.group).any(overlaps),
         };
         if is_taken {
-            return name_taken(ObjectKind::Group, queue.group.to_string(), queue.share_home().is_some());
+            return name_taken(
+                ObjectKind::Group,
+                queue.group.to_string(),
+                queue.share_group_scope().is_some(),
+            );
         }
         if queue.only_partition().is_none() {
             queue.starts.resize(partitions, 0);

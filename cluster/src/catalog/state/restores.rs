@@ -212,7 +212,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// A home that was dropped since the command was proposed takes its groups with it.
+    /// A group scope that was dropped since the command was proposed takes its groups with it.
     fn restore_groups(&mut self, groups: Vec<((Scope, String), GroupSettings)>, queues: Vec<Queue>) {
         for (key, settings) in groups {
             if self.has_scope(key.0) && !self.group_settings.contains_key(&key) {
@@ -221,7 +221,10 @@ impl CatalogState {
             }
         }
         for mut queue in queues {
-            if queue.share_home().is_none_or(|home| self.has_scope(home)) {
+            if queue
+                .share_group_scope()
+                .is_none_or(|group_scope| self.has_scope(group_scope))
+            {
                 queue.account = self.queue_account(&queue);
                 self.queues.add(queue);
             }

@@ -193,14 +193,14 @@ fn stored(state: &CatalogState) -> CatalogState {
 }
 
 #[test]
-fn the_settings_of_a_group_end_only_with_its_own_home() {
+fn the_settings_of_a_group_end_only_with_its_own_group_scope() {
     let mut s = with_database();
-    let homes: Vec<_> = s.scopes().collect();
-    for home in &homes {
-        assert_eq!(Scope::of_storage_id(home.storage_id()), *home);
-        assert!(s.group_settings(*home, "g").is_empty());
+    let group_scopes: Vec<_> = s.scopes().collect();
+    for group_scope in &group_scopes {
+        assert_eq!(Scope::of_storage_id(group_scope.storage_id()), *group_scope);
+        assert!(s.group_settings(*group_scope, "g").is_empty());
         let alter = CatalogCommand::AlterGroup {
-            scope: s.name_of_scope(*home).unwrap(),
+            scope: s.name_of_scope(*group_scope).unwrap(),
             group: "g".into(),
             changes: vec![(GroupSetting::SessionTimeout, Some(50_000.into()))],
         };
@@ -214,9 +214,12 @@ fn the_settings_of_a_group_end_only_with_its_own_home() {
         CatalogCommand::DropNamespace { name: "shop".into() },
     ];
     s.apply(CatalogCommand::Batch(drops)).unwrap();
-    for home in homes {
-        assert_eq!(s.group_settings(home, "g").is_empty(), home != Scope::Store);
-        assert_eq!(s.has_ended(home.storage_id()), home != Scope::Store);
+    for group_scope in group_scopes {
+        assert_eq!(
+            s.group_settings(group_scope, "g").is_empty(),
+            group_scope != Scope::Store
+        );
+        assert_eq!(s.has_ended(group_scope.storage_id()), group_scope != Scope::Store);
     }
     assert!(s.ranges().all(|row| row.is_empty()));
     assert_eq!(stored(&s), s);

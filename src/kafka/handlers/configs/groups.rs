@@ -28,7 +28,7 @@ fn group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> R
 
 pub(super) fn entries(call: &KafkaCall, access: &Access<'_>, name: &str) -> Result<Vec<ConfigEntry>, AdminError> {
     let address = group(call, access, Action::DescribeConfigs, name)?;
-    let settings = access.state().group_settings(address.home, &address.group);
+    let settings = access.state().group_settings(address.group_scope, &address.group);
     let entry = |(setting, key): &'static (GroupSetting, ConfigKey)| {
         let own = settings.get(setting);
         let own = own.map(|value| (key.name, (value.to_string(), ConfigSource::Group)));
@@ -59,9 +59,9 @@ pub(super) fn alter(
     let changes = removed.chain(resource.configs.iter().map(|config| change(access, config)));
     let changes: Vec<_> = changes.collect::<Result<_, _>>()?;
     check_copies(access, &address, &changes)?;
-    let (home, mut commands) = declared_home(access, &address)?;
+    let (group_scope, mut commands) = declared_group_scope(access, &address)?;
     commands.push(CatalogCommand::AlterGroup {
-        scope: home,
+        scope: group_scope,
         group: address.group.to_string(),
         changes,
     });
@@ -77,12 +77,14 @@ fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddre
     let (state, id) = (access.state(), &*address.group);
     let scopes = state.users().map(|user| user.scope).unique();
     let other = scopes
-        .map(|scope| call.shared.names.group_home(state, scope))
-        .find(|home| *home != address.home && access.may_group(Action::AlterConfigs, *home, id));
+        .map(|scope| call.shared.names.group_scope_for(state, scope))
+        .find(|group_scope| {
+            *group_scope != address.group_scope && access.may_group(Action::AlterConfigs, *group_scope, id)
+        });
     let Some(other) = other else { return Ok(()) };
-    let own = match access.names.undeclared_home(state, access.scope()) {
+    let own = match access.names.undeclared_group_scope(state, access.scope()) {
         Some((namespace, database)) => format!("@{namespace}.{database}:{id}, once that database is declared"),
-        None => full_name(state, address.home, id),
+        None => full_name(state, address.group_scope, id),
     };
     Err(invalid_request(format!(
         "the group {id} is ambiguous, because several databases or namespaces can have it; use a full name, such as \
@@ -91,17 +93,23 @@ fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddre
     )))
 }
 
-/// The name of a group's home, and the commands that declare it. The database of plain names begins with its first use.
-fn declared_home(access: &Access<'_>, address: &GroupAddress) -> Result<(ScopeName, Vec<CatalogCommand>), AdminError> {
+/// The name of a group's scope, and the commands that declare it. The database of plain names begins with its first
+/// use.
+fn declared_group_scope(
+    access: &Access<'_>,
+    address: &GroupAddress,
+) -> Result<(ScopeName, Vec<CatalogCommand>), AdminError> {
     let state = access.state();
-    match access.names.undeclared_home(state, access.scope()).cloned() {
+    match access.names.undeclared_group_scope(state, access.scope()).cloned() {
         Some((namespace, name)) if !is_full_name(&address.name) => {
             let commands = state.commands_to_define(&namespace, &name);
             Ok((ScopeName::Database { namespace, name }, commands))
         }
         _ => {
-            let home = state.name_of_scope(address.home).ok_or(ResponseError::InvalidGroupId)?;
-            Ok((home, Vec::new()))
+            let group_scope = state
+                .name_of_scope(address.group_scope)
+                .ok_or(ResponseError::InvalidGroupId)?;
+            Ok((group_scope, Vec::new()))
         }
     }
 }
@@ -116,7 +124,7 @@ fn check_copies(
 ) -> Result<(), ResponseError> {
     use GroupSetting::{CopiesDeadRecords, DeadLetters};
     let state = access.state();
-    let settings = state.group_settings(address.home, &address.group);
+    let settings = state.group_settings(address.group_scope, &address.group);
     let changed = |setting: GroupSetting| changes.iter().rfind(|change| change.0 == setting);
     let value = |setting| changed(setting).map_or_else(|| settings.get(&setting), |change| change.1.as_ref());
     if changed(DeadLetters).is_none() && changed(CopiesDeadRecords).is_none() {

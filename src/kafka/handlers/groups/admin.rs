@@ -32,7 +32,7 @@ pub(crate) async fn describe_groups(call: &KafkaCall, request: DescribeGroupsReq
             Ok(address) => {
                 let mut group = describe(call, &access, &address).await;
                 if call.version >= 3 && request.include_authorized_operations && group.error_code == 0 {
-                    group.authorized_operations = access.group_operations(address.home, &address.group);
+                    group.authorized_operations = access.group_operations(address.group_scope, &address.group);
                 }
                 group
             }
@@ -136,7 +136,7 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
         |filter: &HashSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
     let (mut groups, mut last) = (Vec::new(), None::<consumer_groups::ListedGroup>);
     loop {
-        let after = last.as_ref().map(|last| (last.home, &*last.group));
+        let after = last.as_ref().map(|last| (last.group_scope, &*last.group));
         let mut page = call
             .shared
             .groups
@@ -149,7 +149,7 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
         {
             let name = access
                 .names
-                .group_name(&state, access.scope(), group.home, &group.group);
+                .group_name(&state, access.scope(), group.group_scope, &group.group);
             let bytes = size_of::<ListedGroup>() + name.len() + group.protocol_type.len();
             call.reservation.try_reserve(2 * bytes).map_err(errors::no_memory)?;
             groups.push(
@@ -171,9 +171,10 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
 fn is_listed(access: &Access<'_>, group: &consumer_groups::ListedGroup) -> bool {
     let names = &access.names;
     let is_in_cluster =
-        names.plain_database().is_none() || names.group_home(access.state(), access.scope()) == group.home;
+        names.plain_database().is_none() || names.group_scope_for(access.state(), access.scope()) == group.group_scope;
     is_in_cluster
-        && (access.may_group(Action::Describe, group.home, &group.group) || access.may_list_groups(group.home))
+        && (access.may_group(Action::Describe, group.group_scope, &group.group)
+            || access.may_list_groups(group.group_scope))
 }
 
 pub(crate) async fn delete_groups(call: &KafkaCall, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
@@ -201,7 +202,7 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
     let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);
     let is_own = |topic: &Topic| is_named(topic) && state.is_within(Scope::Database(topic.database), access.scope());
     let committed_offsets = call.shared.groups.offsets(address).await.map_err(error)?;
-    let queues = state.share_queues(address.home, &address.group);
+    let queues = state.share_queues(address.group_scope, &address.group);
     let topics = committed_offsets
         .keys()
         .map(|partition| partition.topic)

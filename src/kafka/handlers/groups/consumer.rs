@@ -213,7 +213,7 @@ pub(super) async fn visible_group(
             .refused(Action::Read, id, ResponseError::TopicAuthorizationFailed)
             .into());
     }
-    Ok((group, access.group_operations(address.home, &address.group)))
+    Ok((group, access.group_operations(address.group_scope, &address.group)))
 }
 
 /// The id of a member's topic, and the name under which the caller sees it.

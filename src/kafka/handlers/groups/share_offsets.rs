@@ -30,7 +30,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn queue_of<'s>(access: &Access<'s>, address: &GroupAddress, topic: &Topic) -> Option<&'s Arc<Queue>> {
-    access.state().share_queue(address.home, &address.group, topic.id)
+    access
+        .state()
+        .share_queue(address.group_scope, &address.group, topic.id)
 }
 
 /// Any member answers it, because the leaders of the partitions have the offsets.
@@ -102,7 +104,7 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
 fn all_partitions(access: &Access<'_>, address: &GroupAddress) -> Vec<(TopicName, Vec<i32>)> {
     let state = access.state();
     state
-        .share_queues(address.home, &address.group)
+        .share_queues(address.group_scope, &address.group)
         .filter_map(|queue| state.topic_by_id(queue.topic))
         .filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
         .filter_map(|topic| Some((access.listed_name(topic)?, (0..topic.partitions.len() as i32).collect())))
@@ -153,7 +155,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
             .map_err(refused)?;
         let state = call.view();
         let changes = starts.into_iter().map(|((topic, index), to)| {
-            let queue = state.share_queue(address.home, &address.group, topic)?;
+            let queue = state.share_queue(address.group_scope, &address.group, topic)?;
             Some((QueuePartition::new(queue, index), Reset { to, cursor: None }))
         });
         // A reset may be repeated, and tools do so after this error.

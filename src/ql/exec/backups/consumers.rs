@@ -9,7 +9,7 @@ use crate::exec::groups::{list_error, listed_name, member_names};
 use crate::exec::permissions::StatementPermissions;
 use backup::RestorePlan;
 use cluster::catalog::Scope;
-use consumer_groups::{GroupSummary, GroupType, home_of};
+use consumer_groups::{GroupSummary, GroupType, group_scope_of};
 
 pub(super) async fn check_stopped(
     engine: &Engine,
@@ -30,7 +30,7 @@ pub(super) async fn check_stopped(
     while let Some(groups) = pages.next().await.map_err(list_error)? {
         if let Some(group) = groups.iter().find(|group| is_affected(group, plan, permissions)) {
             return Err(ErrorKind::GroupHasMembers(listed_name(
-                home_of(group),
+                group_scope_of(group),
                 &group.group,
                 permissions,
             )));
@@ -44,19 +44,19 @@ fn is_affected(group: &GroupSummary, plan: &RestorePlan, permissions: &Statement
     if group.members == 0 || group.group_type == GroupType::Share.name() {
         return false;
     }
-    let home = home_of(group);
+    let group_scope = group_scope_of(group);
     let names = member_names(group, permissions);
     // A tenant may subscribe to any name, which must not block the restores of other tenants. But the users of the
     // whole store have their groups in the default database.
-    let reads_everywhere = home == permissions.names.group_home(permissions.state, Scope::Store);
+    let reads_everywhere = group_scope == permissions.names.group_scope_for(permissions.state, Scope::Store);
     let own_prefix = permissions
         .state
-        .name_prefix(if reads_everywhere { Scope::Store } else { home });
+        .name_prefix(if reads_everywhere { Scope::Store } else { group_scope });
     let subscribes = group
         .topics
         .iter()
         .filter_map(|name| names.parse(permissions.state, name).ok())
         .map(|path| [path.namespace, path.database, path.topic].join("."))
         .any(|name| name.starts_with(&own_prefix) && plan.topics.contains(&name));
-    subscribes || plan.groups.contains(&(home, group.group.clone()))
+    subscribes || plan.groups.contains(&(group_scope, group.group.clone()))
 }

@@ -50,8 +50,8 @@ pub(in crate::exec) async fn info_queues(
 }
 
 pub(in crate::exec) fn may_know(permissions: &StatementPermissions<'_>, topic: &Topic, queue: &Queue) -> bool {
-    let knows_group = match queue.share_home() {
-        Some(home) => permissions.may_group(Action::Describe, home, &queue.group),
+    let knows_group = match queue.share_group_scope() {
+        Some(group_scope) => permissions.may_group(Action::Describe, group_scope, &queue.group),
         None => permissions
             .access
             .may_message_group(Action::Describe, topic, &queue.group),
@@ -66,8 +66,8 @@ fn describe(
     status: Option<QueueStatus>,
 ) -> Value {
     let rules = permissions.state.queue_rules(queue);
-    let name = match queue.share_home() {
-        Some(home) => listed_name(home, &queue.group, permissions),
+    let name = match queue.share_group_scope() {
+        Some(group_scope) => listed_name(group_scope, &queue.group, permissions),
         None => queue.group.to_string(),
     };
     Value::object([

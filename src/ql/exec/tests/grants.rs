@@ -129,7 +129,7 @@ fn is_closed_for(store: &Store, grantee: &str, lost: &Permission) -> bool {
             group,
             permissions.may(Action::Read, AccessTarget::Topic(view.topic_by_id(topic).unwrap())),
         ),
-        Object::KafkaGroup(home, group) => (group, home == permissions.scope()),
+        Object::KafkaGroup(group_scope, group) => (group, group_scope == permissions.scope()),
         Object::Scope(_) | Object::Topic(_) => return false,
     };
     let grants = &permissions.user().unwrap().grants;

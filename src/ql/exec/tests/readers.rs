@@ -92,7 +92,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_of_other_homes_appear_in_the_topics_they_read_with_their_full_names() {
+async fn groups_of_other_group_scopes_appear_in_the_topics_they_read_with_their_full_names() {
     let store = Store::with_topic().await;
     store.text("INSERT INTO plain (n) VALUES (1), (2), (3), (4)").await;
     store

@@ -188,7 +188,7 @@ impl<'c> SimulatedQueue<'c> {
         Self {
             clients,
             targets,
-            has_sessions: queue.share_home().is_some(),
+            has_sessions: queue.share_group_scope().is_some(),
         }
     }
 
