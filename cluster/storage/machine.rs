@@ -73,7 +73,7 @@ pub enum SpaceUse {
     /// It frees space, or a deletion waits for it.
     Deletion,
     /// It keeps the store running and secure, and adds little state.
-    Upkeep,
+    Maintenance,
     /// It replaces state of clients.
     Update,
     /// It adds state of clients.
@@ -154,7 +154,7 @@ pub trait Machine: Send + 'static {
 
     /// The estimator for this machine's commands. It is called only while a disk is full.
     fn space_estimator(&self) -> SpaceEstimator {
-        Box::new(|command| SpaceNeed::of(command, SpaceUse::Upkeep))
+        Box::new(|command| SpaceNeed::of(command, SpaceUse::Maintenance))
     }
 
     /// Called after a run of `apply` calls, before the task waits for more entries. Publishes watermarks and wakes

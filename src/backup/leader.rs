@@ -1,6 +1,6 @@
 //! The backup leader: the task on the catalog's leader that makes the rounds.
 
-mod upkeep;
+mod maintenance;
 
 use crate::chain::Chain;
 use crate::error::{BackupError, Result};
@@ -11,13 +11,13 @@ use crate::status::Status;
 use crate::{Backup, RETRY_DELAY, expiry};
 use cluster::catalog::BackupSchedule;
 use futures::FutureExt;
+use maintenance::Maintenance;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted::{self, Bug};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
-use upkeep::Upkeep;
 
 /// The least time between the starts of two rounds, however many are requested.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -161,7 +161,7 @@ struct BackupLeader {
     backup: Arc<Backup>,
     chain: Chain,
     baseline: Baseline,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
 }
 
 impl BackupLeader {
@@ -174,14 +174,14 @@ impl BackupLeader {
             backup: backup.clone(),
             chain,
             baseline: Baseline::default(),
-            upkeep: Upkeep::default(),
+            maintenance: Maintenance::default(),
         })
     }
 
     async fn round(&mut self, schedule: BackupSchedule, requests: &[SaveRequest]) -> Result<i64> {
         self.chain.settle().await?;
         if let Some(repair) = self.backup.inbox.repair.lock().take() {
-            self.upkeep.damaged.extend(repair.objects);
+            self.maintenance.damaged.extend(repair.objects);
             self.chain.needs_full = true;
         }
         // A dropped topic may lag for days, and the list of all manifests is too long for each round.
@@ -192,18 +192,18 @@ impl BackupLeader {
         if !requests.is_empty() || has_drops {
             self.chain.check_links().await?;
         }
-        self.upkeep.collect(&mut self.chain);
+        self.maintenance.collect(&mut self.chain);
 
         let overwrites = requests.iter().any(|request| request.overwrites);
         let mut round = Round::collect(&self.backup, &self.chain, &mut self.baseline, overwrites).await?;
         let Header { time_ms, clock_ms, .. } = round.changes.header;
-        self.upkeep
+        self.maintenance
             .overtaken
             .extend(round.overtaken.iter().map(|partition| partition.id()));
         self.plan_full(&round.changes.header);
         let is_requested = round.problem.is_none() && !requests.is_empty();
         if is_requested || round.adds_to(&self.chain.point) || self.chain.has_unwritten() {
-            if let Some(number) = self.upkeep.open_since() {
+            if let Some(number) = self.maintenance.open_since() {
                 round.changes.header.open_since = number;
             }
             self.chain.append(round.changes).await?;
@@ -216,20 +216,20 @@ impl BackupLeader {
             .find_lost(&self.chain.bucket, &self.chain.point)
             .boxed()
             .await;
-        self.upkeep.damaged.extend(lost.iter().flatten());
-        self.upkeep
+        self.maintenance.damaged.extend(lost.iter().flatten());
+        self.maintenance
             .start(&self.backup, &self.chain, schedule, self.horizon_ms());
         self.publish();
         lost?;
         round
             .drops
-            .release_saved(&self.backup, &self.chain.point, &self.upkeep.damaged)
+            .release_saved(&self.backup, &self.chain.point, &self.maintenance.damaged)
             .boxed()
             .await?;
         if let Some(problem) = round.problem {
             return Err(BackupError::Unavailable(problem));
         }
-        if let Some(object) = self.upkeep.damaged.first() {
+        if let Some(object) = self.maintenance.damaged.first() {
             return Err(BackupError::Unavailable(format!(
                 "the object {} is lost or damaged, and its records have not been uploaded again yet",
                 object.name()
@@ -269,7 +269,7 @@ impl BackupLeader {
 
     fn publish(&self) {
         let mut status = self.backup.status.lock();
-        status.damaged = self.upkeep.damaged.first().map(|object| object.name());
+        status.damaged = self.maintenance.damaged.first().map(|object| object.name());
         if status.contents.manifest != self.chain.point.header.number {
             // Rounds without changes have moved the time on.
             let newest_ms = status.contents.newest_ms.max(self.chain.point.header.complete_ms);

@@ -32,6 +32,7 @@ mod follower_reads;
 mod hosting;
 mod kept;
 mod machine;
+mod maintenance;
 mod producer_ids;
 mod producers;
 pub mod queues;
@@ -41,7 +42,6 @@ mod recovery;
 mod remote;
 mod snapshot;
 mod stored_ranges;
-mod upkeep;
 mod usage;
 
 #[cfg(any(test, feature = "testing"))]
@@ -56,6 +56,13 @@ use cluster::forward::Forward;
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
 use machine::MachineParts;
+use maintenance::compaction::Compactor;
+use maintenance::pace::Pace;
+use maintenance::repair::Repairer;
+use maintenance::retention::Retention;
+use maintenance::scrub::Scrubber;
+use maintenance::space::SpaceWatch;
+use maintenance::storage_quotas::StorageMeter;
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, ReadError};
 use queues::Queues;
@@ -68,13 +75,6 @@ use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::meta::MetaStore;
 use storage::tasks;
 use tokio_util::sync::CancellationToken;
-use upkeep::compaction::Compactor;
-use upkeep::pace::Pace;
-use upkeep::repair::Repairer;
-use upkeep::retention::Retention;
-use upkeep::scrub::Scrubber;
-use upkeep::space::SpaceWatch;
-use upkeep::storage_quotas::StorageMeter;
 
 pub use append::{AppendTotals, Appender};
 pub use backup_access::{BackupAccess, ChangedReaders, LedRange};
@@ -88,6 +88,9 @@ pub use follower_reads::{FollowerReads, FollowerWatch};
 pub use hosting::Hosting;
 pub use kept::FinalOffsets;
 pub use machine::PartitionMachine;
+pub use maintenance::repair::read_chunk;
+pub use maintenance::scrub::{ScrubConfig, ScrubProgress};
+pub use maintenance::storage_quotas::StorageUse;
 pub use partition_log::{DiskAccess, ReadLimit};
 pub use producer_ids::ProducerIds;
 pub use ranges::{LeaderLocation, Ranges, command_check};
@@ -101,9 +104,6 @@ pub use reads::record_watch::RecordWatch;
 pub use reads::wakeups::Subscription;
 pub use recovery::recover_child;
 pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader, RemoteSession};
-pub use upkeep::repair::read_chunk;
-pub use upkeep::scrub::{ScrubConfig, ScrubProgress};
-pub use upkeep::storage_quotas::StorageUse;
 
 /// A batch that passed `record::validate` and may be stored.
 #[derive(Clone, Debug)]
@@ -423,12 +423,12 @@ impl Broker {
             metrics,
             stop,
         };
-        broker.start_upkeep();
+        broker.start_maintenance();
         Arc::new(broker)
     }
 
     /// Starts the tasks that delete, compact, verify and repair records, and that end locks.
-    fn start_upkeep(&self) {
+    fn start_maintenance(&self) {
         let BrokerParts {
             catalog,
             logs,

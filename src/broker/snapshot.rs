@@ -6,7 +6,7 @@
 
 use super::checkpoint::save_fetched_logs;
 use super::machine::{MachineParts, RangeView};
-use crate::upkeep::repair::chunk_query;
+use crate::maintenance::repair::chunk_query;
 use bytes::Bytes;
 use cluster::peer::proto::ChunkQuery;
 use partition_log::Offset;

@@ -16,9 +16,9 @@ mod late;
 #[cfg(target_os = "linux")]
 mod links;
 mod lost_disk;
+mod maintenance;
 mod moves;
 mod opening;
 mod racks;
 #[cfg(target_os = "linux")]
 mod stale_responses;
-mod upkeep;

@@ -31,7 +31,7 @@ impl CatalogCommand {
             | Self::CountWrongPassword { .. }
             | Self::CountWrongPasswordFrom { .. }
             | Self::ForgetWrongPasswords { .. }
-            | Self::RecordAuthentication { .. } => SpaceUse::Upkeep,
+            | Self::RecordAuthentication { .. } => SpaceUse::Maintenance,
             Self::AllocateProducerIds { .. } => SpaceUse::Update,
             Self::DefineNamespace { .. }
             | Self::DefineDatabase { .. }
@@ -43,7 +43,7 @@ impl CatalogCommand {
             | Self::AlterQueues { .. }
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
-                BackupCommand::Schedule(_) | BackupCommand::NoteRestorePoint(_) => SpaceUse::Upkeep,
+                BackupCommand::Schedule(_) | BackupCommand::NoteRestorePoint(_) => SpaceUse::Maintenance,
                 BackupCommand::AbortRestore { .. }
                 | BackupCommand::Release(_)
                 | BackupCommand::MoveIn(MoveInCommand::Discard(_)) => SpaceUse::Deletion,

@@ -57,7 +57,7 @@ impl RangeHost {
         let Some(need) = commands.map(|command| range.space_need(command)).reduce(SpaceNeed::and) else {
             return true;
         };
-        if need.purpose <= SpaceUse::Upkeep {
+        if need.purpose <= SpaceUse::Maintenance {
             return true;
         }
         if range.shortage().is_none() {

@@ -5,7 +5,7 @@
 //!   Records    ------|
 //!   Growth     ------ - - - - - -|                                    - - -  within a budget
 //!   Update     ------ - - - - - - - - - - - |
-//!   Upkeep     ----------------------------------------|              compaction and repair, too
+//!   Maintenance     ----------------------------------------|              compaction and repair, too
 //!   Deletion   --------------------------------------------------|
 //! ```
 //!
@@ -65,7 +65,7 @@ impl Headroom {
             SpaceUse::Records => false,
             SpaceUse::Growth => free >= 3 * quarter && self.charge(need.bytes),
             SpaceUse::Update => free >= 2 * quarter && self.charge(need.bytes),
-            SpaceUse::Upkeep => free >= quarter,
+            SpaceUse::Maintenance => free >= quarter,
             SpaceUse::Deletion => true,
         }
     }
@@ -77,8 +77,8 @@ impl Headroom {
         free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)
     }
 
-    /// Takes bytes from the budget, unless they are more than half of what is left. So large commands can't starve small
-    /// ones.
+    /// Takes bytes from the budget, unless they are more than half of what is left. So large commands can't starve
+    /// small ones.
     fn charge(&self, bytes: u64) -> bool {
         let share = bytes as f64 / (self.bytes / BUDGETS).max(1) as f64;
         let cost = self.refill_time.mul_f64(share.min(1.0));
@@ -96,7 +96,7 @@ impl Headroom {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use SpaceUse::{Deletion, Growth, Records, Update, Upkeep};
+    use SpaceUse::{Deletion, Growth, Maintenance, Records, Update};
 
     const MIB: u64 = 1 << 20;
 
@@ -106,11 +106,11 @@ mod tests {
         for (free, last) in [
             (255, Growth),
             (191, Update),
-            (127, Upkeep),
+            (127, Maintenance),
             (63, Deletion),
             (0, Deletion),
         ] {
-            for purpose in [Deletion, Upkeep, Update, Growth, Records] {
+            for purpose in [Deletion, Maintenance, Update, Growth, Records] {
                 let is_admitted = headroom.admit(SpaceNeed { purpose, bytes: 100 }, free * MIB);
                 assert_eq!(is_admitted, purpose <= last, "{purpose:?} with {free} MiB");
             }

@@ -1,7 +1,7 @@
 //! The broker over real ranges.
 
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
-use crate::upkeep::compaction::compacted_end;
+use crate::maintenance::compaction::compacted_end;
 use crate::{
     AccessError, AppendError, BrokerConfig, CommittedOffset, DeleteError, OffsetQuery, OffsetStoreError,
     PartitionQuery, ReaderChange,

@@ -1,7 +1,7 @@
 //! When compaction gives way to a repair.
 
 use super::store::{Store, batch_at, log_config, partitions, to};
-use crate::upkeep::pace::Pace;
+use crate::maintenance::pace::Pace;
 use partition_log::{Offset, RewriteError};
 use storage::fs::FileSystem;
 use storage::ids::{NodeId, PartitionId};

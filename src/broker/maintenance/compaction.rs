@@ -15,10 +15,10 @@
 //! The same task repairs damaged segments and relocates extents, because all three replace segments.
 
 use crate::RemoteReader;
+use crate::maintenance::pace::Pace;
+use crate::maintenance::repair::Repairer;
+use crate::maintenance::retention::MIN_SEGMENTS;
 use crate::ranges::{LocalRange, Ranges, partitions_of};
-use crate::upkeep::pace::Pace;
-use crate::upkeep::repair::Repairer;
-use crate::upkeep::retention::MIN_SEGMENTS;
 use cluster::catalog::{Catalog, Cleanup, Topic};
 use metrics::BrokerMetrics;
 use partition_log::{Compaction, Logs, Offset, PartitionLog, RewriteError, RewriteResult};

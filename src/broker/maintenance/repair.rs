@@ -6,9 +6,9 @@
 //!   a read or the scrubber notes damage --> Repairer::run --> begin --> own intact batches --> chunks of another replica --> commit
 //! ```
 
+use crate::maintenance::pace::Pace;
 use crate::ranges::{LocalRange, Ranges};
 use crate::snapshot::CHUNK_BYTES;
-use crate::upkeep::pace::Pace;
 use bytes::Bytes;
 use cluster::catalog::Catalog;
 use cluster::forward::Forward;

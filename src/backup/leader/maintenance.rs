@@ -26,7 +26,7 @@ const PAUSE_FACTOR: u32 = 8;
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     /// Objects of the restore point that are lost or damaged.
     pub damaged: BTreeSet<ObjectId>,
     /// These partitions must be uploaded as a whole.
@@ -42,7 +42,7 @@ pub(super) struct Upkeep {
     cleaned_up: Option<Instant>,
 }
 
-impl Upkeep {
+impl Maintenance {
     /// The number in the names of the objects that are being uploaded.
     pub fn open_since(&self) -> Option<u64> {
         (!self.rewrite.is_empty()).then_some(self.rewrite_number)
