@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_keep_takes_effect_when_the_earlier_restore_points_have_expired_at_their_pace() {
+    fn a_shorter_keep_takes_effect_when_the_earlier_restore_points_have_expired_on_schedule() {
         let long = Keep::default().changed_to(72 * HOUR as u64, 0, 0);
         let short = long.changed_to(1000, 0, 10 * HOUR);
         let horizons = [10, 11, 19, 20].map(|hours| short.horizon_ms(hours * HOUR));

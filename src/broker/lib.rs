@@ -57,12 +57,12 @@ use cluster::raft::ProposeError;
 use cluster::routes::Routes;
 use machine::MachineParts;
 use maintenance::compaction::Compactor;
-use maintenance::pace::Pace;
 use maintenance::repair::Repairer;
 use maintenance::retention::Retention;
 use maintenance::scrub::Scrubber;
 use maintenance::space::SpaceWatch;
 use maintenance::storage_quotas::StorageMeter;
+use maintenance::throttle::Throttle;
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, ReadError};
 use queues::Queues;
@@ -436,7 +436,7 @@ impl Broker {
             config,
             ..
         } = &self.parts;
-        let pace = Pace {
+        let throttle = Throttle {
             logs: logs.clone(),
             stop: self.stop.clone(),
         };
@@ -446,7 +446,7 @@ impl Broker {
             logs: logs.clone(),
             forward: self.parts.forward.clone(),
             metrics: self.metrics.clone(),
-            pace: pace.clone(),
+            throttle: throttle.clone(),
             failed: Default::default(),
         };
         let compactor = Compactor {
@@ -456,7 +456,7 @@ impl Broker {
             remote: self.remote.clone(),
             clock: clock.clone(),
             metrics: self.metrics.clone(),
-            pace,
+            throttle,
         };
         let scrubber = Scrubber {
             logs: Arc::downgrade(logs),

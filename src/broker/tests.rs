@@ -6,11 +6,11 @@ mod committed_offsets;
 mod follower_reads;
 mod machine;
 mod members;
-mod pace;
 mod producer_bound;
 mod producers;
 mod released_rows;
 mod remote;
 mod stalled;
+mod throttle;
 
 use crate::testing::{member, replicated, store};

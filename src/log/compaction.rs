@@ -6,9 +6,9 @@
 //!                                                    active, too young, or in no checkpoint
 //! ```
 //!
-//! A pass notes the newest offset of each key in the dirty part. Then it rewrites the segments up to there, oldest first,
-//! and merges small ones. If the table of keys fills up, the pass ends early, and a later one continues. Offsets never
-//! change.
+//! A pass notes the newest offset of each key in the dirty part. Then it rewrites the segments up to there, oldest
+//! first, and merges small ones. If the table of keys fills up, the pass ends early, and a later one continues. Offsets
+//! never change.
 
 use super::format::{CompactionMarks, SegmentId};
 use super::partition::{PartitionLog, PartitionLogState, is_older};
@@ -43,7 +43,8 @@ pub struct Compaction {
     pub max_lag_ms: Option<u64>,
     /// The time from which the tombstones that this pass meets first may be removed.
     pub delete_horizon_ms: i64,
-    /// The least of this copy's compacted end and each other one's [`PartitionLog::expired_end`]. Later tombstones stay.
+    /// The least of this copy's compacted end and each other one's [`PartitionLog::expired_end`]. Later tombstones
+    /// stay.
     pub compacted_everywhere: Offset,
     /// Segments are merged up to this size, and at most up to the size of a segment.
     pub merge_bytes: Option<u64>,
@@ -169,8 +170,8 @@ impl PartitionLog {
     /// # Errors
     /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. A batch that can't be
     /// decoded is an error, too: its keys would outlive their tombstones. Segments rewritten before the error stay so.
-    pub fn compact(self: &Arc<Self>, rules: &Compaction, pace: OnRead<'_>) -> RewriteResult<u64> {
-        let mut pass = CompactionPass::new(self, rules, pace);
+    pub fn compact(self: &Arc<Self>, rules: &Compaction, throttle: OnRead<'_>) -> RewriteResult<u64> {
+        let mut pass = CompactionPass::new(self, rules, throttle);
         let (mut segments, dirty_end) = pass.plan();
         if let Some(dirty_end) = dirty_end {
             pass.read_keys(dirty_end)?;
@@ -195,19 +196,19 @@ impl PartitionLog {
         pass.rewrite_all(&segments)
     }
 
-    /// Rewrites the closed segments from the one with `from` on, up to `rules.up_to`, and removes no record. Blocks, and
-    /// fails as [`Self::compact`] does.
+    /// Rewrites the closed segments from the one with `from` on, up to `rules.up_to`, and removes no record. Blocks,
+    /// and fails as [`Self::compact`] does.
     pub(super) fn copy_segments(
         self: &Arc<Self>,
         from: Offset,
         rules: &Compaction,
-        pace: OnRead<'_>,
+        throttle: OnRead<'_>,
     ) -> RewriteResult<()> {
         let mut segments = self.state.lock().candidates(rules);
         segments.retain(|segment| segment.end > from);
         let pass = CompactionPass {
             end: Offset(0),
-            ..CompactionPass::new(self, rules, pace)
+            ..CompactionPass::new(self, rules, throttle)
         };
         pass.rewrite_all(&segments).map(drop)
     }
@@ -216,7 +217,7 @@ impl PartitionLog {
 struct CompactionPass<'a> {
     log: &'a Arc<PartitionLog>,
     rules: &'a Compaction,
-    pace: OnRead<'a>,
+    throttle: OnRead<'a>,
     keys: KeyTable,
     /// The compacted end before the pass.
     dirty_start: Offset,
@@ -226,12 +227,12 @@ struct CompactionPass<'a> {
 }
 
 impl<'a> CompactionPass<'a> {
-    fn new(log: &'a Arc<PartitionLog>, rules: &'a Compaction, pace: OnRead<'a>) -> Self {
+    fn new(log: &'a Arc<PartitionLog>, rules: &'a Compaction, throttle: OnRead<'a>) -> Self {
         let dirty_start = log.compacted_end().max(log.log_start());
         Self {
             log,
             rules,
-            pace,
+            throttle,
             keys: KeyTable::default(),
             dirty_start,
             end: dirty_start,
@@ -323,7 +324,7 @@ impl<'a> CompactionPass<'a> {
     fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
-        // The new index would hide the damage of an old one. Once it is noted, `pace` can let a repair go first.
+        // The new index would hide the damage of an old one. Once it is noted, `throttle` can let a repair go first.
         for id in &ids {
             if let Err(damage) = self.log.verify_files(*id) {
                 self.log.note_damage(id.base.max(self.log.log_start()), &damage);
@@ -399,7 +400,7 @@ impl<'a> CompactionPass<'a> {
                 Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(RewriteError::Interrupted),
                 Err(damage) => return Err(io::Error::other(damage).into()),
             };
-            (self.pace)(slice.bytes)?;
+            (self.throttle)(slice.bytes)?;
             for batch in split_batches(slice.load()?) {
                 let (header, batch) = batch.map_err(io::Error::other)?;
                 if header.base_offset >= offsets.end {

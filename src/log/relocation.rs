@@ -110,13 +110,13 @@ impl PartitionLog {
         self: &Arc<Self>,
         offsets: Range<Offset>,
         rules: Compaction,
-        pace: OnRead<'_>,
+        throttle: OnRead<'_>,
     ) -> RewriteResult<()> {
         let rules = Compaction {
             up_to: offsets.end,
             ..rules
         };
-        self.copy_segments(offsets.start, &rules, pace)
+        self.copy_segments(offsets.start, &rules, throttle)
     }
 
     /// Adds the partition's references to the lists of their segments.

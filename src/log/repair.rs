@@ -99,7 +99,7 @@ impl Repair {
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed meanwhile; otherwise I/O errors of the new files.
-    pub fn copy_intact(&mut self, pace: OnRead<'_>) -> RewriteResult<Range<Offset>> {
+    pub fn copy_intact(&mut self, throttle: OnRead<'_>) -> RewriteResult<Range<Offset>> {
         let log = self.log.clone();
         let mut times = AppendTimes::new(&log);
         while self.takes_own && !self.rest.is_empty() {
@@ -108,7 +108,7 @@ impl Repair {
                 Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(RewriteError::Interrupted),
                 Err(ReadError::Storage { .. }) => break,
             };
-            pace(slice.bytes)?;
+            throttle(slice.bytes)?;
             for batch in split_batches(slice.load()?) {
                 let (header, batch) = batch.map_err(malformed)?;
                 if header.base_offset < self.rest.end {

@@ -1,7 +1,7 @@
 //! Finds how far the tombstones of a copy have expired.
 //!
-//! A consumer may read a value at one copy just before that is compacted, and continue at another one. It must still find
-//! the tombstone there. So no copy removes a tombstone before its delete horizon has passed in all copies.
+//! A consumer may read a value at one copy just before that is compacted, and continue at another one. It must still
+//! find the tombstone there. So no copy removes a tombstone before its delete horizon has passed in all copies.
 
 use super::Offset;
 use super::partition::{PartitionLog, PartitionLogState};
@@ -46,19 +46,19 @@ impl PartitionLog {
         state.expiry.due_ms <= now_ms && state.expired_end() < compacted_end
     }
 
-    /// Raises [`Self::expired_end`] to the first batch whose horizon is after `now_ms`. Reads only segments with tombstones,
-    /// and continues where the last call ended. Blocks; it must not overlap with a compaction.
+    /// Raises [`Self::expired_end`] to the first batch whose horizon is after `now_ms`. Reads only segments with
+    /// tombstones, and continues where the last call ended. Blocks; it must not overlap with a compaction.
     ///
     /// # Errors
-    /// Those of `pace`, or the log can't be read.
-    pub fn find_expired(&self, now_ms: i64, pace: OnRead<'_>) -> RewriteResult<()> {
+    /// Those of `throttle`, or the log can't be read.
+    pub fn find_expired(&self, now_ms: i64, throttle: OnRead<'_>) -> RewriteResult<()> {
         while self.may_have_expired(now_ms) {
             let from = self.expired_end();
             let slice = self.read(from, READ_BYTES).map_err(io::Error::other)?;
             if slice.next <= from {
                 return Err(RewriteError::Interrupted);
             }
-            pace(slice.bytes)?;
+            throttle(slice.bytes)?;
             let (mut end, mut due_ms) = (slice.next, 0);
             for batch in split_batches(slice.load()?) {
                 let (header, _) = batch.map_err(io::Error::other)?;

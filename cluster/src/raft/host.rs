@@ -3,7 +3,7 @@
 use super::checkpoint::{self, NodeLog, ReplicaState};
 use super::down::DownMembers;
 use super::headroom::Headroom;
-use super::net::{FetchPace, Fetcher, HeartbeatStreams, Network};
+use super::net::{FetchThrottle, Fetcher, HeartbeatStreams, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
 use super::{HostConfig, Raft, heartbeats, leadership, range::Range};
@@ -87,7 +87,7 @@ pub(super) struct Inner {
     pub peers: Option<Peers>,
     heartbeat_streams: HeartbeatStreams,
     feed: LeadershipFeed,
-    fetch_pace: Arc<FetchPace>,
+    fetch_throttle: Arc<FetchThrottle>,
     /// All ranges count their heartbeat intervals from here.
     first_tick: Instant,
     pub stop: CancellationToken,
@@ -159,7 +159,7 @@ impl RangeHost {
                 raft,
                 peers,
                 feed: LeadershipFeed::default(),
-                fetch_pace: Arc::new(FetchPace::new(config.fetch_rate)),
+                fetch_throttle: Arc::new(FetchThrottle::new(config.fetch_rate)),
                 first_tick: next_tick(config.heartbeat()),
                 heartbeat_streams: HeartbeatStreams::new(stop.clone()),
                 stop,
@@ -238,12 +238,12 @@ impl RangeHost {
 
     /// Sets how many bytes per second new replicas fetch. `None`: no limit.
     pub(crate) fn set_move_rate(&self, rate: Option<u64>) {
-        self.inner.fetch_pace.set_move_rate(rate);
+        self.inner.fetch_throttle.set_move_rate(rate);
     }
 
     /// Bytes per second that this node has fetched from other replicas in the last seconds.
     pub(crate) fn fetch_rate(&self) -> u64 {
-        self.inner.fetch_pace.recent_rate()
+        self.inner.fetch_throttle.recent_rate()
     }
 
     /// The log of a range, running or not.
@@ -296,8 +296,15 @@ impl RangeHost {
         ));
         let bulk = machine.bulk();
         let estimator = machine.space_estimator();
-        let (pace, wal) = (inner.fetch_pace.clone(), inner.log.wal.clone());
-        let fetcher = Fetcher::new(id, inner.peers.clone(), inner.down.clone(), pace, wal, state.clone());
+        let (throttle, wal) = (inner.fetch_throttle.clone(), inner.log.wal.clone());
+        let fetcher = Fetcher::new(
+            id,
+            inner.peers.clone(),
+            inner.down.clone(),
+            throttle,
+            wal,
+            state.clone(),
+        );
         let position = checkpoint.unwrap_or_default();
         let space = inner.log.wal.reserve_space();
         let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher, space);

@@ -14,13 +14,13 @@ mod commit_delay;
 mod convert;
 mod fetch;
 mod heartbeat_streams;
-mod pace;
 mod service;
 mod session;
+mod throttle;
 
 pub(super) use fetch::Fetcher;
 pub(super) use heartbeat_streams::HeartbeatStreams;
-pub(super) use pace::FetchPace;
+pub(super) use throttle::FetchThrottle;
 
 use super::{MAX_COMMAND, Types};
 use crate::peer::proto::raft_client::RaftClient;

@@ -19,9 +19,9 @@ pub(super) struct Progress {
     bytes: u64,
     /// Bytes per second.
     rate: Option<ByteSize>,
-    /// The time at which the rate allows `paced_bytes`.
+    /// The time at which the rate allows `throttled_bytes`.
     due: Instant,
-    paced_bytes: u64,
+    throttled_bytes: u64,
     started: Instant,
     shown: Instant,
 }
@@ -44,7 +44,7 @@ impl Progress {
             bytes: 0,
             rate,
             due: now,
-            paced_bytes: 0,
+            throttled_bytes: 0,
             started: now,
             shown: now,
         }
@@ -54,14 +54,14 @@ impl Progress {
     pub fn advance(&mut self, offsets: i64, bytes: usize) {
         self.offsets += offsets.unsigned_abs();
         self.bytes += bytes as u64;
-        if self.bytes - self.paced_bytes >= STEP_BYTES {
+        if self.bytes - self.throttled_bytes >= STEP_BYTES {
             std::thread::sleep(self.pause(Instant::now()));
             self.show();
         }
     }
 
     fn pause(&mut self, now: Instant) -> Duration {
-        let bytes = self.bytes - std::mem::replace(&mut self.paced_bytes, self.bytes);
+        let bytes = self.bytes - std::mem::replace(&mut self.throttled_bytes, self.bytes);
         if let Some(rate) = self.rate {
             self.due += now.saturating_duration_since(self.due + MAX_BURST);
             self.due += Duration::from_secs_f64(bytes as f64 / rate.0 as f64);

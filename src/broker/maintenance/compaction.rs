@@ -15,9 +15,9 @@
 //! The same task repairs damaged segments and relocates extents, because all three replace segments.
 
 use crate::RemoteReader;
-use crate::maintenance::pace::Pace;
 use crate::maintenance::repair::Repairer;
 use crate::maintenance::retention::MIN_SEGMENTS;
+use crate::maintenance::throttle::Throttle;
 use crate::ranges::{LocalRange, Ranges, partitions_of};
 use cluster::catalog::{Catalog, Cleanup, Topic};
 use metrics::BrokerMetrics;
@@ -51,7 +51,7 @@ pub(crate) struct Compactor {
     pub remote: RemoteReader,
     pub clock: Arc<Clock>,
     pub metrics: Arc<BrokerMetrics>,
-    pub pace: Pace,
+    pub throttle: Throttle,
 }
 
 impl Compactor {
@@ -148,8 +148,8 @@ impl Compactor {
         if !log.may_have_expired(now_ms) || self.ranges.other_replicas(held).is_empty() {
             return;
         }
-        let (log, pace) = (log.clone(), self.pace.yielding(held, id));
-        if let Ok(Err(error)) = threads::blocking(move || log.find_expired(now_ms, &pace)).await {
+        let (log, throttle) = (log.clone(), self.throttle.yielding(held, id));
+        if let Ok(Err(error)) = threads::blocking(move || log.find_expired(now_ms, &throttle)).await {
             tracing::debug!(partition = %id, %error, "can't search for expired tombstones, will retry");
         }
     }
@@ -162,8 +162,8 @@ impl Compactor {
 
     async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> RewriteResult<u64> {
         held.range.purge_first_entries().await;
-        let pace = self.pace.yielding(held, log.id());
-        threads::blocking(move || log.compact(&rules, &pace)).await?
+        let throttle = self.throttle.yielding(held, log.id());
+        threads::blocking(move || log.compact(&rules, &throttle)).await?
     }
 
     /// Copies the extents that keep files of the write-ahead log alive for little use. That frees no space, so it waits
@@ -181,11 +181,11 @@ impl Compactor {
             let Some((topic, held)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
                 continue;
             };
-            let (rules, pace) = (
+            let (rules, throttle) = (
                 self.compaction_rules(&topic, offsets.end, Offset(0)),
-                self.pace.yielding(&held, id),
+                self.throttle.yielding(&held, id),
             );
-            let relocated = threads::blocking(move || log.relocate(offsets, rules, &pace)).await;
+            let relocated = threads::blocking(move || log.relocate(offsets, rules, &throttle)).await;
             if let Ok(Err(RewriteError::Failed(error))) = relocated {
                 tracing::warn!(partition = %id, %error, "can't copy records out of the write-ahead log, will retry");
                 failed.insert(id, Instant::now());

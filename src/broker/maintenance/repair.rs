@@ -6,7 +6,7 @@
 //!   a read or the scrubber notes damage --> Repairer::run --> begin --> own intact batches --> chunks of another replica --> commit
 //! ```
 
-use crate::maintenance::pace::Pace;
+use crate::maintenance::throttle::Throttle;
 use crate::ranges::{LocalRange, Ranges};
 use crate::snapshot::CHUNK_BYTES;
 use bytes::Bytes;
@@ -38,7 +38,7 @@ pub(crate) struct Repairer {
     pub logs: Arc<Logs>,
     pub forward: Forward,
     pub metrics: Arc<BrokerMetrics>,
-    pub pace: Pace,
+    pub throttle: Throttle,
     /// When the repair at an offset failed.
     pub failed: HashMap<(PartitionId, Offset), Instant>,
 }
@@ -124,17 +124,17 @@ impl Repairer {
         held: &LocalRange,
     ) -> RewriteResult<Attempt> {
         loop {
-            let pace = self.pace.steady(held);
-            let (copied, lacking) = step(repair, move |repair| repair.copy_intact(&pace)).await?;
+            let throttle = self.throttle.steady(held);
+            let (copied, lacking) = step(repair, move |repair| repair.copy_intact(&throttle)).await?;
             if lacking.is_empty() {
                 threads::blocking(move || copied.commit()).await??;
                 return Ok(Attempt::Replaced);
             }
             let query = chunk_query(partition, lacking);
-            let (chunk, pace) = (self.fetch(held, query).await?, self.pace.steady(held));
+            let (chunk, throttle) = (self.fetch(held, query).await?, self.throttle.steady(held));
             self.metrics.repair_fetched_bytes.inc_by(chunk.len() as u64);
             let add = move |repair: &mut Repair| {
-                pace(chunk.len())?;
+                throttle(chunk.len())?;
                 if repair.is_overtaken_by(chunk.clone())? {
                     return Ok(Some(Attempt::Overtaken));
                 }

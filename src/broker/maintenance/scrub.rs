@@ -47,7 +47,7 @@ impl Default for ScrubConfig {
 
 impl ScrubConfig {
     /// Waits after a step that has read this many bytes.
-    pub async fn pace(&self, bytes: usize) {
+    pub async fn throttle(&self, bytes: usize) {
         let seconds = bytes.max(MIN_STEP_BYTES) as f64 / self.bytes_per_second as f64;
         sleep(Duration::from_secs_f64(seconds)).await;
     }
@@ -120,7 +120,7 @@ impl Scrubber {
             round = rest;
             self.metrics.scrubbed_bytes.inc_by(bytes as u64);
             self.progress.done.fetch_add(bytes as u64, Relaxed);
-            self.config.pace(cost).await;
+            self.config.throttle(cost).await;
         }
     }
 }

@@ -91,7 +91,7 @@ impl DataDirScrubber {
         for seq in self.wal.segments() {
             let wal = self.wal.clone();
             match blocking(move || wal.verify_segment(seq)).await? {
-                Ok(bytes) => self.config.pace(bytes).await,
+                Ok(bytes) => self.config.throttle(bytes).await,
                 Err(damage) => {
                     let mut damaged = self.wal.damaged_segments();
                     let released = damaged.wait_for(|damaged| !damaged.contains(&seq));

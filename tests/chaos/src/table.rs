@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 const TOPIC: &str = "shop.orders.table";
 /// Interval between records.
-const PACE: Duration = Duration::from_millis(10);
+const INTERVAL: Duration = Duration::from_millis(10);
 /// Outlasts every fault.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// So many records repeat some keys.
@@ -70,7 +70,7 @@ impl Table {
         let (stop, stopped) = mpsc::channel();
         let producer = std::thread::spawn(move || {
             let mut sent = 0;
-            while stopped.recv_timeout(PACE) == Err(RecvTimeoutError::Timeout) || sent < MIN_RECORDS {
+            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) || sent < MIN_RECORDS {
                 if producer.in_flight_count() < 200 {
                     let (key, value) = record(sent);
                     let mut record = BaseRecord::to(TOPIC).key(&key);

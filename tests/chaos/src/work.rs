@@ -26,7 +26,7 @@ pub const WITHOUT_IDEMPOTENCE: [i32; 3] = [6, 7, 8];
 /// The request timeout of these producers. It is longer than the members' lease, and shorter than many faults.
 pub const RETRY_AFTER: Millis = 2500;
 /// Interval between records of a partition.
-const PACE: Duration = Duration::from_millis(20);
+const INTERVAL: Duration = Duration::from_millis(20);
 const SIZE: usize = 300;
 /// Delivery timeout of a producer. It outlasts every fault.
 const DELIVERY: Duration = Duration::from_secs(300);
@@ -189,10 +189,10 @@ pub fn producers(scene: &Scene) -> anyhow::Result<Workers> {
                     Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {}
                     Err((error, _)) => panic!("produce: {error}"),
                 }
-                producer.poll(PACE);
+                producer.poll(INTERVAL);
                 // `max.in.flight` counts for each connection, so it would not keep the order when the leader changes.
                 while !is_idempotent && producer.in_flight_count() > 0 {
-                    producer.poll(PACE);
+                    producer.poll(INTERVAL);
                 }
             }
             // After this, undelivered records are reported as given up.

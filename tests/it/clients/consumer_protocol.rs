@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const STREAM: Stream = Stream {
     topic: "shop.orders.events",
     partitions: 6,
-    pace: Duration::from_millis(50),
+    interval: Duration::from_millis(50),
 };
 
 fn node() -> Process {

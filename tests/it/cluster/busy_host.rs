@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 const TOPIC: &str = "shop.orders.calm";
 const BUSY_PROCESSES: usize = 30;
 /// The pause between two writes of a client.
-const PACE: Duration = Duration::from_millis(50);
+const INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time of the run, and the errors that applications see in it. A lost connection is one.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ impl Run {
         while self.start.elapsed() < self.length {
             write(&count.to_string());
             count += 1;
-            std::thread::sleep(PACE);
+            std::thread::sleep(INTERVAL);
         }
         count
     }
@@ -146,7 +146,7 @@ fn busy_processes_on_the_host_bring_no_client_an_error() {
     consumer.subscribe(&[TOPIC]).expect("a subscription");
     let mut read = 0;
     let mut read_on = || {
-        while let Some(polled) = consumer.poll(PACE) {
+        while let Some(polled) = consumer.poll(INTERVAL) {
             match polled {
                 Ok(_) => read += 1,
                 Err(error) => run.report("consumer", error),

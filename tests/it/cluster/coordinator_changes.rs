@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(super) const STREAM: Stream = Stream {
     topic: TOPIC,
     partitions: 6,
-    pace: Duration::from_millis(400),
+    interval: Duration::from_millis(400),
 };
 
 #[test]

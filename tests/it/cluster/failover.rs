@@ -34,7 +34,7 @@ const TOPIC: &str = "shop.orders.led";
 const STREAM: Stream = Stream {
     topic: TOPIC,
     partitions: PARTITIONS,
-    pace: Duration::from_millis(20),
+    interval: Duration::from_millis(20),
 };
 
 fn kills() -> usize {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const STREAM: Stream = Stream {
     topic: "shop.orders.growing",
     partitions: 6,
-    pace: Duration::from_millis(300),
+    interval: Duration::from_millis(300),
 };
 /// Of the topic that holds the old records.
 const OLD_PARTITIONS: usize = 18;

@@ -21,7 +21,7 @@ const PARTITIONS: usize = 6;
 const STREAM: Stream = Stream {
     topic: "shop.orders.kept",
     partitions: PARTITIONS,
-    pace: Duration::from_millis(20),
+    interval: Duration::from_millis(20),
 };
 
 fn wipes() -> usize {

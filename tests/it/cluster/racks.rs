@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const STREAM: Stream = Stream {
     topic: "shop.orders.zoned",
     partitions: 6,
-    pace: Duration::from_millis(300),
+    interval: Duration::from_millis(300),
 };
 const RACKS: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
 

@@ -15,7 +15,7 @@ const PLAYWRIGHT: &str = "playwright-core@1.66.1";
 const PAYMENTS: Stream = Stream {
     topic: "shop.orders.payments",
     partitions: 6,
-    pace: Duration::from_millis(20),
+    interval: Duration::from_millis(20),
 };
 
 /// The command that runs the checks.

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 const STREAM: Stream = Stream {
     topic: "shop.orders.kept",
     partitions: 6,
-    pace: Duration::from_millis(20),
+    interval: Duration::from_millis(20),
 };
 
 /// Three members. The syncs of the last one can be delayed.

@@ -23,7 +23,7 @@ pub struct Stream {
     /// Number of partitions. Each has its own producer.
     pub partitions: usize,
     /// Interval between records of a partition.
-    pub pace: Duration,
+    pub interval: Duration,
 }
 
 impl Stream {
@@ -111,7 +111,7 @@ fn produce(
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {}
             Err((e, _)) => panic!("produce: {e}"),
         }
-        rest(producer, stream.pace);
+        rest(producer, stream.interval);
     }
 }
 

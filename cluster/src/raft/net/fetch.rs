@@ -3,7 +3,7 @@
 use super::super::checkpoint::ReplicaState;
 use super::super::down::DownMembers;
 use super::super::{LogId, SnapshotMeta, Vote, vote};
-use super::{FetchPace, MAX_MESSAGE, convert};
+use super::{FetchThrottle, MAX_MESSAGE, convert};
 use crate::peer::proto::FetchRequest;
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::{Class, PeerError, Peers};
@@ -30,7 +30,7 @@ pub(in crate::raft) struct Fetcher {
     range: RangeId,
     peers: Option<Peers>,
     down: Arc<DownMembers>,
-    pace: Arc<FetchPace>,
+    throttle: Arc<FetchThrottle>,
     wal: Arc<Wal>,
     state: Arc<ReplicaState>,
     runtime: Handle,
@@ -52,7 +52,7 @@ impl Fetcher {
         range: RangeId,
         peers: Option<Peers>,
         down: Arc<DownMembers>,
-        pace: Arc<FetchPace>,
+        throttle: Arc<FetchThrottle>,
         wal: Arc<Wal>,
         state: Arc<ReplicaState>,
     ) -> Self {
@@ -60,7 +60,7 @@ impl Fetcher {
             range,
             peers,
             down,
-            pace,
+            throttle,
             wal,
             state,
             runtime: Handle::current(),
@@ -147,7 +147,7 @@ impl BulkFetcher for Fetcher {
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>> {
         // The write-ahead log does not see these bytes, so it would not notice that they fill the disk.
         let for_space = self.wal.space().full.then_some(BACKOFF.0);
-        if let Some(delay) = for_space.or_else(|| self.pace.delay(self.is_move)) {
+        if let Some(delay) = for_space.or_else(|| self.throttle.delay(self.is_move)) {
             self.wait(sleep(delay))?;
             return Ok(None);
         }
@@ -157,7 +157,7 @@ impl BulkFetcher for Fetcher {
         match self.wait(self.fetch_from(node, chunk))? {
             Ok(piece) => {
                 self.failures = 0;
-                self.pace.count(piece.len(), self.is_move);
+                self.throttle.count(piece.len(), self.is_move);
                 Ok(Some(piece))
             }
             Err(error) => {

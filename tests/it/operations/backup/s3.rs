@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const STREAM: Stream = Stream {
     topic: "shop.orders.paid",
     partitions: 6,
-    pace: Duration::from_millis(20),
+    interval: Duration::from_millis(20),
 };
 
 fn server() -> SeaweedFs {

@@ -29,7 +29,7 @@ const CLOSED_IN_HANDSHAKE: &str = "handshake failed: Local: Broker transport fai
 const STREAM: Stream = Stream {
     topic: "shop.orders.events",
     partitions: 4,
-    pace: Duration::from_millis(200),
+    interval: Duration::from_millis(200),
 };
 const CREDENTIALS: &[(&str, &str)] = &[
     ("security.protocol", "SASL_PLAINTEXT"),

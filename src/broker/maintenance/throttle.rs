@@ -13,12 +13,12 @@ use tokio_util::sync::CancellationToken;
 const BYTES_PER_SECOND: f64 = 200e6;
 
 #[derive(Clone)]
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     pub logs: Arc<Logs>,
     pub stop: CancellationToken,
 }
 
-impl Pace {
+impl Throttle {
     /// Like [`Self::steady`], but also fails when new damage is found, so that its repair need not wait.
     ///
     /// It fails as long as `partition` is damaged and another replica can repair it, too. A rewrite would replace a
@@ -28,14 +28,14 @@ impl Pace {
         held: &LocalRange,
         partition: PartitionId,
     ) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
-        let (pace, logs) = (self.steady(held), self.logs.clone());
+        let (throttle, logs) = (self.steady(held), self.logs.clone());
         let known = logs.damage_found();
         let has_other_replicas = held.range.members().len() > 1;
         move |bytes| {
             if logs.damage_found() != known || (has_other_replicas && logs.is_damaged(partition)) {
                 return Err(RewriteError::Interrupted);
             }
-            pace(bytes)
+            throttle(bytes)
         }
     }
 

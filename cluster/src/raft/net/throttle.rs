@@ -10,7 +10,7 @@ const RECENT_SECONDS: f64 = 3.0;
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
 /// Limits and measures the fetches of a node.
-pub(in crate::raft) struct FetchPace(Mutex<Fetches>);
+pub(in crate::raft) struct FetchThrottle(Mutex<Fetches>);
 
 struct Fetches {
     /// The limit on all fetches, in bytes per second.
@@ -38,7 +38,7 @@ impl Fetches {
     }
 }
 
-impl FetchPace {
+impl FetchThrottle {
     pub fn new(rate: Option<u64>) -> Self {
         Self(Mutex::new(Fetches {
             rate: rate.map(|rate| rate.max(1)),
@@ -89,11 +89,11 @@ mod tests {
     use super::*;
 
     /// Seconds that it takes to fetch 100 MB.
-    async fn seconds(pace: &FetchPace, is_move: bool) -> u64 {
+    async fn seconds(throttle: &FetchThrottle, is_move: bool) -> u64 {
         let start = Instant::now();
         for _ in 0..100 {
-            pace.count(1_000_000, is_move);
-            while let Some(delay) = pace.delay(is_move) {
+            throttle.count(1_000_000, is_move);
+            while let Some(delay) = throttle.delay(is_move) {
                 tokio::time::sleep(delay).await;
             }
         }
@@ -102,19 +102,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_move_rate_limits_only_new_copies() {
-        let pace = FetchPace::new(Some(20_000_000));
-        pace.set_move_rate(Some(5_000_000));
-        assert_eq!(seconds(&pace, false).await, 5);
-        assert_eq!(seconds(&pace, true).await, 20);
-        assert!((4_500_000..5_500_000).contains(&pace.recent_rate()));
+        let throttle = FetchThrottle::new(Some(20_000_000));
+        throttle.set_move_rate(Some(5_000_000));
+        assert_eq!(seconds(&throttle, false).await, 5);
+        assert_eq!(seconds(&throttle, true).await, 20);
+        assert!((4_500_000..5_500_000).contains(&throttle.recent_rate()));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_stops_only_new_copies() {
-        let pace = FetchPace::new(None);
-        pace.set_move_rate(Some(0));
-        assert_eq!((pace.delay(false), pace.delay(true)), (None, Some(LONGEST_WAIT)));
-        pace.set_move_rate(None);
-        assert_eq!(pace.delay(true), None);
+        let throttle = FetchThrottle::new(None);
+        throttle.set_move_rate(Some(0));
+        assert_eq!(
+            (throttle.delay(false), throttle.delay(true)),
+            (None, Some(LONGEST_WAIT))
+        );
+        throttle.set_move_rate(None);
+        assert_eq!(throttle.delay(true), None);
     }
 }

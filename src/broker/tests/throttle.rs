@@ -1,7 +1,7 @@
 //! When compaction gives way to a repair.
 
 use super::store::{Store, batch_at, log_config, partitions, to};
-use crate::maintenance::pace::Pace;
+use crate::maintenance::throttle::Throttle;
 use partition_log::{Offset, RewriteError};
 use storage::fs::FileSystem;
 use storage::ids::{NodeId, PartitionId};
@@ -20,17 +20,23 @@ async fn a_rewrite_waits_for_known_damage_that_another_replica_can_repair() {
     store.files.remove(&log_config().dir.join(index)).unwrap();
     assert!(store.logs.partition(id).scrub(Offset(0)).damage.is_some());
 
-    let pace = Pace {
+    let throttle = Throttle {
         logs: store.logs.clone(),
         stop: Default::default(),
     };
     let held = store.broker.ranges.get(topic.partitions[0]).unwrap();
-    assert!(pace.yielding(&held, id)(0).is_ok(), "no repair comes for a sole copy");
+    assert!(
+        throttle.yielding(&held, id)(0).is_ok(),
+        "no repair comes for a sole copy"
+    );
     store.host.add_learner(held.range.id(), NodeId(8)).await.unwrap();
     // Raft publishes its members after it has responded.
     while held.range.members().len() == 1 {
         tokio::task::yield_now().await;
     }
-    assert!(matches!(pace.yielding(&held, id)(0), Err(RewriteError::Interrupted)));
-    assert!(pace.yielding(&held, PartitionId { index: 1, ..id })(0).is_ok());
+    assert!(matches!(
+        throttle.yielding(&held, id)(0),
+        Err(RewriteError::Interrupted)
+    ));
+    assert!(throttle.yielding(&held, PartitionId { index: 1, ..id })(0).is_ok());
 }
