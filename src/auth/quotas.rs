@@ -200,8 +200,12 @@ impl Buckets {
             self.repaid.retain(|_, repaid| *repaid > full);
             self.swept = now;
         }
-        let has_room = self.repaid.len() < MAX_BUCKETS || self.repaid.contains_key(&limit.bucket);
-        let bucket = if has_room { limit.bucket } else { limit.shared_bucket };
+        let has_capacity = self.repaid.len() < MAX_BUCKETS || self.repaid.contains_key(&limit.bucket);
+        let bucket = if has_capacity {
+            limit.bucket
+        } else {
+            limit.shared_bucket
+        };
         let seconds = (bytes as f64 / limit.rate as f64).min(MAX_CHARGE.as_secs_f64());
         let repaid = self.repaid.entry(bucket).or_insert(full);
         *repaid = (*repaid).max(full) + Duration::from_secs_f64(seconds);

@@ -60,7 +60,7 @@ impl Auth {
         let expires_ms = now_ms.saturating_add(SESSION_LIFETIME.as_millis() as i64);
         let account = self.account(&Subject::User(principal.clone()));
         let mut sessions = self.sessions.lock();
-        sessions.make_room(&principal, now_ms);
+        sessions.evict_if_full(&principal, now_ms);
         sessions.0.insert(
             digest_of(&token),
             OpenSession {
@@ -90,7 +90,7 @@ impl Auth {
 }
 
 impl Sessions {
-    fn make_room(&mut self, principal: &Principal, now_ms: i64) {
+    fn evict_if_full(&mut self, principal: &Principal, now_ms: i64) {
         // Only the last two passwords can be valid.
         self.0.retain(|_, open| {
             let is_outdated = open.principal.id != principal.id || open.principal.credential + 1 < principal.credential;
@@ -154,7 +154,7 @@ mod tests {
             };
             sessions.0.insert(digest_of(&open.principal.name), open);
         }
-        sessions.make_room(&session(0, 1, 1).principal, 0);
+        sessions.evict_if_full(&session(0, 1, 1).principal, 0);
         assert_eq!(sessions.0.len(), MAX_SESSIONS - 1);
         assert!(!sessions.0.contains_key(&digest_of("65000")));
     }

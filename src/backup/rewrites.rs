@@ -59,9 +59,9 @@ pub(crate) fn plan<'t>(
     planned.shuffle(&mut rand::rng());
     let mut runs = 0;
     planned.retain(|rewrite| {
-        let has_room = runs < PLAN_RUNS;
+        let has_capacity = runs < PLAN_RUNS;
         runs += rewrite.runs.len();
-        has_room
+        has_capacity
     });
     planned
 }

@@ -211,10 +211,10 @@ impl OffsetTable {
         });
         let account = account.unwrap_or(before.0);
         self.charges.remove(before);
-        let room = self.charges.room(account, max_bytes);
-        if more > 0 && before.1 + more > room {
+        let capacity = self.charges.remaining_capacity(account, max_bytes);
+        if more > 0 && before.1 + more > capacity {
             self.charges.add(before);
-            return OffsetChangeResult::NoRoom;
+            return OffsetChangeResult::NoCapacity;
         }
         let readers = self.databases.entry(database).or_default();
         let mut reader = readers.remove(name).unwrap_or_default();
@@ -239,7 +239,7 @@ impl OffsetTable {
         // The last member must be able to leave a group. Without room, the group then loses the name of its protocol
         // type.
         if reader.members.is_empty()
-            && charge(name, &reader).1 > room.max(before.1)
+            && charge(name, &reader).1 > capacity.max(before.1)
             && let Some(group) = &mut reader.group
         {
             group.protocol_type = String::new();

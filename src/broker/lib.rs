@@ -211,7 +211,7 @@ pub enum OffsetStoreError {
     Moved,
     /// Invalid: the committed offsets would take more memory than their account may have.
     #[error("too many committed offsets are stored for this user; delete unused readers or groups")]
-    NoRoom,
+    NoCapacity,
     /// Invalid: there is no such database.
     #[error("the database does not exist")]
     NoDatabase,

@@ -84,7 +84,7 @@ pub enum QueueError {
     NotHeld = 3,
     /// Rejected: the queue's account has used up its memory.
     #[error("the database's groups have too many unfinished records or consumers; acknowledge or delete some")]
-    NoRoom = 4,
+    NoCapacity = 4,
     /// Rejected: a disk is full.
     #[error("the disk is full")]
     NoSpace = 5,
@@ -98,7 +98,7 @@ impl From<ProposeError> for QueueError {
         match error {
             ProposeError::NotLeader { .. } | ProposeError::Late | ProposeError::Stalled(_) => Self::NotLeader,
             ProposeError::NoSpace => Self::NoSpace,
-            ProposeError::TooLarge(_) => Self::NoRoom,
+            ProposeError::TooLarge(_) => Self::NoCapacity,
             ProposeError::Unknown(_) | ProposeError::Fatal(_) => Self::Unknown,
         }
     }

@@ -82,12 +82,12 @@ impl ConnectionRegistry {
                 CloseReason::Address
             };
             let only = is_address_full.then_some(address);
-            let has_room = if self.limits.evicts {
+            let has_capacity = if self.limits.evicts {
                 open.evict(only)
             } else {
                 open.evict_newcomer(only)
             };
-            if !has_room {
+            if !has_capacity {
                 return refused(why);
             }
             self.closed(why);

@@ -1,4 +1,4 @@
-//! Divides a number of connections, waits or sessions among tenants, by the rule of [`Charges::transient_room`].
+//! Divides a number of connections, waits or sessions among tenants, by the rule of [`Charges::transient_capacity`].
 //!
 //! A share shrinks while others grow. So the shares of tenants that all want more even out as their permits end.
 
@@ -34,7 +34,7 @@ impl SharedLimit {
     pub fn try_take(&self, account: Account, amount: usize) -> Option<SharePermit> {
         let (account, amount) = (account.for_transient(), amount as u64);
         let mut held = self.held.lock();
-        if amount > held.transient_room(account, self.limit)? {
+        if amount > held.transient_capacity(account, self.limit)? {
             return None;
         }
         held.add((account, amount));
@@ -62,7 +62,7 @@ impl SharePermit {
         self.from
             .held
             .lock()
-            .transient_room(self.account, self.from.limit)
+            .transient_capacity(self.account, self.from.limit)
             .is_none()
     }
 }

@@ -99,7 +99,7 @@ impl ConsumerGroup {
     }
 
     /// By how many bytes the group may still grow in this step.
-    fn room(&self) -> usize {
+    fn remaining_capacity(&self) -> usize {
         self.limits
             .free_bytes
             .min(self.limits.max_bytes.saturating_sub(self.bytes()))
@@ -107,19 +107,19 @@ impl ConsumerGroup {
 
     /// The same for the names of resolved topics. A new coordinator must be able to resolve those of all assigned
     /// partitions.
-    fn room_for_topics(&self) -> usize {
-        self.room()
+    fn remaining_topic_capacity(&self) -> usize {
+        self.remaining_capacity()
             .max((self.partitions * PARTITION_BYTES).saturating_sub(self.subscriptions.bytes()))
     }
 
     /// Resolves the subscriptions that are new or older than `view`: at once, or by a job.
     fn refresh_topics(&mut self, view: &TopicView) {
-        self.subscriptions.refresh(view, self.room_for_topics());
+        self.subscriptions.refresh(view, self.remaining_topic_capacity());
     }
 
     /// Takes the result of a job.
     pub(crate) fn finish_job(&mut self, topics: ResolvedTopics) {
-        self.subscriptions.finish(topics, self.room_for_topics());
+        self.subscriptions.finish(topics, self.remaining_topic_capacity());
     }
 
     pub(crate) fn state(&self) -> GroupState {
@@ -231,7 +231,7 @@ impl ConsumerGroup {
     }
 
     /// Checks the limits before `member` takes the place of `replaced`, if any.
-    fn check_room(
+    fn check_capacity(
         &self,
         replaced: Option<&ConsumerMember>,
         member: &ConsumerMember,
@@ -265,7 +265,7 @@ impl ConsumerGroup {
         now: Millis,
     ) -> Result<(), GroupError> {
         let old = replaced.as_ref().and_then(|id| self.members.get(id));
-        self.check_room(old, &member, &subscription)?;
+        self.check_capacity(old, &member, &subscription)?;
         member.subscription = self.subscriptions.add(subscription);
         let old = replaced.and_then(|id| self.take(&id));
         let inputs = |member: &ConsumerMember| (member.subscription, member.assignor);

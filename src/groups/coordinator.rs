@@ -311,11 +311,11 @@ impl Coordinator {
         let ((account, bytes), members) = (live.charge(key), live.group.size());
         let (payer, now) = (payer.unwrap_or(account), self.clock.now());
         groups.charges.remove((account, bytes));
-        let room = groups.charges.room(payer, self.config.max_bytes as u64);
-        live.group.set_free_bytes(room.saturating_sub(bytes) as usize);
+        let capacity = groups.charges.remaining_capacity(payer, self.config.max_bytes as u64);
+        live.group.set_free_bytes(capacity.saturating_sub(bytes) as usize);
         let result = step(live, now);
         live.group.tick(|| self.topics(), now);
-        if (bytes + 1..=room).contains(&live.charge(key).1) {
+        if (bytes + 1..=capacity).contains(&live.charge(key).1) {
             live.account = payer;
         }
         if let (Some(write), Some(writer)) = (live.group.take_write(), &live.writer) {

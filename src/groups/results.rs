@@ -53,7 +53,7 @@ pub enum GroupError {
     /// Invalid: the storage for committed offsets is full. Existing offsets can still change, and deleting groups frees
     /// space.
     #[error("the storage for committed offsets is full")]
-    NoRoomForOffsets,
+    NoCapacityForOffsets,
     /// Rejected: the group has its maximal number of members, or of bytes.
     #[error("the group is full: it has too many members or partitions, or its user has too many groups")]
     GroupFull,
@@ -108,7 +108,7 @@ impl From<OffsetStoreError> for GroupError {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
             OffsetStoreError::Moved => Self::CoordinatorNotAvailable,
-            OffsetStoreError::NoRoom => Self::NoRoomForOffsets,
+            OffsetStoreError::NoCapacity => Self::NoCapacityForOffsets,
             OffsetStoreError::NoDatabase => Self::NotCoordinator,
         }
     }

@@ -212,7 +212,7 @@ impl Coordinator {
 
 fn refusal(failure: CatalogFailure) -> GroupError {
     match failure {
-        CatalogFailure::Refused(CatalogError::NoRoom) => GroupError::GroupFull,
+        CatalogFailure::Refused(CatalogError::NoCapacity) => GroupError::GroupFull,
         CatalogFailure::Refused(_) | CatalogFailure::Range(_) => GroupError::CoordinatorNotAvailable,
     }
 }

@@ -14,7 +14,7 @@ use super::redirect::{Redirects, Repeatable};
 use super::refused_batches::RefusedBatches;
 use super::response::SMALL_RESPONSE;
 use super::response::{RequestError, encode};
-use super::share_sessions::{ShareSessions, SharedRoom};
+use super::share_sessions::{SessionCapacity, ShareSessions};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
 use super::watch::CatalogWatch;
@@ -70,7 +70,7 @@ pub(crate) struct KafkaContext {
     pub large_validations: Semaphore,
     pub buffers: Arc<Pool>,
     pub sessions: FetchSessions,
-    pub share_room: SharedRoom,
+    pub share_session_capacity: SessionCapacity,
     pub watch: CatalogWatch,
     pub metrics: KafkaMetrics,
     /// Cancelled when the node stops. Blocked fetches then end.

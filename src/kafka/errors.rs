@@ -117,7 +117,7 @@ pub(crate) fn queue(error: QueueError) -> ResponseError {
         QueueError::NotLeader => ResponseError::NotLeaderOrFollower,
         QueueError::Dropped => ResponseError::UnknownTopicOrPartition,
         QueueError::NotHeld => ResponseError::InvalidRecordState,
-        QueueError::NoRoom | QueueError::NoSpace | QueueError::Unreadable => ResponseError::KafkaStorageError,
+        QueueError::NoCapacity | QueueError::NoSpace | QueueError::Unreadable => ResponseError::KafkaStorageError,
     }
 }
 
@@ -153,7 +153,7 @@ fn refused(error: &CatalogError) -> ResponseError {
         }
         CatalogError::BadName { .. } => ResponseError::InvalidTopicException,
         CatalogError::InvalidPartitions { .. } => ResponseError::InvalidPartitions,
-        CatalogError::TooManyTopics { .. } | CatalogError::NoRoom => ResponseError::PolicyViolation,
+        CatalogError::TooManyTopics { .. } | CatalogError::NoCapacity => ResponseError::PolicyViolation,
         CatalogError::InvalidValue(_) => ResponseError::InvalidConfig,
         // Kafka requests don't change members.
         CatalogError::NodeTombstoned { .. } => ResponseError::InvalidRequest,

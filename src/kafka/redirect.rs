@@ -59,11 +59,11 @@ impl Redirects {
             _ => {}
         }
         notices.retain(|_, began| began.elapsed() < NOTICE_PERIOD.end);
-        let has_room = notices.len() < MAX_NOTICES;
-        if has_room {
+        let has_capacity = notices.len() < MAX_NOTICES;
+        if has_capacity {
             notices.insert((request, leader), Instant::now());
         }
-        has_room
+        has_capacity
     }
 }
 

@@ -65,7 +65,7 @@ impl KafkaServer {
             )),
             large_validations: Semaphore::new(1),
             sessions: FetchSessions::new(config.fetch_sessions),
-            share_room: Default::default(),
+            share_session_capacity: Default::default(),
             stopping: CancellationToken::new(),
             node,
             broker,

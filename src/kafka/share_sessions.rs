@@ -18,16 +18,16 @@ pub(crate) const CLOSE_EPOCH: i32 = -1;
 /// Most sessions of a connection, and most partitions in all of them. Clients have one session on a connection.
 const MAX_SESSIONS: usize = 32;
 const MAX_PARTITIONS: usize = 10_000;
-/// Partitions that a connection may always have. Further ones come from [`SharedRoom`].
+/// Partitions that a connection may always have. Further ones come from [`SessionCapacity`].
 const FREE_PARTITIONS: usize = 256;
 /// The size of that room. A partition takes about 100 bytes.
 const SHARED_PARTITIONS: usize = 500_000;
 
 /// A node's room for the partitions of large sessions.
 #[derive(Debug)]
-pub(crate) struct SharedRoom(SharedLimit);
+pub(crate) struct SessionCapacity(SharedLimit);
 
-impl Default for SharedRoom {
+impl Default for SessionCapacity {
     fn default() -> Self {
         Self(SharedLimit::new(SHARED_PARTITIONS))
     }
@@ -48,7 +48,7 @@ pub(crate) struct ShareSession {
     pub partitions: BTreeSet<SharePartition>,
     /// Where it may hold records.
     used: BTreeSet<QueuePartition>,
-    room: Option<SharePermit>,
+    capacity: Option<SharePermit>,
 }
 
 impl ShareSession {
@@ -115,7 +115,7 @@ impl ShareSessions {
                 epoch,
                 partitions: BTreeSet::new(),
                 used: BTreeSet::new(),
-                room: None,
+                capacity: None,
             },
         };
         if epoch == OPEN_EPOCH {
@@ -129,7 +129,7 @@ impl ShareSessions {
     pub fn reserve(
         &self,
         session: &mut ShareSession,
-        shared: &SharedRoom,
+        shared: &SessionCapacity,
         account: Account,
     ) -> Result<(), ResponseError> {
         let full = ResponseError::ShareSessionLimitReached;
@@ -137,10 +137,10 @@ impl ShareSessions {
         if others + session.partitions.len() > MAX_PARTITIONS {
             return Err(full);
         }
-        session.room = None;
+        session.capacity = None;
         if others + session.size() > FREE_PARTITIONS {
-            let room = shared.0.try_take(account, session.size());
-            session.room = Some(room.ok_or(full)?);
+            let capacity = shared.0.try_take(account, session.size());
+            session.capacity = Some(capacity.ok_or(full)?);
         }
         Ok(())
     }

@@ -86,11 +86,11 @@ impl KeyTable {
     /// Returns `false` if the table is full.
     fn insert(&mut self, key: &[u8], offset: Offset, max_keys: usize) -> bool {
         let hash = self.hash(key);
-        let has_room = self.newest.len() < max_keys || self.newest.contains_key(&hash);
-        if has_room && !(planted::has(Bug::KeepsOldest) && self.newest.contains_key(&hash)) {
+        let has_capacity = self.newest.len() < max_keys || self.newest.contains_key(&hash);
+        if has_capacity && !(planted::has(Bug::KeepsOldest) && self.newest.contains_key(&hash)) {
             self.newest.insert(hash, offset);
         }
-        has_room
+        has_capacity
     }
 
     fn is_newest(&self, key: &[u8], offset: Offset) -> bool {

@@ -65,7 +65,7 @@ impl FileCache {
     /// Opens a file by its name and checks its header, even if it is open already.
     pub fn open_again(&self, id: FileId) -> io::Result<Arc<dyn File>> {
         let path = self.path(id);
-        let file = self.with_room(|| self.fs.open(&path))?;
+        let file = self.with_descriptor(|| self.fs.open(&path))?;
         let mut head = [0; FILE_HEADER as usize];
         file.read_exact_at(&mut head, 0)?;
         id.check_header(&head)
@@ -76,9 +76,9 @@ impl FileCache {
     /// Creates a file with its header, or overwrites one left by an earlier attempt.
     pub fn create(&self, id: FileId) -> io::Result<Arc<dyn File>> {
         let path = self.path(id);
-        let file = match self.with_room(|| self.fs.create(&path)) {
+        let file = match self.with_descriptor(|| self.fs.create(&path)) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
-                let file = self.with_room(|| self.fs.open(&path))?;
+                let file = self.with_descriptor(|| self.fs.open(&path))?;
                 file.set_len(0)?;
                 file
             }
@@ -106,7 +106,7 @@ impl FileCache {
 
     /// Truncates a file, whatever its header says.
     pub fn cut(&self, id: FileId, len: u64) -> io::Result<()> {
-        self.with_room(|| self.fs.open(&self.path(id)))?.set_len(len)
+        self.with_descriptor(|| self.fs.open(&self.path(id)))?.set_len(len)
     }
 
     /// Renames a file. That is durable after [`Self::sync_dir`].
@@ -138,7 +138,7 @@ impl FileCache {
     }
 
     /// If the process has no file descriptor left, clears the cache and retries once.
-    fn with_room<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn with_descriptor<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match call() {
             Err(e) if matches!(e.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) => {
                 self.open.lock().clear();

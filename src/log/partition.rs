@@ -161,7 +161,7 @@ impl PartitionLog {
     ///
     /// If the batch does not begin at the log end: the caller assigned wrong offsets.
     pub fn append(self: &Arc<Self>, mut batch: StampedBatch) {
-        self.shared.wait_for_room();
+        self.shared.wait_for_capacity();
         let len = batch.len() as u64;
         let config = &self.shared.config;
         let mut guard = self.state.lock();
@@ -182,8 +182,8 @@ impl PartitionLog {
             extents.is_some_and(|extents| extents.claim(*extent, self.id, batch.last_offset.0))
         });
         state.epochs.note(batch.leader_epoch, batch.base_offset);
-        let has_room = |s: &Segment| !s.closed && self.fits_into_segment(s.len + s.extent_bytes + len);
-        if !state.segments.back().is_some_and(has_room) {
+        let has_capacity = |s: &Segment| !s.closed && self.fits_into_segment(s.len + s.extent_bytes + len);
+        if !state.segments.back().is_some_and(has_capacity) {
             if let Some(last) = state.segments.back_mut() {
                 last.close(batch.base_offset);
             }

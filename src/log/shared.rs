@@ -136,7 +136,7 @@ impl LogContext {
     }
 
     /// Waits until fewer than `tail_bytes` are unwritten, or until writing has ended for good.
-    pub fn wait_for_room(&self) {
+    pub fn wait_for_capacity(&self) {
         let full = || self.unwritten.load(Ordering::Acquire) >= self.config.tail_bytes.max(1);
         if !full() {
             return;

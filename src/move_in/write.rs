@@ -38,7 +38,7 @@ impl MoveService {
         let now_ms = self.broker.confirmed_now_ms().await;
         let parts = blocking(move || validate(&state, &parts, batches, now_ms)).await?;
         self.backup
-            .check_room(sizes)
+            .check_capacity(sizes)
             .boxed()
             .await
             .map_err(|error| match error {

@@ -59,7 +59,7 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
 /// `claimed`: a store that has the node as a member but has not adopted it yet.
 async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signal; 2]) -> anyhow::Result<StopReason> {
     let first = Config::initial_user()?;
-    make_room_for_connections(config);
+    raise_descriptor_limit(config);
     let reason = NotReadyReason::default();
     // Bind the ports first, so that a port in use leaves no trace in the data directory.
     let mut ports = ClientPorts::bind(config, &reason).await?;
@@ -381,7 +381,7 @@ fn acceptor(tls: Option<&NodeCertificate>, protocol: Option<&str>) -> Result<Acc
 }
 
 /// Raises the limit on file descriptors, and warns if it is too low for the configured number of connections.
-fn make_room_for_connections(config: &Config) {
+fn raise_descriptor_limit(config: &Config) {
     let limits = &config.limits;
     let resp = config.listen.resp.as_ref().map_or(0, |_| limits.max_resp_connections);
     let wanted = limits.max_connections + limits.max_http_connections + resp;

@@ -126,7 +126,7 @@ pub enum ErrorKind {
     PasswordEmpty,
     /// The tenant has used up its share of a limit.
     #[error("{0}")]
-    NoRoom(String),
+    NoCapacity(String),
     /// The state of the bucket does not allow the statement.
     #[error("{0}")]
     Backup(String),
@@ -168,7 +168,7 @@ impl ErrorKind {
             | Self::NotEmpty(_)
             | Self::GroupHasMembers(_)
             | Self::NodeTombstoned(_)
-            | Self::NoRoom(_)
+            | Self::NoCapacity(_)
             | Self::Backup(_)
             | Self::LastOwner(_)
             | Self::FirstUserNotOwner => Code::Conflict,

@@ -227,7 +227,7 @@ impl RespConnection<'_> {
             self.activity.frame_progress();
         }
         let left = self.buffer_size - self.buffer.len();
-        make_room(&mut self.buffer, left);
+        reserve_for_read(&mut self.buffer, left);
         let got = self.stream.read_buf(&mut (&mut self.buffer).limit(left)).await?;
         self.activity.frame_paused();
         Ok(got)
@@ -479,7 +479,7 @@ impl RespConnection<'_> {
 async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut, activity: &ConnectionActivity) {
     while buffer.len() < READ_AHEAD_BYTES {
         let left = READ_AHEAD_BYTES - buffer.len();
-        make_room(buffer, left);
+        reserve_for_read(buffer, left);
         if let Ok(0) | Err(_) = stream.read_buf(&mut (&mut *buffer).limit(left)).await {
             return activity.input_ended();
         }
@@ -489,7 +489,7 @@ async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut By
 
 /// Makes room for a read of up to `bytes` if the buffer is nearly full. A buffer shrinks as commands are taken off its
 /// front.
-fn make_room(buffer: &mut BytesMut, bytes: usize) {
+fn reserve_for_read(buffer: &mut BytesMut, bytes: usize) {
     if buffer.capacity() - buffer.len() < bytes.min(READ_AHEAD_BYTES / 2) {
         buffer.reserve(bytes);
     }

@@ -4,7 +4,8 @@
 //! takes all it can still leaves room. The same rule divides the share of a namespace among its databases, and that of
 //! a database among its users. So a tenant gains nothing by declaring more of those.
 //!
-//! Connections and waits end soon, or can be ended. So a tenant may take more of those: [`Charges::transient_room`].
+//! Connections and waits end soon, or can be ended. So a tenant may take more of those:
+//! [`Charges::transient_capacity`].
 
 use super::error::CatalogError;
 use super::model::{Scope, User};
@@ -110,7 +111,7 @@ impl Charges {
     }
 
     /// How many more bytes an account may take, if all together may have `limit`.
-    pub fn room(&self, account: Account, limit: u64) -> u64 {
+    pub fn remaining_capacity(&self, account: Account, limit: u64) -> u64 {
         let (share, held) = self.share_and_held(account, limit, |left| left / 2);
         share.saturating_sub(held)
     }
@@ -118,7 +119,7 @@ impl Charges {
     /// The same for connections and waits, of which a tenant may take 15/16 of what all others leave, and at least one.
     /// The clients of a store without users may take all. `None`: the account holds more than its share, because others
     /// have grown.
-    pub fn transient_room(&self, account: Account, limit: u64) -> Option<u64> {
+    pub fn transient_capacity(&self, account: Account, limit: u64) -> Option<u64> {
         if account == Account::default() {
             return limit.checked_sub(self.total);
         }
@@ -144,8 +145,8 @@ impl Charges {
 
     /// Adds a charge if there is room for it.
     pub(super) fn admit(&mut self, (account, bytes): Charge, limit: u64) -> Result<(), CatalogError> {
-        if bytes > self.room(account, limit) {
-            return Err(CatalogError::NoRoom);
+        if bytes > self.remaining_capacity(account, limit) {
+            return Err(CatalogError::NoCapacity);
         }
         self.add((account, bytes));
         Ok(())
@@ -196,10 +197,10 @@ mod tests {
     }
 
     fn fill(charges: &mut Charges, account: Account) -> u64 {
-        let room = charges.room(account, LIMIT);
-        charges.add((account, room));
-        assert_eq!(charges.room(account, LIMIT), 0);
-        room
+        let capacity = charges.remaining_capacity(account, LIMIT);
+        charges.add((account, capacity));
+        assert_eq!(charges.remaining_capacity(account, LIMIT), 0);
+        capacity
     }
 
     #[test]
@@ -230,6 +231,6 @@ mod tests {
             fill(&mut charges, account(1, database, database.into()));
         }
         assert!(charges.total() <= LIMIT / 2);
-        assert!(charges.room(account(2, 2, 1000), LIMIT) >= LIMIT / 16);
+        assert!(charges.remaining_capacity(account(2, 2, 1000), LIMIT) >= LIMIT / 16);
     }
 }

@@ -53,7 +53,8 @@ pub enum CatalogError {
     #[error(
         "this database or namespace has used up its share of the catalog; drop topics, groups, users or grants that are not needed"
     )]
-    NoRoom,
+    #[serde(rename = "no_room")]
+    NoCapacity,
     /// The store would have users but no owner.
     #[error("{name} is the last owner of the store")]
     LastOwner { name: String },

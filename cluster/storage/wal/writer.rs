@@ -3,8 +3,9 @@
 //! Records are gathered in private pages and written with direct I/O. Adding pages to the page cache costs more than
 //! the copy, and the log is rarely read back: only after a crash or for a member that lags far behind.
 //!
-//! Large parts are different: they become extents, which consumers read. They go straight from the request's buffer into
-//! the page cache. So does the rest of their segment, because direct I/O must not race with readers of the same file.
+//! Large parts are different: they become extents, which consumers read. They go straight from the request's buffer
+//! into the page cache. So does the rest of their segment, because direct I/O must not race with readers of the same
+//! file.
 
 mod idle;
 mod records;
@@ -157,7 +158,7 @@ impl Writer {
         for group in self.groups.values_mut() {
             group.state.committed = group.log.lock().state.committed;
         }
-        self.make_room(self.groups.len() * (RECORD_HEADER_LEN + STATE_LEN))?;
+        self.roll_if_full(self.groups.len() * (RECORD_HEADER_LEN + STATE_LEN))?;
         self.put_states()?;
         self.flush()
     }

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 /// How much a partition may read.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct ReadLimit {
     /// Its share of `source.buffer`, in bytes.
     pub share: usize,
     /// Keys beyond the usual number.
@@ -67,7 +67,7 @@ impl Partition {
     }
 
     /// Whether another record may be read.
-    pub fn has_room(&self, room: Room) -> bool {
-        self.bytes < room.share && self.ledger.keys() < MAX_KEYS + self.failed_keys.len() + room.read_ahead
+    pub fn has_capacity(&self, read_limit: ReadLimit) -> bool {
+        self.bytes < read_limit.share && self.ledger.keys() < MAX_KEYS + self.failed_keys.len() + read_limit.read_ahead
     }
 }

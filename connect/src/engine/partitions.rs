@@ -5,7 +5,7 @@ use super::driver::Signal;
 use super::group::{self, ConnectorConsumer};
 use super::item::Item;
 use super::monitor::{Backlog, TopicStatus};
-use super::partition::{Partition, Room};
+use super::partition::{Partition, ReadLimit};
 use super::starts::Starts;
 use super::{EngineError, Environment};
 use crate::ledger::Ledger;
@@ -73,8 +73,8 @@ impl Partitions {
     }
 
     /// How much each partition may read.
-    pub fn room(&self, dispatcher: &Dispatcher) -> Room {
-        Room {
+    pub fn read_limit(&self, dispatcher: &Dispatcher) -> ReadLimit {
+        ReadLimit {
             share: self.buffer() / self.owned.len().max(1),
             read_ahead: dispatcher.read_ahead(),
         }
@@ -180,15 +180,15 @@ impl Partitions {
         reserve: &mut usize,
         dispatcher: &mut Dispatcher,
     ) -> Result<(), EngineError> {
-        let (room, observer) = (self.room(dispatcher), &self.environment.observer);
+        let (read_limit, observer) = (self.read_limit(dispatcher), &self.environment.observer);
         let Some(partition) = self.owned.get_mut(&assignment) else {
             self.readable.remove(&assignment);
             return Ok(());
         };
         let mut first_position = None;
         for turn in 0..RECORDS_PER_TURN {
-            let has_room = partition.has_room(room) || (partition.needs_other_key && *reserve > 0);
-            if partition.leaving || !has_room {
+            let has_capacity = partition.has_capacity(read_limit) || (partition.needs_other_key && *reserve > 0);
+            if partition.leaving || !has_capacity {
                 return Ok(());
             }
             if turn == 0 {

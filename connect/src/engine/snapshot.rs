@@ -26,7 +26,7 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
         unfinished: p.ledger.open(),
         gap: p.ledger.gap(),
         metadata_bytes: p.committed.as_ref().map_or(0, |(_, metadata)| metadata.len()),
-        full: !p.has_room(partitions.room(dispatcher))
+        full: !p.has_capacity(partitions.read_limit(dispatcher))
             && !scheduler.has_ready(assignment)
             && !dispatcher.is_busy(&[assignment]),
         stuck: p.lag().is_some_and(|lag| lag > 0) && p.progress.elapsed() > STUCK_TIMEOUT,

@@ -30,7 +30,7 @@ impl Backup {
     ///
     /// # Errors
     /// [`BackupError::Invalid`] if that would fill a disk or a storage quota, and so stop other topics.
-    pub async fn check_room(&self, mut writes: Vec<(PartitionId, u64)>) -> Result<()> {
+    pub async fn check_capacity(&self, mut writes: Vec<(PartitionId, u64)>) -> Result<()> {
         let catalog = self.broker.catalog().view();
         let mut by_scope = BTreeMap::<Scope, u64>::new();
         for (id, bytes) in &writes {

@@ -335,7 +335,7 @@ pub(crate) fn changed(response: &[u8]) -> Result<(), OffsetStoreError> {
     match RangeResponse::decode(response).committed_offsets {
         Some(OffsetChangeResult::Changed) => Ok(()),
         Some(OffsetChangeResult::Moved) => Err(OffsetStoreError::Moved),
-        Some(OffsetChangeResult::NoRoom) => Err(OffsetStoreError::NoRoom),
+        Some(OffsetChangeResult::NoCapacity) => Err(OffsetStoreError::NoCapacity),
         None => Err(ProposeError::Unknown("the range's response cannot be read").into()),
     }
 }

@@ -6,8 +6,8 @@ use super::window::Window;
 use super::{RecordState, Span, WindowCommand};
 use std::ops::Range;
 
-/// Most records that a worker gets at once, after they have used half of their deliveries. In its last delivery, a record
-/// is alone. So one that crashes its worker does not take others with it (KAFKA-17541).
+/// Most records that a worker gets at once, after they have used half of their deliveries. In its last delivery, a
+/// record is alone. So one that crashes its worker does not take others with it (KAFKA-17541).
 const SUSPECT_RECORDS: i64 = 16;
 
 /// So many delayed records leave their room to others. The bound keeps the scans and checkpoints of a window short.
@@ -27,7 +27,7 @@ pub(super) struct Candidates {
     pub available: Vec<Span>,
     /// The first new offset, and how many new records fit into the window.
     pub next: i64,
-    pub room: i64,
+    pub capacity: i64,
     /// Whether there are new records, and only the account's memory keeps them out.
     pub lacks_memory: bool,
 }
@@ -41,8 +41,8 @@ impl Candidates {
             let unapplied = reserved.iter().filter(|one| one.new_end > window.next);
             let next = unapplied.clone().map(|one| one.new_end).max().unwrap_or(window.next);
             let limit = led.max_unfinished - unapplied.map(|one| one.new_records).sum::<i64>();
-            let room = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
-            let affordable = (table.room(window, led.command.max_bytes) / RECORD_BYTES) as i64;
+            let capacity = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
+            let affordable = (table.remaining_capacity(window, led.command.max_bytes) / RECORD_BYTES) as i64;
             // More records may be available than workers may hold: their delays have ended, or the limit was lowered.
             // A share group may exceed its limit, because it takes whole batches.
             let free = if led.is_share_group {
@@ -54,24 +54,25 @@ impl Candidates {
             Self {
                 available: first_records(available.take(records as usize), free),
                 next,
-                room: room.min(affordable),
-                lacks_memory: room > 0 && affordable == 0,
+                capacity: capacity.min(affordable),
+                lacks_memory: capacity > 0 && affordable == 0,
             }
         })
     }
 
     pub fn is_empty(&self) -> bool {
-        self.available.is_empty() && self.room <= 0
+        self.available.is_empty() && self.capacity <= 0
     }
 
-    /// Keeps records that have failed often apart from others. Returns how many the worker may get, if it gets such records.
+    /// Keeps records that have failed often apart from others. Returns how many the worker may get, if it gets such
+    /// records.
     pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
         let max_deliveries = command.max_deliveries?;
         // Like Kafka, a share group suspects no record after a single delivery.
         let least = if command.worker.session.is_some() { 2 } else { 1 };
         let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(least);
         let first = self.available.iter().position(is_suspect)?;
-        self.room = 0;
+        self.capacity = 0;
         if first > 0 || has_records {
             self.available.truncate(first);
             return None;

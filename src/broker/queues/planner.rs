@@ -57,7 +57,7 @@ impl Planner {
     pub fn ready_records(&self, led: &LedWindow) -> i64 {
         let candidates = self.candidates(led, COUNTED_SPANS);
         let available: i64 = candidates.available.iter().map(Span::records).sum();
-        (available + candidates.room.max(0)).max(led.has_expired().into())
+        (available + candidates.capacity.max(0)).max(led.has_expired().into())
     }
 
     /// Submits an acquisition, and subtracts it from `limits`. The future gives its response.
@@ -89,7 +89,7 @@ impl Planner {
         led.note_seen();
         let candidates = self.candidates(led, limits.records);
         if candidates.is_empty() && candidates.lacks_memory {
-            return Err(QueueError::NoRoom);
+            return Err(QueueError::NoCapacity);
         }
         let next = candidates.next;
         let (mut acquired, runs) = select(led, candidates, *limits).await?;
@@ -157,7 +157,7 @@ async fn select(
     };
     let cursor = led.look(|window, _| window.cursor);
     let found = led.read(query, move |selection| {
-        selection.limits.records = selection.limits.records.min(candidates.room);
+        selection.limits.records = selection.limits.records.min(candidates.capacity);
         match cursor.last_id {
             Some(id) if cursor.is_requested => selection.take_after(candidates.next, id),
             _ => selection.take(Span::new(candidates.next..i64::MAX)),

@@ -31,11 +31,12 @@ impl WindowTable {
         let mut window = stored.unwrap_or_else(|| Window::new(command));
         let (account, bytes) = window.charge();
         let growth = window.growth(command);
-        let fits = (growth == 0 && !is_new) || bytes + growth <= self.charges.room(account, command.max_bytes);
+        let fits =
+            (growth == 0 && !is_new) || bytes + growth <= self.charges.remaining_capacity(account, command.max_bytes);
         let response = if fits {
             window.apply(command)
         } else {
-            Err(QueueError::NoRoom)
+            Err(QueueError::NoCapacity)
         };
         if response.is_ok() || !is_new {
             self.insert(command.target, window);
@@ -65,8 +66,8 @@ impl WindowTable {
     }
 
     /// How many more bytes the account of a window may take.
-    pub(super) fn room(&self, window: &Window, max_bytes: u64) -> u64 {
-        self.charges.room(window.charge().0, max_bytes)
+    pub(super) fn remaining_capacity(&self, window: &Window, max_bytes: u64) -> u64 {
+        self.charges.remaining_capacity(window.charge().0, max_bytes)
     }
 
     /// Adds a window that the table does not have.

@@ -226,10 +226,10 @@ fn removed_records_do_not_stay_available() {
 }
 
 #[test]
-fn a_full_account_can_finish_its_records_and_leaves_room_for_others() {
+fn a_full_account_can_finish_its_records_and_leaves_capacity_for_others() {
     let mut queue = Fixture::new();
     queue.acquire(0..5_000);
-    assert_eq!(queue.plan(5_000..6_000, false).err(), Some(QueueError::NoRoom));
+    assert_eq!(queue.plan(5_000..6_000, false).err(), Some(QueueError::NoCapacity));
     let own = queue.command.clone();
     queue.command.target.queue = 2;
     queue.command.account.user = Some(2);

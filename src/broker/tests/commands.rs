@@ -1,6 +1,6 @@
 //! Round trips of commands and answers; no input can harm the decoder.
 
-use crate::command::OffsetChangeResult::{Changed, Moved, NoRoom};
+use crate::command::OffsetChangeResult::{Changed, Moved, NoCapacity};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use crate::{CommittedOffset, GroupMetadata, ReaderChange};
 use partition_log::Offset;
@@ -110,7 +110,7 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
 
 fn response() -> impl Strategy<Value = RangeResponse> {
     let log_starts = vec(proptest::option::of((0..=i64::MAX).prop_map(Offset)), 0..30);
-    let committed_offsets = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoRoom][..]));
+    let committed_offsets = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoCapacity][..]));
     (vec(verdict(), 0..30), log_starts, committed_offsets).prop_map(|(verdicts, log_starts, committed_offsets)| {
         RangeResponse {
             restored_end: None,

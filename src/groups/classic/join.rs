@@ -17,7 +17,7 @@ impl ClassicGroup {
         join.protocols.retain(|p| seen.insert(p.name.clone()));
         let id = join.member_id.clone();
         let more = self.bytes_to_add(&join);
-        if !self.has_room_for(&id) || more > 0 && self.bytes + more > self.limits.max_bytes {
+        if !self.has_capacity_for(&id) || more > 0 && self.bytes + more > self.limits.max_bytes {
             self.refuse_full(&id, ticket, now);
         } else if more > self.free_bytes() {
             self.refuse_join(ticket, GroupError::CoordinatorNotAvailable, id);
@@ -39,7 +39,7 @@ impl ClassicGroup {
     }
 
     /// While a rebalance is being prepared, only waiting members count: a full group accepts those that rejoin first.
-    fn has_room_for(&self, id: &str) -> bool {
+    fn has_capacity_for(&self, id: &str) -> bool {
         let max = self.limits.max_members;
         let member = self.members.get(id);
         let known = match self.state {

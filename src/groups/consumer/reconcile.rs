@@ -44,13 +44,13 @@ impl ConsumerGroup {
         let by_size = (self.members.len() + self.partitions) / SIZE_PER_MILLISECOND;
         let interval = interval.map_or(by_size as Millis, Millis::from);
         let is_outdated =
-            self.epoch != self.assignment_epoch || self.subscriptions.have_changed || self.subscriptions.lacks_room;
+            self.epoch != self.assignment_epoch || self.subscriptions.have_changed || self.subscriptions.lacks_capacity;
         if !is_outdated || self.assigned_at.is_some_and(|at| now < at + interval) {
             return Ok(());
         }
         let more = self.subscriptions.partitions().saturating_sub(self.partitions) * PARTITION_BYTES;
-        if self.subscriptions.lacks_room || more > self.room() {
-            return self.make_room(asking, now);
+        if self.subscriptions.lacks_capacity || more > self.remaining_capacity() {
+            return self.free_capacity(asking, now);
         }
         let Some(changed) = self.changed_targets() else {
             return Ok(());
@@ -75,7 +75,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    fn make_room(&mut self, asking: &str, now: Millis) -> Result<(), GroupError> {
+    fn free_capacity(&mut self, asking: &str, now: Millis) -> Result<(), GroupError> {
         let is_new = |member: &ConsumerMember| member.target.is_empty();
         if !is_new(&self.members[asking]) && self.members.values().any(is_new) {
             return Ok(());

@@ -89,7 +89,8 @@ impl ConsumerGroup {
     fn has_too_many_shares(&self) -> bool {
         let partitions = self.subscriptions.partitions();
         let shared = partitions.min(MIN_PARTITIONS * self.subscriptions.names().count());
-        self.subscriptions.lacks_room || (partitions + shared * self.size()) * PARTITION_BYTES > self.limits.max_bytes
+        self.subscriptions.lacks_capacity
+            || (partitions + shared * self.size()) * PARTITION_BYTES > self.limits.max_bytes
     }
 
     fn shared_partitions(&self, subscription: SubscriptionId, rank: usize, members: usize) -> Vec<PartitionId> {

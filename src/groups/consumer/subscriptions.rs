@@ -29,7 +29,7 @@ pub(crate) struct Subscriptions {
     /// Whether topics have changed since the targets were computed.
     pub(super) have_changed: bool,
     /// The last topics that were resolved did not fit, and no subscription has ended since.
-    pub(super) lacks_room: bool,
+    pub(super) lacks_capacity: bool,
 }
 
 struct SharedSubscription {
@@ -118,7 +118,7 @@ impl Subscriptions {
             self.bytes -= entry.bytes();
             self.ids.remove(&entry.subscription);
             self.entries.remove(&id);
-            if std::mem::take(&mut self.lacks_room) {
+            if std::mem::take(&mut self.lacks_capacity) {
                 self.version = None;
             }
         }
@@ -173,8 +173,8 @@ impl Subscriptions {
             .then(|| subscription.row_bytes() + subscription.bytes())
     }
 
-    /// Resolves what is new or older than `view`: at once, or by a job. It may take `room` more bytes.
-    pub(super) fn refresh(&mut self, view: &TopicView, room: usize) {
+    /// Resolves what is new or older than `view`: at once, or by a job. It may take `capacity` more bytes.
+    pub(super) fn refresh(&mut self, view: &TopicView, capacity: usize) {
         if self.is_job_running || self.version >= Some(view.version) {
             return;
         }
@@ -183,11 +183,11 @@ impl Subscriptions {
         let stale = self.entries.values().filter(is_stale);
         let job = ResolveJob {
             view: view.clone(),
-            max_bytes: room.saturating_add(self.bytes),
+            max_bytes: capacity.saturating_add(self.bytes),
             subscriptions: stale.map(|entry| entry.subscription.clone()).collect(),
         };
         if job.is_quick() {
-            self.finish(job.run(), room);
+            self.finish(job.run(), capacity);
         } else {
             (self.job, self.is_job_running) = (Some(job), true);
         }
@@ -198,15 +198,15 @@ impl Subscriptions {
         self.job.take()
     }
 
-    /// Takes resolved topics, unless they need more than `room` further bytes.
-    pub(super) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics, room: usize) {
+    /// Takes resolved topics, unless they need more than `capacity` further bytes.
+    pub(super) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics, capacity: usize) {
         self.is_job_running = false;
         let growth = |(subscription, topics): &(Arc<Subscription>, Topics)| {
             let entry = &self.entries[self.ids.get(subscription)?];
             Some(topics_bytes(topics).saturating_sub(entry.resolved_bytes()))
         };
-        let topics = topics.filter(|topics| topics.iter().filter_map(growth).sum::<usize>() <= room);
-        self.lacks_room = topics.is_none();
+        let topics = topics.filter(|topics| topics.iter().filter_map(growth).sum::<usize>() <= capacity);
+        self.lacks_capacity = topics.is_none();
         for (subscription, topics) in topics.into_iter().flatten() {
             // Its last member may have left.
             let Some(entry) = self.ids.get(&subscription).and_then(|id| self.entries.get_mut(id)) else {

@@ -74,7 +74,10 @@ impl Coordinator {
         }
         let stored = self.stored_metadata(address.group_scope, &address.group);
         let group = self.restore(stored.unwrap_or(new), MemberRows::new());
-        if empty_bytes(&key) + group.bytes() as u64 > groups.charges.room(address.account, self.config.max_bytes as u64)
+        if empty_bytes(&key) + group.bytes() as u64
+            > groups
+                .charges
+                .remaining_capacity(address.account, self.config.max_bytes as u64)
         {
             return Err(GroupError::CoordinatorNotAvailable);
         }

@@ -46,7 +46,7 @@ pub(crate) fn error(refusal: GroupError) -> ResponseError {
         GroupError::InvalidSessionTimeout => ResponseError::InvalidSessionTimeout,
         GroupError::InvalidGroupId => ResponseError::InvalidGroupId,
         // Clients report this code and don't retry, unlike codes for temporary errors.
-        GroupError::NoRoomForOffsets => ResponseError::InvalidCommitOffsetSize,
+        GroupError::NoCapacityForOffsets => ResponseError::InvalidCommitOffsetSize,
         GroupError::GroupFull => ResponseError::GroupMaxSizeReached,
         GroupError::MemberTooLarge => ResponseError::InvalidRequest,
         GroupError::UnknownGroup | GroupError::NotConvertible | GroupError::WrongType => ResponseError::GroupIdNotFound,

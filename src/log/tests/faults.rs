@@ -58,7 +58,7 @@ fn a_full_disk_is_reported_and_loses_nothing() {
 }
 
 #[test]
-fn appends_wait_for_room_and_go_on_when_space_returns() {
+fn appends_wait_for_capacity_and_go_on_when_space_returns() {
     let (memory, fs) = memory(1);
     let config = LogConfig {
         tail_bytes: 4_000,

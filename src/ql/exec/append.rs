@@ -65,7 +65,7 @@ impl MessageWriter {
             let key = key.as_deref();
             let partition = self.placement.partition(topic, key, value);
             let at = match open.get(&partition).copied() {
-                Some(at) if has_room(&builders[at].1, key, &document, limit) => at,
+                Some(at) if has_capacity(&builders[at].1, key, &document, limit) => at,
                 _ => {
                     builders.push((partition, document_batch()));
                     open.insert(partition, builders.len() - 1);
@@ -166,7 +166,7 @@ impl MessageWriter {
 }
 
 /// True if the batch has room for another message.
-fn has_room(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, limit: usize) -> bool {
+fn has_capacity(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, limit: usize) -> bool {
     let types = document.types.as_ref().map_or(0, Vec::len);
     let record = key.map_or(0, <[u8]>::len) + document.json.len() + types + RECORD_OVERHEAD;
     builder.uncompressed_len() + record <= limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)

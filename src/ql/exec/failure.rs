@@ -29,7 +29,7 @@ impl From<CatalogError> for ErrorKind {
                 let why = format!("the {kind} {name} still holds {count} {inside}{s}, first {first}");
                 Self::NotEmpty(why)
             }
-            CatalogError::NoRoom => Self::NoRoom(error.to_string()),
+            CatalogError::NoCapacity => Self::NoCapacity(error.to_string()),
             CatalogError::LastOwner { name } => Self::LastOwner(name),
             CatalogError::OutsideScope { name } => Self::OutsideScope(name),
             CatalogError::BadName { .. }
@@ -74,7 +74,7 @@ impl From<AppendError> for ErrorKind {
         match error {
             AppendError::Propose(error) => error.into(),
             AppendError::Gone | AppendError::NotEnoughReplicas => Self::Retry(error.to_string()),
-            AppendError::StorageQuota => Self::NoRoom(error.to_string()),
+            AppendError::StorageQuota => Self::NoCapacity(error.to_string()),
             // Only idempotent producers get these errors, and a script is none.
             AppendError::OutOfOrderSequence { .. }
             | AppendError::InvalidProducerEpoch { .. }
@@ -87,7 +87,7 @@ impl From<OffsetStoreError> for ErrorKind {
     fn from(error: OffsetStoreError) -> Self {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
-            OffsetStoreError::NoRoom => Self::InvalidPosition(error.to_string()),
+            OffsetStoreError::NoCapacity => Self::InvalidPosition(error.to_string()),
             OffsetStoreError::Moved | OffsetStoreError::NoDatabase => Self::Retry(error.to_string()),
         }
     }
@@ -101,7 +101,7 @@ impl From<QueueError> for ErrorKind {
             QueueError::NotLeader => Self::NoLeader(why),
             QueueError::Dropped => Self::Retry(why),
             QueueError::NotHeld => Self::InvalidPosition(why),
-            QueueError::NoRoom => Self::NoRoom(why),
+            QueueError::NoCapacity => Self::NoCapacity(why),
             QueueError::NoSpace => Self::Unavailable(why),
             QueueError::Unreadable => Self::Internal(why),
         }

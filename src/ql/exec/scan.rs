@@ -159,8 +159,8 @@ impl Scan {
     /// Whether a message of this rank belongs to the response, as far as known.
     fn admits(&self, rank: Rank) -> bool {
         let last = self.found.last_key_value().map(|(last, _)| *last);
-        let has_room = self.found.len() < self.limit || last.is_some_and(|last| rank < last);
-        has_room && self.cut.is_none_or(|cut| rank < cut)
+        let has_capacity = self.found.len() < self.limit || last.is_some_and(|last| rank < last);
+        has_capacity && self.cut.is_none_or(|cut| rank < cut)
     }
 
     /// Begins with the partitions' offsets, and the append times of their first or last messages.

@@ -43,7 +43,7 @@ impl ScriptRun<'_> {
         let broker = &engine.broker;
         let until = self.waits_until.min(Instant::now() + read.wait.unwrap_or_default());
         let account = engine.auth.account(&self.caller.subject);
-        let mut room = None;
+        let mut wait_permit = None;
         // A READ that finds messages at once needs no permit.
         let mut permit = None;
         let mut begin_wait = || -> Result<(), ErrorKind> {
@@ -60,8 +60,8 @@ impl ScriptRun<'_> {
             let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
             let topic = permissions.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
-            if room.is_none() && read.wait.is_some() {
-                room = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
+            if wait_permit.is_none() && read.wait.is_some() {
+                wait_permit = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
             }
             // If a group is dropped during the wait, its name must not begin to read as a plain reader.
             is_of_group |= queues::is_of_group(&read, topic, &view);

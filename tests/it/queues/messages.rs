@@ -130,7 +130,7 @@ fn queues_are_charged_for_the_partitions_that_their_topic_gains() {
 }
 
 #[test]
-fn a_delayed_message_that_is_deleted_makes_room() {
+fn a_delayed_message_that_is_deleted_frees_capacity() {
     let node = node();
     node.script(&format!("{DEFINE} 1h"));
     take(&node, "");

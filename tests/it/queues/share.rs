@@ -198,7 +198,7 @@ fn both_clients_and_kafkas_tool_work_behind_one_address() {
 
 #[test]
 #[ignore = "slow"]
-fn large_sessions_share_a_bounded_room_and_small_ones_need_none() {
+fn large_sessions_share_a_bounded_capacity_and_small_ones_need_none() {
     let node = super::node();
     let open = |partitions: i32| {
         let partitions = (0..partitions).map(|index| FetchPartition::default().with_partition_index(index));

@@ -187,7 +187,7 @@ fn users_that_go_take_their_connections_along_and_the_first_one_closes_the_store
 }
 
 #[test]
-fn wrong_passwords_make_a_name_wait_on_every_port_and_strangers_have_little_room() {
+fn wrong_passwords_make_a_name_wait_on_every_port_and_strangers_have_little_capacity() {
     let node = closed(&[]);
     let mut wire = Wire::connect(node.resp);
     let mut response = String::new();

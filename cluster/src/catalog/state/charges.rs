@@ -48,13 +48,13 @@ impl CatalogState {
     }
 
     /// Refuses a new or changed topic that grows by more than its database has room for.
-    pub(super) fn check_room_for(&self, topic: &Topic) -> Result<(), CatalogError> {
+    pub(super) fn check_capacity_for(&self, topic: &Topic) -> Result<(), CatalogError> {
         let before = self
             .topic_by_id(topic.id)
             .map_or(0, |before| self.topic_charge(before).1);
         let (account, after) = self.topic_charge(topic);
-        if after > before + self.charges.room(account, MAX_DECLARED_BYTES) {
-            return Err(CatalogError::NoRoom);
+        if after > before + self.charges.remaining_capacity(account, MAX_DECLARED_BYTES) {
+            return Err(CatalogError::NoCapacity);
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ impl CatalogState {
         if let Some(restore) = self.running_move(&moving.source.cluster) {
             restore.topics.push((id, id));
         } else {
-            self.make_room_for_restore()?;
+            self.free_restore_slot()?;
             self.backup.restores.push(Arc::new(Restore {
                 spec: RestoreSpec {
                     id: moving.spare_uuid,
@@ -150,7 +150,7 @@ impl CatalogState {
             ..Topic::clone(self.find_topic(id)?)
         };
         topic.set_settings(moving.spec);
-        self.check_room_for(&topic)?;
+        self.check_capacity_for(&topic)?;
         self.put_topic(topic);
         Ok(())
     }

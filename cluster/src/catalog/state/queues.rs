@@ -97,9 +97,9 @@ impl DeclaredQueues {
         }
     }
 
-    fn check_room(&self, queue: &Queue) -> Result<(), CatalogError> {
-        if charge(queue).1 > self.charges.room(queue.account, MAX_QUEUE_BYTES) {
-            return Err(CatalogError::NoRoom);
+    fn check_capacity(&self, queue: &Queue) -> Result<(), CatalogError> {
+        if charge(queue).1 > self.charges.remaining_capacity(queue.account, MAX_QUEUE_BYTES) {
+            return Err(CatalogError::NoCapacity);
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl DeclaredQueues {
             changed.charges.remove(charge(queue));
             let mut queue = Queue::clone(queue);
             change(&mut queue);
-            changed.check_room(&queue)?;
+            changed.check_capacity(&queue)?;
             changed.insert(Arc::new(queue));
         }
         Ok(changed)
@@ -236,7 +236,7 @@ impl CatalogState {
             queue.starts.resize(partitions, 0);
         }
         queue.account = self.queue_account(&queue);
-        self.queues.check_room(&queue)?;
+        self.queues.check_capacity(&queue)?;
         self.queues.add(queue);
         Ok(CatalogReply::Done)
     }
@@ -262,7 +262,7 @@ impl CatalogState {
                     stream_start: None,
                     ..Queue::clone(first)
                 };
-                grown.check_room(&queue)?;
+                grown.check_capacity(&queue)?;
                 grown.add(queue);
             }
         }

@@ -79,7 +79,7 @@ impl CatalogState {
                 topic.full_name()
             )));
         }
-        self.make_room_for_restore()?;
+        self.free_restore_slot()?;
         if saved.store != self.store {
             self.first_producer_id = self.first_producer_id.max(spec.min_producer_id);
         }
@@ -104,7 +104,7 @@ impl CatalogState {
         Ok(())
     }
 
-    pub(super) fn make_room_for_restore(&mut self) -> Result<(), CatalogError> {
+    pub(super) fn free_restore_slot(&mut self) -> Result<(), CatalogError> {
         if self.backup.restores.len() == MAX_RESTORES {
             let ended = self
                 .restores()

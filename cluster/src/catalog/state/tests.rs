@@ -226,14 +226,15 @@ fn the_settings_of_a_group_end_only_with_its_own_group_scope() {
 }
 
 #[test]
-fn a_full_database_can_change_its_retention_and_leaves_room_for_others() {
+fn a_full_database_can_change_its_retention_and_leaves_capacity_for_others() {
     let mut s = with_database();
     s.apply(topic("first", MAX_PARTITIONS)).unwrap();
-    assert_eq!(s.apply(topic("second", MAX_PARTITIONS)), Err(CatalogError::NoRoom));
+    assert_eq!(s.apply(topic("second", MAX_PARTITIONS)), Err(CatalogError::NoCapacity));
     s.apply(topic("small", 1)).unwrap();
     let small = s.topic("shop", "orders", "small").unwrap().clone();
     let (account, _) = s.topic_charge(&small);
-    s.charges.add((account, s.charges.room(account, MAX_DECLARED_BYTES)));
+    s.charges
+        .add((account, s.charges.remaining_capacity(account, MAX_DECLARED_BYTES)));
     let mut alter = |change| {
         s.apply(CatalogCommand::AlterTopic {
             topic: small.id,
@@ -241,10 +242,10 @@ fn a_full_database_can_change_its_retention_and_leaves_room_for_others() {
         })
         .map(drop)
     };
-    assert_eq!(alter(TopicChange::Partitions(2)), Err(CatalogError::NoRoom));
+    assert_eq!(alter(TopicChange::Partitions(2)), Err(CatalogError::NoCapacity));
     assert_eq!(
         alter(TopicChange::KafkaConfig("retention.ms".into(), Some("0".repeat(100)))),
-        Err(CatalogError::NoRoom)
+        Err(CatalogError::NoCapacity)
     );
     assert_eq!(alter(TopicChange::RetainMs(Some(86_400_000))), Ok(()));
     s.apply(database("shop", "other")).unwrap();

@@ -72,7 +72,7 @@ impl CatalogState {
         let partitions = spec.partitions;
         topic.set_settings(TopicSpec { retain_ms, ..spec });
         self.place_new_topic(&mut topic, partitions);
-        self.check_room_for(&topic)?;
+        self.check_capacity_for(&topic)?;
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }
 
@@ -98,7 +98,7 @@ impl CatalogState {
 
     pub(super) fn alter_topic(&mut self, id: TopicId, changes: Vec<TopicChange>) -> Result<CatalogReply, CatalogError> {
         let mut topic = (**self.find_topic(id)?).clone();
-        let needs_room = changes
+        let needs_capacity = changes
             .iter()
             .any(|change| !is_of_retention(change) && differs(&topic, change));
         // Check these first: placing partitions changes the state.
@@ -127,8 +127,8 @@ impl CatalogState {
                 TopicChange::Cleanup(_) => {}
             }
         }
-        if needs_room {
-            self.check_room_for(&topic)?;
+        if needs_capacity {
+            self.check_capacity_for(&topic)?;
         }
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }

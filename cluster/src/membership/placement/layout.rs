@@ -24,7 +24,7 @@ struct Site<'s> {
     is_live: bool,
     is_absent: bool,
     /// The bytes that it can take on top of what it was given. `None`: it takes no new replicas.
-    room: Option<u64>,
+    capacity: Option<u64>,
 }
 
 /// A range, and where it should be. Members are indexes of sites.
@@ -71,7 +71,7 @@ impl Placed<'_> {
 }
 
 /// The bytes that a member can take, without those of the moves to it that have begun.
-fn room(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Option<u64> {
+fn remaining_capacity(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Option<u64> {
     let report = seen
         .recent(node)
         .filter(|report| report.disk == DiskState::Healthy && !report.stopping)?;
@@ -93,7 +93,7 @@ impl<'s> Layout<'s> {
                 row,
                 is_live: seen.live.contains(&node),
                 is_absent: seen.absent.contains(&node),
-                room: room(state, seen, node).filter(|_| row.holds_data()),
+                capacity: remaining_capacity(state, seen, node).filter(|_| row.holds_data()),
             })
         };
         let sites: Vec<Site> = state.members().filter_map(|row| site(row)).collect();
@@ -214,18 +214,18 @@ impl<'s> Layout<'s> {
     }
 
     /// Whether a member has room for a replica, besides those that `now` has added since `before`.
-    fn has_room(&self, site: usize, range: usize, before: &Spread<3>, now: &Spread<3>) -> bool {
+    fn has_capacity(&self, site: usize, range: usize, before: &Spread<3>, now: &Spread<3>) -> bool {
         let added = now.loads[site][0].saturating_sub(before.loads[site][0]);
         self.sites[site]
-            .room
-            .is_some_and(|room| room >= added + now.weights[range][0])
+            .capacity
+            .is_some_and(|capacity| capacity >= added + now.weights[range][0])
     }
 
     fn set_replicas(&mut self, before: &Spread<3>, now: Spread<3>) {
         for (site, (before, now)) in self.sites.iter_mut().zip(before.loads.iter().zip(&now.loads)) {
-            site.room = site
-                .room
-                .map(|room| room.saturating_sub(now[0].saturating_sub(before[0])));
+            site.capacity = site
+                .capacity
+                .map(|capacity| capacity.saturating_sub(now[0].saturating_sub(before[0])));
         }
         for (range, voters) in self.ranges.iter_mut().zip(now.members) {
             range.voters = voters;
@@ -242,7 +242,7 @@ impl<'s> Layout<'s> {
             let candidate = |(index, site): (usize, &Site)| {
                 let (is_new, [bytes, partitions, ranges]) = (!placed.voters.contains(&index), now.loads[index]);
                 let is_possible = if is_new {
-                    self.has_room(index, range, &before, &now)
+                    self.has_capacity(index, range, &before, &now)
                 } else {
                     site.row.holds_data()
                 };
@@ -295,7 +295,7 @@ impl<'s> Layout<'s> {
                     .filter(|other| rack.is_some() && self.sites[**other].row.rack() == rack)
                     .count()
             };
-            let fits = |to: &usize| self.has_room(*to, range, &before, now) && neighbours(*to) <= neighbours(from);
+            let fits = |to: &usize| self.has_capacity(*to, range, &before, now) && neighbours(*to) <= neighbours(from);
             (0..self.sites.len())
                 .filter(|to| !voters.contains(to))
                 .filter(fits)

@@ -115,7 +115,7 @@ where
             if input.is_none() && in_flight.is_empty() {
                 return Ok(None);
             }
-            let has_room = in_flight.len() < *max_in_flight && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
+            let has_capacity = in_flight.len() < *max_in_flight && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
             // Cancel-safe: a permit is returned, and the input keeps its position.
             let request = async {
                 let input = input.as_mut()?;
@@ -137,7 +137,7 @@ where
                     }
                     return Ok(Some(result));
                 }
-                Some((permit, request)) = request, if has_room => match request {
+                Some((permit, request)) = request, if has_capacity => match request {
                     Some(request) => {
                         let request = convert::append_to(*range, request).map_err(invalid_message)?;
                         if in_flight.is_empty() {

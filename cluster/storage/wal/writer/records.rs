@@ -25,7 +25,7 @@ static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
 
 impl Writer {
     pub(super) fn add_entry(&mut self, group: RangeId, entry: &EncodedEntry) -> io::Result<EntryRecord> {
-        self.make_room(entry.len as usize)?;
+        self.roll_if_full(entry.len as usize)?;
         let offset = self.put_header(group, RecordKind::Entry, entry.len, entry.crc)?;
         for slice in entry.slices() {
             if slice.len() >= self.shared.config.extent_bytes {
@@ -44,13 +44,13 @@ impl Writer {
 
     /// Returns the offset of the record.
     pub(super) fn add_record(&mut self, group: RangeId, kind: RecordKind, body: &[u8]) -> io::Result<u32> {
-        self.make_room(body.len())?;
+        self.roll_if_full(body.len())?;
         self.put_record(group, kind, body)
     }
 
     /// Begins the next segment if this one has no space for a body of `len` bytes. A record longer than a segment gets
     /// its own.
-    pub(super) fn make_room(&mut self, len: usize) -> io::Result<()> {
+    pub(super) fn roll_if_full(&mut self, len: usize) -> io::Result<()> {
         let end = format::align(self.end()) + (RECORD_HEADER_LEN + len) as u64;
         if end <= self.shared.config.segment_bytes {
             return Ok(());

@@ -52,7 +52,7 @@ async fn committed_offsets_have_a_memory_limit() {
         let committed = groups.commit(&address, &no_member, commit(&topic, 0, n)).await;
         match committed {
             Ok(()) => taken.push(address),
-            Err(refusal) => assert_eq!(refusal, GroupError::NoRoomForOffsets),
+            Err(refusal) => assert_eq!(refusal, GroupError::NoCapacityForOffsets),
         }
     }
     assert!((1..10).contains(&taken.len()), "{} groups", taken.len());
@@ -61,7 +61,7 @@ async fn committed_offsets_have_a_memory_limit() {
     let mut larger = commit(&topic, 1, 1);
     larger[0].metadata = "x".repeat(1000);
     let more = groups.commit(first, &no_member, larger).await;
-    assert_eq!(more, Err(GroupError::NoRoomForOffsets));
+    assert_eq!(more, Err(GroupError::NoCapacityForOffsets));
     groups.delete(first).await.unwrap();
     let late = at("late", Some(&topic));
     groups.commit(&late, &no_member, commit(&topic, 0, 1)).await.unwrap();
@@ -118,7 +118,7 @@ async fn offsets_of_groups_without_members_expire() {
 
 /// Regression: readers of TessariQL had no limit, and once they had filled the range, no new group could commit.
 #[tokio::test(flavor = "multi_thread")]
-async fn other_readers_leave_room_for_new_groups() {
+async fn other_readers_leave_capacity_for_new_groups() {
     let config = broker::BrokerConfig {
         max_offset_bytes: 10_000,
         ..Default::default()
@@ -144,7 +144,7 @@ async fn other_readers_leave_room_for_new_groups() {
             )
             .await;
     }
-    assert_eq!(outcome, Err(broker::OffsetStoreError::NoRoom));
+    assert_eq!(outcome, Err(broker::OffsetStoreError::NoCapacity));
     let groups = Coordinator::new(store.broker.clone(), quick());
     groups
         .commit(&at("new", Some(&topic)), &claim("", -1), commit(&topic, 0, 1))

@@ -60,7 +60,7 @@ async fn fetch(call: &KafkaCall, request: &ShareFetchRequest) -> Result<ShareFet
     }
     call.peer.share_sessions.reserve(
         &mut session,
-        &call.shared.share_room,
+        &call.shared.share_session_capacity,
         call.shared.auth.account(&call.subject),
     )?;
     for (partition, code) in requested.apply(call, &group, &session.worker).await {

@@ -29,9 +29,9 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
     queues.sort_by_cached_key(|(_, queue)| fault(state, queue).is_none());
     let mut partitions = 0;
     queues.retain(|(topic, queue)| {
-        let has_room = partitions < MAX_PARTITIONS;
+        let has_capacity = partitions < MAX_PARTITIONS;
         partitions += queue.partitions(topic).len();
-        has_room
+        has_capacity
     });
     let inspect = || timeout(GROUPS_TIMEOUT, broker.queue_statuses(&queues));
     let before = inspect().await.unwrap_or_default();

@@ -115,7 +115,7 @@ fn a_topic_is_not_set_back_under_a_running_consumer() {
 }
 
 #[test]
-fn a_restore_leaves_room_in_the_storage_quota_for_other_topics() {
+fn a_restore_leaves_capacity_in_the_storage_quota_for_other_topics() {
     let bucket = DirectoryBucket::new();
     let node = bucket.node();
     let quota = |bytes: u32| node.script(&format!("ALTER QUOTA FOR DATABASE main.main STORAGE {bytes}"));

@@ -89,7 +89,7 @@ fn a_team_does_not_use_up_the_quota_of_another_teams_client_id() {
 }
 
 #[test]
-fn a_full_database_refuses_writes_on_all_ports_until_it_has_room() {
+fn a_full_database_refuses_writes_on_all_ports_until_it_has_capacity() {
     let store = SharedStore::start(&[]);
     store.own("ALTER QUOTA FOR DATABASE shop.db STORAGE 50000");
     let mut kafka = store.user("lead", "ON shop.db ROLE owner");

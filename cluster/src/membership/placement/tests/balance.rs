@@ -303,7 +303,7 @@ fn nothing_is_placed_on_a_member_that_is_down_or_full() {
 }
 
 #[test]
-fn the_replicas_of_an_absent_member_are_made_again_if_there_is_room() {
+fn the_replicas_of_an_absent_member_are_made_again_if_there_is_capacity() {
     let mut store = Store::new(24);
     store.add(2..=4).settle();
     (store.live, store.absent, store.free) = (nodes(1..=3), nodes([4]), (1..=3).map(|node| (node, 1)).collect());
