@@ -17,23 +17,23 @@
 //! The monotonic clocks of members must run at about the same rate. They need not agree, and they may stop with their
 //! machine. Raft's safety does not depend on these leases.
 
+mod acquired;
 mod granted;
-mod held;
 mod origin;
 mod tenure;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use acquired::Ticket;
 pub(crate) use granted::TicketState;
-pub(crate) use held::Ticket;
 pub use origin::Origin;
 pub use tenure::{Tenure, Tenures};
 
 use crate::peer::proto::forward_client::ForwardClient;
 use crate::peer::proto::{self, RenewRequest, RenewResponse};
 use crate::peer::{Class, PeerError, Peers};
+use acquired::AcquiredLease;
 use granted::GrantedLeases;
-use held::HeldLease;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -72,7 +72,7 @@ pub struct Leases {
     /// Tells this process from earlier ones of the same node.
     run: u64,
     duration: Duration,
-    held: RwLock<BTreeMap<NodeId, Arc<HeldLease>>>,
+    by_grantor: RwLock<BTreeMap<NodeId, Arc<AcquiredLease>>>,
     granted: Arc<GrantedLeases>,
     keeper: Mutex<TenureKeeper>,
     /// Signals that this node has got a lease which it lacked.
@@ -86,7 +86,7 @@ impl Leases {
             me,
             run: rand::random(),
             duration,
-            held: RwLock::default(),
+            by_grantor: RwLock::default(),
             granted: Arc::new(GrantedLeases::new()),
             keeper: Mutex::new(TenureKeeper::new(tenures, duration)),
             acquired: watch::Sender::default(),
@@ -115,20 +115,20 @@ impl Leases {
 
     /// A ticket for a change of the current task. `None` without a lease from `to`, or if the change is late.
     pub(crate) fn ticket(&self, to: NodeId) -> Option<Ticket> {
-        self.held_from(to)?.ticket(Origin::current())
+        self.lease_from(to)?.ticket(Origin::current())
     }
 
     /// A token that is cancelled when the lease from `node` expires next.
     pub fn expiry(&self, node: NodeId) -> CancellationToken {
         // A call may go to a new member before the renewals have begun.
-        self.held_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
+        self.lease_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
     /// Reports that a member's process has ended. It executes no more tickets, and its clients continue elsewhere.
     pub(crate) fn member_ended(&self, node: NodeId) {
         self.granted.end_tickets(node);
-        if let Some(held) = self.held_from(node) {
-            held.grantor_ended();
+        if let Some(lease) = self.lease_from(node) {
+            lease.grantor_ended();
         }
     }
 
@@ -148,16 +148,16 @@ impl Leases {
         if lease != known {
             self.publish_silent();
             // The member has started or returned, so this node probably needs a new lease, too.
-            if let Some(held) = self.held_from(to) {
-                held.hurry();
+            if let Some(lease) = self.lease_from(to) {
+                lease.hurry();
             }
         }
         let run = self.run;
         RenewResponse { run, lease, clock_ms }
     }
 
-    fn held_from(&self, node: NodeId) -> Option<Arc<HeldLease>> {
-        self.held.read().get(&node).cloned()
+    fn lease_from(&self, node: NodeId) -> Option<Arc<AcquiredLease>> {
+        self.by_grantor.read().get(&node).cloned()
     }
 
     /// Renews the leases from all members and watches all expiries, until it is dropped. `voters`: those of the
@@ -169,7 +169,7 @@ impl Leases {
         loop {
             let members = addresses.borrow_and_update().clone();
             renewals.retain(|node, _| members.contains_key(node));
-            self.held.write().retain(|node, _| members.contains_key(node));
+            self.by_grantor.write().retain(|node, _| members.contains_key(node));
             self.granted.forget_expired_unless(|node| members.contains_key(&node));
             for &node in members.keys().filter(|node| **node != self.me) {
                 renewals.entry(node).or_insert_with(|| {
@@ -188,17 +188,17 @@ impl Leases {
         }
     }
 
-    fn add_member(&self, node: NodeId) -> Arc<HeldLease> {
-        let new = || Arc::new(HeldLease::new(self.duration));
-        self.held.write().entry(node).or_insert_with(new).clone()
+    fn add_member(&self, node: NodeId) -> Arc<AcquiredLease> {
+        let new = || Arc::new(AcquiredLease::new(self.duration));
+        self.by_grantor.write().entry(node).or_insert_with(new).clone()
     }
 
     /// Acts on all that has expired. Returns the time of the next check.
     fn check_expiries(&self) -> Instant {
         self.update_tenure();
         self.publish_silent();
-        let held = self.held.read();
-        let expiries = held.values().filter_map(|held| held.check_expiry());
+        let leases = self.by_grantor.read();
+        let expiries = leases.values().filter_map(|lease| lease.check_expiry());
         let expiries = expiries.chain(self.granted.next_expiry());
         expiries.fold(next_tick(renewal_interval(self.duration)), Instant::min)
     }
@@ -215,28 +215,33 @@ impl Leases {
 
     fn update_tenure(&self) {
         let mut keeper = self.keeper.lock();
-        let held = self.held.read();
-        if held.is_empty() {
+        let leases = self.by_grantor.read();
+        if leases.is_empty() {
             return keeper.continue_alone();
         }
-        keeper.update(|voter| match held.get(&voter) {
-            Some(held) => held.renewed_at(),
+        keeper.update(|voter| match leases.get(&voter) {
+            Some(lease) => lease.renewed_at(),
             None => (voter == self.me).then(Instant::now),
         });
     }
 
     /// Renews one lease for ever.
-    async fn renew(self: Arc<Self>, peers: Peers, node: NodeId, held: Arc<HeldLease>) {
+    async fn renew(self: Arc<Self>, peers: Peers, node: NodeId, lease: Arc<AcquiredLease>) {
         loop {
-            let Err(error) = self.renew_on_stream(&peers, node, &held).await;
+            let Err(error) = self.renew_on_stream(&peers, node, &lease).await;
             tracing::debug!(%node, %error, "a stream of renewals has ended");
             // A member that has started is called at once.
-            let _ = timeout(renewal_interval(self.duration), held.until_hurried()).await;
+            let _ = timeout(renewal_interval(self.duration), lease.until_hurried()).await;
         }
     }
 
     /// A renewal does not wait for the reply to the last one, so a round trip may take most of the lease.
-    async fn renew_on_stream(&self, peers: &Peers, node: NodeId, held: &HeldLease) -> Result<Infallible, PeerError> {
+    async fn renew_on_stream(
+        &self,
+        peers: &Peers,
+        node: NodeId,
+        lease: &AcquiredLease,
+    ) -> Result<Infallible, PeerError> {
         let silent = || PeerError::Unreachable("no reply to the renewals".into());
         let (renewals, outgoing) = mpsc::channel(MAX_IN_FLIGHT);
         let mut client = ForwardClient::new(peers.channel(node, Class::Urgent)?);
@@ -248,13 +253,13 @@ impl Leases {
             tokio::select! {
                 reply = replies.message() => {
                     let (reply, (sequence, sent)) = reply?.zip(in_flight.pop_front()).ok_or_else(silent)?;
-                    self.accept(held, sequence, sent, reply);
+                    self.accept(lease, sequence, sent, reply);
                     continue;
                 }
                 () = sleep_until(due) => due = next_tick(renewal_interval(self.duration)),
-                () = held.until_hurried(), if in_flight.is_empty() => {}
+                () = lease.until_hurried(), if in_flight.is_empty() => {}
             }
-            let renewal = held.next_request(self.run);
+            let renewal = lease.next_request(self.run);
             in_flight.push_back((renewal.sequence, Instant::now()));
             renewals.try_send(renewal).map_err(|_| silent())?;
         }
@@ -262,14 +267,14 @@ impl Leases {
     }
 
     /// Takes the reply to a renewal. A tenure ends before the lease can be used, so its requests get no new tickets.
-    fn accept(&self, held: &HeldLease, sequence: u64, sent: Instant, reply: RenewResponse) {
-        let was_expired = held.check_expiry().is_none();
-        if held.shows_stopped_clock(reply) {
+    fn accept(&self, lease: &AcquiredLease, sequence: u64, sent: Instant, reply: RenewResponse) {
+        let was_expired = lease.check_expiry().is_none();
+        if lease.shows_stopped_clock(reply) {
             self.keeper.lock().begin_next("its clock had stopped");
         } else if was_expired {
             self.keeper.lock().note_return();
         }
-        held.renewed(sequence, sent, reply);
+        lease.renewed(sequence, sent, reply);
         self.update_tenure();
         if was_expired {
             self.acquired.send_replace(());

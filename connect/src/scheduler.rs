@@ -46,7 +46,7 @@ pub struct Scheduler<T> {
     /// Partitions with a ready queue, each once.
     turns: VecDeque<Assignment>,
     /// Queues that wait for a time.
-    held: BinaryHeap<Reverse<(Instant, Assignment, OrderingKey)>>,
+    delayed: BinaryHeap<Reverse<(Instant, Assignment, OrderingKey)>>,
 }
 
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl<T> Default for Scheduler<T> {
         Self {
             partitions: HashMap::new(),
             turns: VecDeque::new(),
-            held: BinaryHeap::new(),
+            delayed: BinaryHeap::new(),
         }
     }
 }
@@ -150,28 +150,28 @@ impl<T> Scheduler<T> {
             return;
         };
         queue.push_front(record);
-        self.held.push(Reverse((until, of, queue_key)));
+        self.delayed.push(Reverse((until, of, queue_key)));
     }
 
     /// Makes queues ready whose time has come.
     pub fn wake(&mut self, now: Instant) {
-        while let Some(Reverse((until, of, queue_key))) = self.held.peek().copied()
+        while let Some(Reverse((until, of, queue_key))) = self.delayed.peek().copied()
             && until <= now
         {
-            self.held.pop();
+            self.delayed.pop();
             self.make_ready(of, queue_key);
         }
     }
 
     /// When the next held queue continues.
     pub fn next_wake(&self) -> Option<Instant> {
-        self.held.peek().map(|Reverse((until, ..))| *until)
+        self.delayed.peek().map(|Reverse((until, ..))| *until)
     }
 
     /// The first record of each queue that waits after a failure.
-    pub fn held(&self) -> impl Iterator<Item = &T> {
-        let held = self.held.iter();
-        held.filter_map(|Reverse((_, of, queue_key))| self.partitions.get(of)?.queues.get(queue_key)?.front())
+    pub fn delayed(&self) -> impl Iterator<Item = &T> {
+        let delayed = self.delayed.iter();
+        delayed.filter_map(|Reverse((_, of, queue_key))| self.partitions.get(of)?.queues.get(queue_key)?.front())
     }
 
     /// Whether a record could be taken now.

@@ -48,7 +48,7 @@ pub struct ChangedReaders {
 
 /// A range that this node leads. It has all that was acknowledged before [`BackupAccess::led_range`] was called.
 pub struct LedRange {
-    pub(super) held: Arc<LocalRange>,
+    pub(super) replica: Arc<LocalRange>,
     /// The term of the leadership.
     pub term: u64,
 }
@@ -57,25 +57,25 @@ impl LedRange {
     /// The log of a partition, if it has stored a record. It looks empty once the partition has left this replica of
     /// the range. So believe its offsets only if [`Self::still_has`] holds afterwards.
     pub fn log(&self, id: PartitionId) -> Option<Arc<PartitionLog>> {
-        self.held.view.logs.lock().get(&id).cloned()
+        self.replica.view.logs.lock().get(&id).cloned()
     }
 
     /// Whether the leadership lasts, and the partition was neither dropped nor split off.
     pub fn still_has(&self, id: PartitionId) -> bool {
-        let view = &self.held.view;
-        let now = self.held.leadership();
+        let view = &self.replica.view;
+        let now = self.replica.leadership();
         let has_left = view.moved.load().contains(&id) || view.dropped.lock().contains(&id.topic);
         now.serves_here && now.term == self.term && !has_left
     }
 
     /// The readers that have changed since the last call, if its `token` was `since`. Otherwise all readers.
     pub fn changed_readers(&self, since: u64, token: u64) -> ChangedReaders {
-        let committed_offsets = self.held.view.committed_offsets.lock();
+        let committed_offsets = self.replica.view.committed_offsets.lock();
         let next = ReaderJournal {
             token: Some(token),
             ..ReaderJournal::default()
         };
-        let journal = std::mem::replace(&mut *self.held.view.journal.lock(), next);
+        let journal = std::mem::replace(&mut *self.replica.view.journal.lock(), next);
         let is_all = journal.token != Some(since);
         let names = if is_all {
             committed_offsets.all()
@@ -108,10 +108,10 @@ impl BackupAccess {
     /// # Errors
     /// It does not.
     pub async fn led_range(&self, range: RangeId) -> Result<LedRange, ProposeError> {
-        let held = self.ranges.get(range).ok_or_else(|| not_leader(range, None))?;
-        let term = held.leadership().term;
-        held.range.read_barrier().await?;
-        Ok(LedRange { held, term })
+        let replica = self.ranges.get(range).ok_or_else(|| not_leader(range, None))?;
+        let term = replica.leadership().term;
+        replica.range.read_barrier().await?;
+        Ok(LedRange { replica, term })
     }
 
     /// Submits saved batches to a partition that is being restored, behind those of earlier calls. `start`: its log

@@ -98,8 +98,8 @@ impl FollowerReads {
     /// It takes one round trip. Calls share no request: one that is under way may miss an acknowledged record.
     pub async fn catch_up(&self, ranges: &BTreeSet<RangeId>) -> BTreeSet<RangeId> {
         let mut leaders: BTreeMap<NodeId, Vec<Arc<LocalRange>>> = BTreeMap::new();
-        for (leader, held) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
-            leaders.entry(leader).or_default().push(held);
+        for (leader, replica) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
+            leaders.entry(leader).or_default().push(replica);
         }
         let mut calls = Vec::new();
         for (leader, replicas) in leaders {
@@ -109,16 +109,16 @@ impl FollowerReads {
     }
 
     async fn catch_up_with(&self, leader: NodeId, replicas: Vec<Arc<LocalRange>>) -> Vec<RangeId> {
-        let ranges: Vec<RangeId> = replicas.iter().map(|held| held.range.id()).collect();
+        let ranges: Vec<RangeId> = replicas.iter().map(|replica| replica.range.id()).collect();
         if planted::has(Bug::TrustsOwnEnd) {
             return ranges;
         }
         let commits = self.commits_at(leader, &ranges, Purpose::Read).await;
         let mut waits = Vec::new();
-        for held in replicas {
-            let range = held.range.id();
+        for replica in replicas {
+            let range = replica.range.id();
             let commit = commits.iter().find(|commit| commit.range == range.0);
-            waits.push(async move { self.keeps_up(&held, commit).await.then_some(range) });
+            waits.push(async move { self.keeps_up(&replica, commit).await.then_some(range) });
         }
         join_all(waits).await.into_iter().flatten().collect()
     }
@@ -155,36 +155,36 @@ impl FollowerReads {
 
     /// Whether a replica applies its leader's commit in time. If not, or without a commit, its readers turn to the
     /// leader.
-    async fn keeps_up(&self, held: &LocalRange, commit: Option<&RangeCommit>) -> bool {
+    async fn keeps_up(&self, replica: &LocalRange, commit: Option<&RangeCommit>) -> bool {
         if let Some(commit) = commit
-            && self.apply(held, commit, MAX_LAG).await
+            && self.apply(replica, commit, MAX_LAG).await
         {
             return true;
         }
-        self.note_lag(held, LogIndex(commit.map_or(0, |commit| commit.index)));
+        self.note_lag(replica, LogIndex(commit.map_or(0, |commit| commit.index)));
         false
     }
 
     /// Reports that the replica of a partition has lacked committed records for [`MAX_LAG`].
     pub(crate) fn note_lag_of(&self, id: PartitionId) {
-        if let Some(held) = self.ranges.followed(id) {
-            self.note_lag(&held, LogIndex(0));
+        if let Some(replica) = self.ranges.followed(id) {
+            self.note_lag(&replica, LogIndex(0));
         }
     }
 
-    fn note_lag(&self, held: &LocalRange, missed: LogIndex) {
-        let before = held.follower.lock().missed.replace((missed, Instant::now()));
+    fn note_lag(&self, replica: &LocalRange, missed: LogIndex) {
+        let before = replica.follower.lock().missed.replace((missed, Instant::now()));
         if before.is_none() {
-            tracing::debug!(range = %held.range.id(), "this replica lags, so its readers use the leader");
+            tracing::debug!(range = %replica.range.id(), "this replica lags, so its readers use the leader");
             self.wakeups.wake_for_routes();
         }
     }
 
     /// Whether the replica and the catalog get as far as those of the leader `within` this time.
-    async fn apply(&self, held: &LocalRange, commit: &RangeCommit, within: Duration) -> bool {
+    async fn apply(&self, replica: &LocalRange, commit: &RangeCommit, within: Duration) -> bool {
         let (term, index) = (commit.term, commit.index);
         let applied = async {
-            if !held.range.apply_up_to(LogId { term, index }).await {
+            if !replica.range.apply_up_to(LogId { term, index }).await {
                 return false;
             }
             let mut versions = self.ranges.catalog.changed();

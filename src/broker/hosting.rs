@@ -81,7 +81,7 @@ impl Hosting {
 
     /// Resolves once this node serves the range.
     pub async fn started(&self, id: RangeId) {
-        self.ranges.until_held(id).await;
+        self.ranges.until_hosted(id).await;
     }
 
     /// Stops serving a range that has moved to other members, and marks it for removal. The range must be stopped.
@@ -90,10 +90,10 @@ impl Hosting {
     /// The metadata store can't be written; nothing has changed.
     pub fn give_up(&self, id: RangeId) -> Result<(), MetaError> {
         checkpoint::give_up(&self.machines.meta, id)?;
-        if let Some(held) = self.ranges.get(id) {
+        if let Some(replica) = self.ranges.get(id) {
             self.leaving
                 .lock()
-                .insert(id, held.view.logs.lock().keys().copied().collect());
+                .insert(id, replica.view.logs.lock().keys().copied().collect());
         }
         self.ranges.remove(id);
         self.machines.wakeups.wake_all();
@@ -140,7 +140,7 @@ impl Hosting {
     pub fn has_passed(&self, parent: RangeId, child: RangeId) -> bool {
         self.ranges
             .get(parent)
-            .is_some_and(|held| held.view.saved_child.load(Acquire) >= child.0)
+            .is_some_and(|replica| replica.view.saved_child.load(Acquire) >= child.0)
     }
 
     /// Lets a range give partitions to its child. It refuses them from then on. May be repeated.

@@ -34,9 +34,9 @@ impl LedRange {
     pub async fn close_topics(&self, topics: &BTreeSet<TopicId>) -> Result<(), ProposeError> {
         let mut submitted = Vec::new();
         for topic in topics {
-            if !self.held.view.is_closed(*topic) {
+            if !self.replica.view.is_closed(*topic) {
                 let command = Payload::head(RangeCommand::CloseTopic(*topic).encode());
-                submitted.push(self.held.range.submit(command).await?);
+                submitted.push(self.replica.range.submit(command).await?);
             }
         }
         try_join_all(submitted).await.map(drop)
@@ -44,7 +44,7 @@ impl LedRange {
 
     /// The committed offsets in kept topics. `None` if one of the topics was deleted meanwhile.
     pub fn final_offsets(&self, topics: &BTreeSet<TopicId>) -> Option<FinalOffsets> {
-        let view = &self.held.view;
+        let view = &self.replica.view;
         let mut found = FinalOffsets::default();
         let committed_offsets = view.committed_offsets.lock();
         for database in committed_offsets.databases() {

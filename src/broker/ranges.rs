@@ -57,8 +57,8 @@ pub struct Ranges {
     forward: Forward,
     /// See [`BrokerConfig::range_wait`](super::BrokerConfig::range_wait).
     pub(super) wait: Duration,
-    held: ArcSwap<HashMap<RangeId, Arc<LocalRange>>>,
-    /// Notifies of changes to `held`.
+    replicas: ArcSwap<HashMap<RangeId, Arc<LocalRange>>>,
+    /// Notifies of changes to `replica`.
     added: watch::Sender<()>,
 }
 
@@ -70,7 +70,7 @@ impl Ranges {
             routes: parts.routes.clone(),
             forward: parts.forward.clone(),
             wait: parts.config.range_wait,
-            held: ArcSwap::default(),
+            replicas: ArcSwap::default(),
             added: watch::Sender::default(),
         }
     }
@@ -78,20 +78,20 @@ impl Ranges {
     pub(super) fn insert(&self, range: Range, view: Arc<RangeView>) {
         let leadership = range.leadership();
         let _ = view.leadership.set((self.node, leadership.clone()));
-        let held = Arc::new(LocalRange {
+        let replica = Arc::new(LocalRange {
             range,
             leadership,
             view,
             follower: Mutex::default(),
             read_leases: Mutex::default(),
         });
-        self.change(|ranges| drop(ranges.insert(held.range.id(), held.clone())));
+        self.change(|ranges| drop(ranges.insert(replica.range.id(), replica.clone())));
         // Only now: a declaration is answered once the routes name a leader, and the range must serve by then.
-        self.routes.follow(&held.range);
+        self.routes.follow(&replica.range);
         self.added.send_replace(());
     }
 
-    pub(super) async fn until_held(&self, id: RangeId) {
+    pub(super) async fn until_hosted(&self, id: RangeId) {
         // The sender lives as long as `self`.
         let _ = self.added.subscribe().wait_for(|()| self.get(id).is_some()).await;
     }
@@ -101,7 +101,7 @@ impl Ranges {
     }
 
     fn change(&self, change: impl Fn(&mut HashMap<RangeId, Arc<LocalRange>>)) {
-        self.held.rcu(|ranges| {
+        self.replicas.rcu(|ranges| {
             let mut ranges = HashMap::clone(ranges);
             change(&mut ranges);
             ranges
@@ -109,7 +109,7 @@ impl Ranges {
     }
 
     pub(super) fn get(&self, id: RangeId) -> Option<Arc<LocalRange>> {
-        self.held.load().get(&id).cloned()
+        self.replicas.load().get(&id).cloned()
     }
 
     /// The range of a partition, which a split may have changed since the caller looked up its topic.
@@ -124,29 +124,29 @@ impl Ranges {
 
     /// The term in which this node leads a partition; `None` if it does not.
     pub fn led_term(&self, topic: &Topic, index: u32) -> Option<u64> {
-        let (id, held) = (PartitionId { topic: topic.id, index }, self.held.load());
+        let (id, replicas) = (PartitionId { topic: topic.id, index }, self.replicas.load());
         let term_in = |range: RangeId| {
-            let held = held.get(&range)?;
-            let now = held.leadership();
+            let replica = replicas.get(&range)?;
+            let now = replica.leadership();
             let leads = now.serves_here || planted::has(Bug::ReadWithoutLeadership);
-            (leads && !held.view.moved.load().contains(&id)).then_some(now.term)
+            (leads && !replica.view.moved.load().contains(&id)).then_some(now.term)
         };
         term_in(*topic.partitions.get(index as usize)?).or_else(|| term_in(self.current(id)?))
     }
 
     /// This node's replica of a partition's range, if that follows a leader and is in sync with it.
     pub(super) fn followed(&self, id: PartitionId) -> Option<Arc<LocalRange>> {
-        let (_, held) = self.followed_range(self.current(id)?)?;
-        let has_moved = held.view.moved.load().contains(&id);
-        (!has_moved).then_some(held)
+        let (_, replica) = self.followed_range(self.current(id)?)?;
+        let has_moved = replica.view.moved.load().contains(&id);
+        (!has_moved).then_some(replica)
     }
 
     /// A range's leader and this node's replica, if that is in sync with it.
     pub(super) fn followed_range(&self, range: RangeId) -> Option<(NodeId, Arc<LocalRange>)> {
-        let (held, table) = (self.get(range)?, self.routes.table());
+        let (replica, table) = (self.get(range)?, self.routes.table());
         let leader = table.range(range).filter(|leader| leader.node != self.node)?;
-        let is_current = held.leadership().term == leader.epoch && table.members().is_in_sync(range, self.node);
-        (is_current && !held.view.is_installing.load(Acquire) && !held.lags()).then_some((leader.node, held))
+        let is_current = replica.leadership().term == leader.epoch && table.members().is_in_sync(range, self.node);
+        (is_current && !replica.view.is_installing.load(Acquire) && !replica.lags()).then_some((leader.node, replica))
     }
 
     /// Whether another member leads the range, and this node's replica can serve reads in its place.
@@ -155,18 +155,18 @@ impl Ranges {
     }
 
     pub(super) fn all(&self) -> Arc<HashMap<RangeId, Arc<LocalRange>>> {
-        self.held.load_full()
+        self.replicas.load_full()
     }
 
     pub(super) fn led_here(&self) -> Vec<(RangeId, Arc<LocalRange>)> {
-        let held = self.held.load();
-        let led = held.iter().filter(|(_, h)| h.leadership().serves_here);
+        let replicas = self.replicas.load();
+        let led = replicas.iter().filter(|(_, h)| h.leadership().serves_here);
         led.map(|(id, h)| (*id, h.clone())).collect()
     }
 
     /// Watches the range's leadership. `None` if this node does not hold the range.
     pub fn leadership(&self, range: RangeId) -> Option<watch::Receiver<Leadership>> {
-        self.get(range).map(|held| held.leadership.clone())
+        self.get(range).map(|replica| replica.leadership.clone())
     }
 
     /// Resolves once this node leads the range. Waits briefly while the range starts or elects a leader.
@@ -205,7 +205,7 @@ impl Ranges {
     }
 
     pub(super) fn leads(&self, range: RangeId) -> bool {
-        self.get(range).is_some_and(|held| held.leadership().serves_here)
+        self.get(range).is_some_and(|replica| replica.leadership().serves_here)
     }
 
     /// The other member that leads a partition, if it is known.
@@ -230,22 +230,22 @@ impl Ranges {
     /// The topic of a partition, and its range on this node.
     pub(super) fn holder_of(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
         let topic = self.catalog.view().stored_topic(id.topic)?.clone();
-        let held = self.get(*topic.partitions.get(id.index as usize)?)?;
-        Some((topic, held))
+        let replica = self.get(*topic.partitions.get(id.index as usize)?)?;
+        Some((topic, replica))
     }
 
     /// The other members of a range. Raft knows those that are leaving, and the catalog those that will join.
-    pub(super) fn other_replicas(&self, held: &LocalRange) -> BTreeSet<NodeId> {
-        let mut replicas = held.range.members();
-        replicas.extend(
+    pub(super) fn other_replicas(&self, replica: &LocalRange) -> BTreeSet<NodeId> {
+        let mut nodes = replica.range.members();
+        nodes.extend(
             self.catalog
                 .view()
-                .range(held.range.id())
+                .range(replica.range.id())
                 .iter()
                 .flat_map(|row| &row.voters),
         );
-        replicas.remove(&self.node);
-        replicas
+        nodes.remove(&self.node);
+        nodes
     }
 
     /// The other members that have joined the store. Each may still have a replica of any range.
@@ -259,7 +259,10 @@ impl Ranges {
     }
 
     pub(super) fn is_disk_full(&self) -> bool {
-        self.all().values().next().is_some_and(|held| held.range.space().full)
+        self.all()
+            .values()
+            .next()
+            .is_some_and(|replica| replica.range.space().full)
     }
 
     /// Submits a command to the range's leader, here or on another member. Waits briefly if there is none. Once this
@@ -333,8 +336,8 @@ pub(super) fn partitions_of(
         .topics()
         .filter(move |topic| is_wanted(topic))
         .flat_map(move |topic| {
-            let held = topic.partitions.iter().zip(0..).filter(move |(of, _)| **of == range);
-            held.map(move |(_, index)| (topic, PartitionId { topic: topic.id, index }))
+            let in_range = topic.partitions.iter().zip(0..).filter(move |(of, _)| **of == range);
+            in_range.map(move |(_, index)| (topic, PartitionId { topic: topic.id, index }))
         })
 }
 

@@ -47,12 +47,12 @@ pub struct ConnectionActivity {
 }
 
 /// Counts the memory of a request for its connection, until it is dropped.
-pub struct HeldRequest {
+pub struct RequestMemoryGuard {
     activity: Arc<ConnectionActivity>,
     bytes: usize,
 }
 
-impl Drop for HeldRequest {
+impl Drop for RequestMemoryGuard {
     fn drop(&mut self) {
         self.activity.request_memory.fetch_sub(self.bytes, Relaxed);
     }
@@ -213,9 +213,9 @@ impl ConnectionActivity {
     }
 
     /// A complete request holds this many bytes of the shared request memory.
-    pub fn hold_request(self: &Arc<Self>, bytes: usize) -> HeldRequest {
+    pub fn hold_request(self: &Arc<Self>, bytes: usize) -> RequestMemoryGuard {
         self.request_memory.fetch_add(bytes, Relaxed);
-        HeldRequest {
+        RequestMemoryGuard {
             activity: self.clone(),
             bytes,
         }

@@ -29,7 +29,7 @@ pub use limits::PortLimits;
 pub use listen::{ListenSocket, SimulatedConnection};
 pub use memory::MemoryBudget;
 
-pub use activity::{ConnectionActivity, EvictionGuard, HeldRequest};
+pub use activity::{ConnectionActivity, EvictionGuard, RequestMemoryGuard};
 pub use connection_share::{ConnectionShare, TooManyConnections};
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;

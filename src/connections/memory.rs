@@ -1,7 +1,7 @@
 //! Memory budgets for requests and responses. Permits are taken before the bytes.
 
 use super::limits::GRACE_PERIOD;
-use super::memory_shares::{HeldShares, ShareTable, Shares, share_bytes};
+use super::memory_shares::{SharePermits, ShareTable, Shares, share_bytes};
 use super::response_pool::{QuotaHolder, ResponsePool};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ struct Waiters {
 pub struct BytePermit {
     bytes: usize,
     permits: Option<OwnedSemaphorePermit>,
-    shares: HeldShares,
+    shares: SharePermits,
     /// Held by the one that exceeds the budget. `permits` has fewer than `bytes` then.
     beyond: Option<OwnedSemaphorePermit>,
 }
@@ -171,7 +171,7 @@ impl BytePool {
         })
     }
 
-    fn try_acquire(&self, shares: &Shares, count: u32) -> Option<(HeldShares, OwnedSemaphorePermit)> {
+    fn try_acquire(&self, shares: &Shares, count: u32) -> Option<(SharePermits, OwnedSemaphorePermit)> {
         Some((
             shares.try_take(count)?,
             self.free.clone().try_acquire_many_owned(count).ok()?,
@@ -189,15 +189,15 @@ impl BytePool {
         self.free.available_permits()
     }
 
-    /// Adds `bytes` to `held`. Waits while too many are in use.
-    pub async fn grow(&self, held: &mut BytePermit, bytes: usize) {
+    /// Adds `bytes` to `permit`. Waits while too many are in use.
+    pub async fn grow(&self, permit: &mut BytePermit, bytes: usize) {
         let count = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let earlier = held.shares.source();
+        let earlier = permit.shares.source();
         let shares = earlier.as_ref().unwrap_or(&self.shares);
-        if held.beyond.is_some() {
+        if permit.beyond.is_some() {
             // It needs no more permits.
         } else if let Some((of_shares, more)) = self.try_acquire(shares, count) {
-            held.add(of_shares, more);
+            permit.add(of_shares, more);
         } else {
             let _waiting = Waiting::new(&self.waiting);
             let within = async {
@@ -209,11 +209,11 @@ impl BytePool {
             // The semaphores are never closed. If they were, the limit would be lost, not the service.
             tokio::select! {
                 biased;
-                (of_shares, Ok(more)) = Box::pin(within) => held.add(of_shares, more),
-                beyond = self.beyond.clone().acquire_owned() => held.beyond = beyond.ok(),
+                (of_shares, Ok(more)) = Box::pin(within) => permit.add(of_shares, more),
+                beyond = self.beyond.clone().acquire_owned() => permit.beyond = beyond.ok(),
             }
         }
-        held.bytes += bytes;
+        permit.bytes += bytes;
     }
 }
 
@@ -265,7 +265,7 @@ impl BytePermit {
         }
     }
 
-    fn add(&mut self, of_shares: HeldShares, more: OwnedSemaphorePermit) {
+    fn add(&mut self, of_shares: SharePermits, more: OwnedSemaphorePermit) {
         self.shares.absorb(of_shares);
         match &mut self.permits {
             Some(permits) => permits.merge(more),
@@ -304,8 +304,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_refused_take_marks_the_pool_as_contended() {
         let memory = BytePool::new(100);
-        let held = memory.try_take(60);
-        assert!(held.is_some() && !memory.is_contended());
+        let permit = memory.try_take(60);
+        assert!(permit.is_some() && !memory.is_contended());
         assert!(memory.try_take(60).is_none() && memory.is_contended());
         tokio::time::advance(GRACE_PERIOD).await;
         assert!(!memory.is_contended());

@@ -18,7 +18,7 @@ pub(super) struct Shares([Option<Arc<Semaphore>>; 2]);
 
 /// The bytes that a permit holds of its [`Shares`].
 #[derive(Default)]
-pub(super) struct HeldShares([Option<OwnedSemaphorePermit>; 2]);
+pub(super) struct SharePermits([Option<OwnedSemaphorePermit>; 2]);
 
 /// The size of a share in a pool of `budget` bytes.
 pub(super) fn share_bytes(holder: QuotaHolder, budget: usize) -> usize {
@@ -53,32 +53,35 @@ impl ShareTable {
 }
 
 impl Shares {
-    pub fn try_take(&self, bytes: u32) -> Option<HeldShares> {
-        let mut held = HeldShares::default();
-        for (share, permit) in self.0.iter().zip(&mut held.0) {
+    pub fn try_take(&self, bytes: u32) -> Option<SharePermits> {
+        let mut permits = SharePermits::default();
+        for (share, permit) in self.0.iter().zip(&mut permits.0) {
             if let Some(share) = share {
                 *permit = Some(share.clone().try_acquire_many_owned(bytes).ok()?);
             }
         }
-        Some(held)
+        Some(permits)
     }
 
     /// Waits for the database's share first, so that its backlog takes nothing of its neighbours.
-    pub async fn take(&self, bytes: u32) -> HeldShares {
-        let mut held = HeldShares::default();
-        for (share, permit) in self.0.iter().zip(&mut held.0) {
+    pub async fn take(&self, bytes: u32) -> SharePermits {
+        let mut permits = SharePermits::default();
+        for (share, permit) in self.0.iter().zip(&mut permits.0) {
             if let Some(share) = share {
                 *permit = share.clone().acquire_many_owned(bytes).await.ok();
             }
         }
-        held
+        permits
     }
 }
 
-impl HeldShares {
+impl SharePermits {
     /// Where the bytes are from; `None` if it holds none.
     pub fn source(&self) -> Option<Shares> {
-        let shares = self.0.each_ref().map(|held| Some(held.as_ref()?.semaphore().clone()));
+        let shares = self
+            .0
+            .each_ref()
+            .map(|permit| Some(permit.as_ref()?.semaphore().clone()));
         shares.iter().any(Option::is_some).then_some(Shares(shares))
     }
 
@@ -94,8 +97,8 @@ impl HeldShares {
     }
 
     pub fn shrink_to(&mut self, bytes: usize) {
-        for held in self.0.iter_mut().flatten() {
-            drop(held.split(held.num_permits().saturating_sub(bytes)));
+        for permit in self.0.iter_mut().flatten() {
+            drop(permit.split(permit.num_permits().saturating_sub(bytes)));
         }
     }
 }
@@ -108,9 +111,9 @@ mod tests {
     use std::sync::Arc;
 
     async fn take(pool: &BytePool, bytes: usize) -> BytePermit {
-        let mut held = BytePermit::default();
-        pool.grow(&mut held, bytes).await;
-        held
+        let mut permit = BytePermit::default();
+        pool.grow(&mut permit, bytes).await;
+        permit
     }
 
     #[test]
@@ -132,10 +135,13 @@ mod tests {
     fn a_permit_grows_and_shrinks_in_its_first_share() {
         let pool = BytePool::new(1600);
         let first = pool.for_holder(Database(1, 1));
-        let mut held = first.try_take(100).unwrap();
-        pool.for_holder(Tenant(2)).grow(&mut held, 800).now_or_never().unwrap();
+        let mut permit = first.try_take(100).unwrap();
+        pool.for_holder(Tenant(2))
+            .grow(&mut permit, 800)
+            .now_or_never()
+            .unwrap();
         assert!(first.try_take(1).is_none());
-        held.shrink_to(100);
+        permit.shrink_to(100);
         assert!(first.try_take(800).is_some());
     }
 
@@ -146,7 +152,7 @@ mod tests {
         let reservation = ResponseReservation::new(&memory, Database(1, 1));
         reservation.try_reserve(4 * MIB).unwrap();
         let fetch_all = |holder| Vec::from_iter(std::iter::from_fn(|| memory.for_fetches(holder).try_take(MIB)));
-        let held = [Database(1, 1), Database(1, 2), Tenant(2)].map(fetch_all);
-        assert_eq!(held.map(|permits| permits.len()), [4, 3, 4]);
+        let permit = [Database(1, 1), Database(1, 2), Tenant(2)].map(fetch_all);
+        assert_eq!(permit.map(|permits| permits.len()), [4, 3, 4]);
     }
 }

@@ -22,7 +22,7 @@ impl Default for RateLimitedLog {
 #[derive(Default)]
 struct State {
     last: Option<Instant>,
-    held_back: u64,
+    suppressed: u64,
 }
 
 impl RateLimitedLog {
@@ -40,11 +40,11 @@ impl RateLimitedLog {
         let mut state = self.state.lock();
         let now = Instant::now();
         if state.last.is_some_and(|last| now - last < self.pause) {
-            state.held_back += 1;
+            state.suppressed += 1;
             return;
         }
         state.last = Some(now);
-        let more = std::mem::take(&mut state.held_back);
+        let more = std::mem::take(&mut state.suppressed);
         drop(state);
         log(more);
     }

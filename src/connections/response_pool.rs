@@ -133,8 +133,8 @@ impl ResponseQuota {
     /// Grows `permit` to at least `bytes`, and waits while too much is in use. Beyond [`SMALL_RESPONSE_BYTES`], it
     /// takes `most` in one step.
     pub async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
-        let held = permit.bytes();
-        if bytes <= held {
+        let reserved_bytes = permit.bytes();
+        if bytes <= reserved_bytes {
             return;
         }
         if permit.0.is_empty() {
@@ -147,9 +147,9 @@ impl ResponseQuota {
         let most = bytes.max(most.min(self.0[0].large.budget()));
         for Taken { from, small, large } in &mut permit.0 {
             if bytes <= SMALL_RESPONSE_BYTES {
-                from.small.grow(small, bytes - held).await;
+                from.small.grow(small, bytes - reserved_bytes).await;
             } else {
-                from.large.grow(large, most - held).await;
+                from.large.grow(large, most - reserved_bytes).await;
             }
         }
     }

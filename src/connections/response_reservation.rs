@@ -82,7 +82,7 @@ impl ResponseReservation {
     /// Reserves `more` bytes if they are free now.
     pub fn try_reserve(&self, more: usize) -> Result<(), NoMemory> {
         let mut reserved = self.reserved.lock();
-        let (bytes, held) = (reserved.bytes.saturating_add(more), reserved.permit.bytes());
+        let (bytes, reserved_bytes) = (reserved.bytes.saturating_add(more), reserved.permit.bytes());
         if bytes > MAX_RESPONSE_MEMORY {
             return Err(NoMemory::TooLarge);
         }
@@ -92,7 +92,7 @@ impl ResponseReservation {
             // A task that has run for long would be told to yield, although the memory is free.
             let grown = tokio::task::unconstrained(quota.grow(&mut reserved.permit, bytes, bytes)).now_or_never();
             if grown.is_none() {
-                reserved.permit.shrink_to(held);
+                reserved.permit.shrink_to(reserved_bytes);
                 return Err(NoMemory::Busy);
             }
         }

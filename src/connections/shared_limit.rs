@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct SharedLimit {
     limit: u64,
-    held: Arc<Mutex<Charges>>,
+    charges: Arc<Mutex<Charges>>,
 }
 
 /// A part of a [`SharedLimit`]. Dropping it returns the part.
@@ -26,18 +26,18 @@ impl SharedLimit {
     pub fn new(limit: usize) -> Self {
         Self {
             limit: limit as u64,
-            held: Arc::default(),
+            charges: Arc::default(),
         }
     }
 
     /// Takes `amount` for a user's account. Returns `None` if that exceeds its share.
     pub fn try_take(&self, account: Account, amount: usize) -> Option<SharePermit> {
         let (account, amount) = (account.for_transient(), amount as u64);
-        let mut held = self.held.lock();
-        if amount > held.transient_capacity(account, self.limit)? {
+        let mut charges = self.charges.lock();
+        if amount > charges.transient_capacity(account, self.limit)? {
             return None;
         }
-        held.add((account, amount));
+        charges.add((account, amount));
         Some(SharePermit {
             from: self.clone(),
             account,
@@ -47,7 +47,7 @@ impl SharedLimit {
 
     /// What all accounts hold.
     pub fn used(&self) -> usize {
-        self.held.lock().total() as usize
+        self.charges.lock().total() as usize
     }
 }
 
@@ -60,7 +60,7 @@ impl SharePermit {
     /// Whether its account holds more than its share, because others have grown.
     pub fn is_above_share(&self) -> bool {
         self.from
-            .held
+            .charges
             .lock()
             .transient_capacity(self.account, self.from.limit)
             .is_none()
@@ -69,7 +69,7 @@ impl SharePermit {
 
 impl Drop for SharePermit {
     fn drop(&mut self) {
-        self.from.held.lock().remove((self.account, self.amount));
+        self.from.charges.lock().remove((self.account, self.amount));
     }
 }
 
@@ -109,11 +109,11 @@ mod tests {
     #[test]
     fn shares_even_out_as_permits_end() {
         let limit = SharedLimit::new(600);
-        let mut held = [Vec::new(), Vec::new()];
+        let mut charges = [Vec::new(), Vec::new()];
         for team in [0, 1].repeat(30) {
-            held[team].clear();
-            held[team] = fill(&limit, team as u32, team as u32);
+            charges[team].clear();
+            charges[team] = fill(&limit, team as u32, team as u32);
         }
-        assert!(held.iter().all(|permits| permits.len() > 260));
+        assert!(charges.iter().all(|permits| permits.len() > 260));
     }
 }

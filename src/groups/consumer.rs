@@ -57,7 +57,7 @@ pub(crate) struct ConsumerGroup {
     classic_members: usize,
     pub(crate) subscriptions: Subscriptions,
     /// The partitions that a member holds.
-    held: HashSet<PartitionId>,
+    owned_partitions: HashSet<PartitionId>,
     /// Number of partitions in all targets.
     partitions: usize,
     /// When this coordinator last raised the group epoch, and when it last computed the targets.
@@ -95,7 +95,9 @@ impl ConsumerGroup {
 
     /// Approximate memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.member_bytes + self.subscriptions.bytes() + self.partitions.max(self.held.len()) * PARTITION_BYTES
+        self.member_bytes
+            + self.subscriptions.bytes()
+            + self.partitions.max(self.owned_partitions.len()) * PARTITION_BYTES
     }
 
     /// By how many bytes the group may still grow in this step.
@@ -151,7 +153,7 @@ impl ConsumerGroup {
         let member = self.members.get(&claim.member_id).ok_or(GroupError::UnknownMember)?;
         let was_held = |partition| {
             member
-                .held_since(partition)
+                .owned_since(partition)
                 .is_some_and(|since| since <= claim.generation)
         };
         if claim.generation == member.epoch || claim.generation < member.epoch && partitions.all(was_held) {
@@ -180,9 +182,11 @@ impl ConsumerGroup {
                 .topic_by_id(partition.topic)
                 .is_some_and(|topic| topic.previous.is_some())
         };
-        member.held_since(partition).is_none()
+        member.owned_since(partition).is_none()
             && is_successor()
-            && member.held().any(|id| view.state.topic_by_id(id.topic).is_none())
+            && member
+                .owned_partitions()
+                .any(|id| view.state.topic_by_id(id.topic).is_none())
     }
 
     /// LeaveGroup, from classic members and from administrators. Returns a result for each entry, in order.
@@ -285,7 +289,7 @@ impl ConsumerGroup {
         if let Some(instance) = &member.instance {
             self.instances.insert(instance.clone(), member.id.clone());
         }
-        self.held.extend(member.held());
+        self.owned_partitions.extend(member.owned_partitions());
         self.partitions += member.target.len();
         self.classic_members += usize::from(member.is_classic());
         self.member_bytes += member.bytes();
@@ -299,8 +303,8 @@ impl ConsumerGroup {
         if let Some(instance) = &member.instance {
             self.instances.remove(instance);
         }
-        for partition in member.held() {
-            self.held.remove(&partition);
+        for partition in member.owned_partitions() {
+            self.owned_partitions.remove(&partition);
         }
         self.partitions -= member.target.len();
         self.classic_members -= usize::from(member.is_classic());

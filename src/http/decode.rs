@@ -114,7 +114,7 @@ pub(super) async fn decode(
 
 async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) -> Result<Response, Response> {
     let (head, body) = request.into_parts();
-    let (caller, body, _held) = script::receive(shared, client, &head, body).await?;
+    let (caller, body, _permit) = script::receive(shared, client, &head, body).await?;
     let decoder = shared.decoder.clone();
     let decoder = decoder.ok_or_else(|| invalid(StatusCode::NOT_FOUND, "this node has no --registry"))?;
     let too_large = || {

@@ -39,7 +39,7 @@ pub(super) async fn serve(
     request: Request,
 ) -> Result<Response, Response> {
     let (head, body) = request.into_parts();
-    let (caller, body, _held) = script::receive(&shared, &client, &head, body).await?;
+    let (caller, body, _permit) = script::receive(&shared, &client, &head, body).await?;
     if !is_owner(&shared, &caller) {
         shared
             .auth

@@ -40,10 +40,10 @@ pub(super) async fn script(
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     let response = match receive(&shared, &client, &parts, body).await {
-        Ok((caller, script, held)) => match admission::admit(&shared, &client, &caller).map(Arc::new) {
+        Ok((caller, script, permit)) => match admission::admit(&shared, &client, &caller).map(Arc::new) {
             Some(slot) => {
                 let memory = caller.reservation.clone();
-                let response = run(&shared, caller, &parts.headers, script, held, slot.clone()).await;
+                let response = run(&shared, caller, &parts.headers, script, permit, slot.clone()).await;
                 charge(&client, memory, Some(slot), response).await
             }
             None => admission::refusal(),
@@ -87,13 +87,13 @@ pub(super) async fn receive(
     {
         discard(body).await;
     }
-    read.map(|(bytes, held)| (caller, bytes, held))
+    read.map(|(bytes, permit)| (caller, bytes, permit))
 }
 
 /// Bytes that hold a permit for their memory until they are dropped.
 struct ChargedBytes<P> {
     bytes: Bytes,
-    _held: P,
+    _permit: P,
 }
 
 impl<P> AsRef<[u8]> for ChargedBytes<P> {
@@ -120,7 +120,7 @@ pub(super) async fn charge(
     client.activity.set_write_memory(memory.shared_bytes());
     let charged = Bytes::from_owner(ChargedBytes {
         bytes,
-        _held: (memory, slot),
+        _permit: (memory, slot),
     });
     Response::from_parts(parts, Body::from(charged))
 }
@@ -148,7 +148,7 @@ async fn read_body(
         )
     };
     let deadline = time::Instant::now() + BODY_TIMEOUT;
-    let (mut part, mut held) = (BytePermit::default(), BytePermit::default());
+    let (mut part, mut permit) = (BytePermit::default(), BytePermit::default());
     let (mut script, mut capacity) = (BytesMut::new(), SMALL_BODY_BYTES);
     loop {
         client.activity.frame_progress();
@@ -179,10 +179,10 @@ async fn read_body(
     // A small script never waits behind the requests of other ports.
     if script.len() > SMALL_BODY_BYTES {
         let memory = client.budget.memory.for_holder(holder);
-        let whole = memory.grow(&mut held, script.len());
+        let whole = memory.grow(&mut permit, script.len());
         timeout_at(deadline, whole).await.map_err(no_memory)?;
     }
-    Ok((script.freeze(), held))
+    Ok((script.freeze(), permit))
 }
 
 /// Discards the body of a refused request, so that the client can read the response.
@@ -220,7 +220,7 @@ async fn run(
     caller: Caller,
     headers: &HeaderMap,
     body: Bytes,
-    held: BytePermit,
+    permit: BytePermit,
     slot: Arc<ScriptSlot>,
 ) -> Response {
     let text = wants_text(headers);
@@ -239,7 +239,7 @@ async fn run(
     // A separate task: the script runs on if the client disconnects, unless that makes it late.
     let script = Bytes::from_owner(ChargedBytes {
         bytes: script,
-        _held: held,
+        _permit: permit,
     });
     let running = tokio::spawn(Origin::current().scope(async move {
         let _slot = slot;
@@ -328,9 +328,9 @@ mod tests {
     async fn a_body_without_memory_gets_503() {
         let budget = MemoryBudget::new(1 << 20);
         let mut all = [BytePermit::default(), BytePermit::default()];
-        for held in &mut all {
+        for permit in &mut all {
             // The second goes beyond the budget, as one may.
-            budget.arriving.grow(held, 256 << 10).await;
+            budget.arriving.grow(permit, 256 << 10).await;
         }
         let large = || Body::from(vec![b' '; SMALL_BODY_BYTES + 1]);
         assert_eq!(status(&budget, large()).await, StatusCode::SERVICE_UNAVAILABLE);
@@ -353,9 +353,9 @@ mod tests {
     async fn small_scripts_need_no_request_memory() {
         let budget = MemoryBudget::new(1 << 20);
         let mut all = [BytePermit::default(), BytePermit::default()];
-        for held in &mut all {
+        for permit in &mut all {
             // The second goes beyond the budget, as one may.
-            budget.memory.grow(held, 768 << 10).await;
+            budget.memory.grow(permit, 768 << 10).await;
         }
         let body = |bytes: usize| Body::from(vec![b' '; bytes]);
         assert_eq!(status(&budget, body(SMALL_BODY_BYTES)).await, StatusCode::OK);

@@ -26,7 +26,7 @@ use auth::Subject;
 use bytes::{Bytes, BytesMut};
 use cluster::lease::Origin;
 use connections::{BytePermit, BytePool, ConnectionActivity, ReceiveBuffer};
-use connections::{HeldRequest, ResponseReservation};
+use connections::{RequestMemoryGuard, ResponseReservation};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use kafka_protocol::messages::ApiKey;
@@ -59,10 +59,10 @@ pub(crate) enum KafkaEnd {
 
 /// Resources of a request, held until its response is written.
 struct RequestResources {
-    held: BytePermit,
+    permit: BytePermit,
     timed: Option<Timer>,
     _ahead: Option<OwnedSemaphorePermit>,
-    counted: Option<HeldRequest>,
+    counted: Option<RequestMemoryGuard>,
     reservation: Option<Arc<ResponseReservation>>,
 }
 
@@ -176,7 +176,7 @@ async fn read<R: AsyncRead + Unpin>(
         // A frame larger than the budget is accepted on its own.
         let size = u32::try_from(frame.bytes.len()).unwrap_or(u32::MAX).min(budget);
         let hold = RequestResources {
-            held: frame.held,
+            permit: frame.permit,
             timed: None,
             counted: None,
             reservation: None,
@@ -199,8 +199,8 @@ async fn read<R: AsyncRead + Unpin>(
         if let Arrival::Request(request) = &mut arrival
             && !request.bare_token
         {
-            request.checked = dispatch::check(&request.call, &mut request.body, &mut request.hold.held).await;
-            request.hold.counted = Some(activity.hold_request(request.hold.held.bytes()));
+            request.checked = dispatch::check(&request.call, &mut request.body, &mut request.hold.permit).await;
+            request.hold.counted = Some(activity.hold_request(request.hold.permit.bytes()));
         }
         let last = matches!(arrival, Arrival::Responded(KafkaResponse::Close(_), _));
         let done = match &mut arrival {
@@ -381,9 +381,9 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                     self.send(bytes).await?;
                     done.iter().for_each(|_| self.activity.request_completed());
                 }
-                KafkaResponse::Pieces(pieces, held) => {
+                KafkaResponse::Pieces(pieces, permit) => {
                     let _done = self.pending.pop_front();
-                    self.activity.set_write_memory(held.bytes());
+                    self.activity.set_write_memory(permit.bytes());
                     write::pieces(&mut self.sink, &pieces, &self.activity).await?;
                     self.activity.request_completed();
                 }

@@ -58,12 +58,12 @@ pub(crate) async fn bare_token(call: KafkaCall, token: Bytes) -> Result<KafkaRes
 }
 
 /// Lets the guard check a body, cuts off what follows it, and takes the memory to decode it.
-pub(crate) async fn check(call: &KafkaCall, body: &mut Bytes, held: &mut BytePermit) -> Result<(), InvalidFrame> {
+pub(crate) async fn check(call: &KafkaCall, body: &mut Bytes, permit: &mut BytePermit) -> Result<(), InvalidFrame> {
     let checked = guard::check(call.api, call.version, body)?;
     body.truncate(checked.len);
     // A client that has not authenticated gets no request decoded that could be large.
     if checked.memory > SMALL_REQUEST_BYTES && (call.is_forwarded || call.shared.is_authenticated(&call.peer)) {
-        call.shared.memory.grow(held, checked.memory).await;
+        call.shared.memory.grow(permit, checked.memory).await;
     }
     Ok(())
 }

@@ -275,12 +275,12 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
 }
 
 async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
-    let mut held = BytePermit::default();
-    dispatch::check(call, &mut body, &mut held).await?;
+    let mut permit = BytePermit::default();
+    dispatch::check(call, &mut body, &mut permit).await?;
     // These wait for as long as their clients choose, and no port here could close them. The other member holds as
     // much.
     if matches!(call.api.key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
-        held.shrink_to(0);
+        permit.shrink_to(0);
     }
     barrier::before(call).await?;
     let response = dispatch::run_group_request(call, body).await?;

@@ -40,7 +40,7 @@ pub(crate) struct KafkaFrame {
     /// The content, without the length.
     pub bytes: Bytes,
     /// Returned when the request is answered.
-    pub held: BytePermit,
+    pub permit: BytePermit,
 }
 
 pub(crate) struct FrameReader {
@@ -87,13 +87,13 @@ impl FrameReader {
             return Err(FrameError::Length { length, limit, hint });
         }
         let length = length as usize;
-        let mut held = BytePermit::default();
+        let mut permit = BytePermit::default();
         if self.left() >= length {
             activity.frame_paused();
-            whole.grow(&mut held, length).await;
+            whole.grow(&mut permit, length).await;
             let bytes = Bytes::copy_from_slice(&self.ahead[self.taken..self.taken + length]);
             self.taken += length;
-            return Ok(KafkaFrame { bytes, held });
+            return Ok(KafkaFrame { bytes, permit });
         }
         // Larger frames before justify a larger reservation, unless memory is short.
         let trusted = if arriving.is_half_free() {
@@ -133,10 +133,10 @@ impl FrameReader {
         activity.frame_paused();
         activity.set_frame_length(0);
         self.reservation = self.reservation.max(length.min(MAX_RESERVATION));
-        whole.grow(&mut held, length).await;
+        whole.grow(&mut permit, length).await;
         Ok(KafkaFrame {
             bytes: buffer.freeze(),
-            held,
+            permit,
         })
     }
 

@@ -50,7 +50,8 @@ pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStateme
     parse_measured(script.as_bytes(), parameters).map(|(statements, _)| statements)
 }
 
-/// Parses a script from bytes. Also returns about how much memory its statements take, with the results that repeat them.
+/// Parses a script from bytes. Also returns about how much memory its statements take, with the results that repeat
+/// them.
 pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(Vec<LocatedStatement>, usize), Error> {
     let script = text(script)?;
     if script.len() > MAX_SCRIPT {
@@ -60,8 +61,11 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
     for value in parameters.values() {
         // The parameters take memory besides their copies. Their bytes were limited when they were parsed.
         let values = ScriptSize::of(value).values;
-        let held = ScriptSize { values, copied: 0 };
-        parser.held.take(held, Span::default()).map_err(|error| error.kind)?;
+        let script_size = ScriptSize { values, copied: 0 };
+        parser
+            .script_size
+            .take(script_size, Span::default())
+            .map_err(|error| error.kind)?;
     }
     let mut statements = Vec::new();
     let mut group = None;
@@ -95,7 +99,7 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
             return Err(parser.unexpected("`;`"));
         }
     }
-    let memory = 2 * script.len() + size_of_val(&statements[..]) + parser.held.memory();
+    let memory = 2 * script.len() + size_of_val(&statements[..]) + parser.script_size.memory();
     match group {
         Some(span) => Err(ErrorKind::InvalidGroup("there is no COMMIT or CANCEL for this BEGIN").at(span)),
         None => Ok((statements, memory)),
@@ -158,14 +162,14 @@ pub fn parse_literal(source: &str) -> Result<Value, Error> {
 /// A parameter is not a literal, or exceeds a limit. The message names it.
 pub fn parse_parameters(sources: impl IntoIterator<Item = (String, String)>) -> Result<Parameters, Error> {
     let mut parameters = Parameters::new();
-    let mut held = ScriptSize::default();
+    let mut script_size = ScriptSize::default();
     let mut length = 0usize;
     for (name, source) in sources {
         length = length.saturating_add(source.len());
         let value = if length > MAX_SCRIPT {
             Err(Error::from(ErrorKind::ScriptTooLarge(MAX_SCRIPT)))
         } else {
-            literal(&source, &mut held)
+            literal(&source, &mut script_size)
         };
         let value = value.map_err(|error| ErrorKind::InvalidValue(format!("the parameter ${name}: {error}")))?;
         parameters.insert(name, value);
@@ -173,16 +177,16 @@ pub fn parse_parameters(sources: impl IntoIterator<Item = (String, String)>) -> 
     Ok(parameters)
 }
 
-/// Parses a literal and adds its size to `held`.
-fn literal(source: &str, held: &mut ScriptSize) -> Result<Value, Error> {
+/// Parses a literal and adds its size to `script_size`.
+fn literal(source: &str, script_size: &mut ScriptSize) -> Result<Value, Error> {
     if source.len() > MAX_SCRIPT {
         return Err(ErrorKind::ScriptTooLarge(MAX_SCRIPT).into());
     }
     let none = Parameters::new();
     let mut parser = Parser::new(source, &none);
-    parser.held = *held;
+    parser.script_size = *script_size;
     let value = parser.value(0)?;
-    *held = parser.held;
+    *script_size = parser.script_size;
     match parser.peek()?.0 {
         Token::End => Ok(value),
         _ => Err(parser.unexpected("the end of the literal")),
@@ -196,7 +200,7 @@ struct Parser<'s> {
     /// The span of the last token consumed.
     last: Span,
     /// The size of the script so far.
-    held: ScriptSize,
+    script_size: ScriptSize,
     parameters: &'s Parameters,
     /// The keywords that could stand in place of the next token.
     tried: Vec<&'static str>,
@@ -208,7 +212,7 @@ impl<'s> Parser<'s> {
             lexer: Lexer::new(source),
             ahead: None,
             last: Span::default(),
-            held: ScriptSize::default(),
+            script_size: ScriptSize::default(),
             parameters,
             tried: Vec::new(),
         }

@@ -60,7 +60,7 @@ pub(crate) enum RespEnd {
 struct PendingAppend {
     response: BoxFuture<'static, Reply>,
     start: CommandStart,
-    _held: BytePermit,
+    _permit: BytePermit,
 }
 
 /// Start of a command, for its metrics.
@@ -271,15 +271,15 @@ impl RespConnection<'_> {
                 weight += transaction.bytes();
             }
         }
-        let mut held = BytePermit::default();
-        self.while_replying(peer.budget().memory.grow(&mut held, weight))
+        let mut permit = BytePermit::default();
+        self.while_replying(peer.budget().memory.grow(&mut permit, weight))
             .await?;
         if request.is_append() {
             let response = self.while_replying(dispatch::begin(peer, &request)).await?;
             self.pending.push_back(PendingAppend {
                 response,
                 start,
-                _held: held,
+                _permit: permit,
             });
             return Ok(());
         }

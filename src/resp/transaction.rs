@@ -28,7 +28,7 @@ pub(crate) struct Transaction {
     /// Memory used by the commands, in bytes.
     bytes: usize,
     /// Permits for what is beyond [`READ_AHEAD_BYTES`].
-    held: BytePermit,
+    permit: BytePermit,
     /// A command was refused, so EXEC will run none.
     is_refused: bool,
 }
@@ -57,7 +57,7 @@ impl Transaction {
         // If EXEC will fail, the command is not stored.
         if !self.is_refused {
             let more = bytes.saturating_sub(READ_AHEAD_BYTES) - self.bytes.saturating_sub(READ_AHEAD_BYTES);
-            peer.budget().arriving.grow(&mut self.held, more).await;
+            peer.budget().arriving.grow(&mut self.permit, more).await;
             self.bytes = bytes;
             self.commands.push(request);
         }
@@ -109,9 +109,9 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
         let why = "Transaction discarded because of previous errors.";
         return Err(RespError::new(ErrorWord::ExecAbort, why));
     }
-    let Transaction { commands, held, .. } = transaction;
+    let Transaction { commands, permit, .. } = transaction;
     // The connection now holds the same amount in the budget for complete requests.
-    drop(held);
+    drop(permit);
     let Some(within) = locks::without_lock(&commands) else {
         return Err(RespError::new(
             ErrorWord::ExecAbort,

@@ -412,18 +412,18 @@ pub fn led(wire: &mut Wire, topic: &str) -> Vec<(i32, i32)> {
 }
 
 /// Partitions for which a member has segment files.
-pub fn held(node: &Process) -> Vec<u32> {
+pub fn stored_partitions(node: &Process) -> Vec<u32> {
     let files = match std::fs::read_dir(node.data().join("topics")) {
         Ok(files) => files,
         // A node that joins a store empties its directory.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => panic!("partition logs: {error}"),
     };
-    let mut held: Vec<u32> = files
+    let mut stored_partitions: Vec<u32> = files
         .map(|file| file.expect("a file").file_name().into_string().expect("a name"))
         .filter_map(|name| name.split(['-', '.']).nth(1)?.parse().ok())
         .collect();
-    held.sort_unstable();
-    held.dedup();
-    held
+    stored_partitions.sort_unstable();
+    stored_partitions.dedup();
+    stored_partitions
 }

@@ -81,39 +81,39 @@ pub type Charge = (Account, u64);
 /// The bytes that all accounts hold of one limit. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Charges {
-    held: OrdMap<Holder, u64>,
+    used: OrdMap<Holder, u64>,
     total: u64,
 }
 
 impl Charges {
     /// Adds a charge, whether or not there is room for it.
     pub fn add(&mut self, (account, bytes): Charge) {
-        self.change(account, |held| held + bytes);
+        self.change(account, |used| used + bytes);
     }
 
     /// Removes a charge that was added.
     pub fn remove(&mut self, (account, bytes): Charge) {
-        self.change(account, |held| held - bytes);
+        self.change(account, |used| used - bytes);
     }
 
     fn change(&mut self, account: Account, change: impl Fn(u64) -> u64) {
         self.total = change(self.total);
         for holder in account.path() {
-            match change(self.held_by(holder)) {
-                0 => self.held.remove(&holder),
-                bytes => self.held.insert(holder, bytes),
+            match change(self.used_by(holder)) {
+                0 => self.used.remove(&holder),
+                bytes => self.used.insert(holder, bytes),
             };
         }
     }
 
-    fn held_by(&self, holder: Holder) -> u64 {
-        self.held.get(&holder).copied().unwrap_or(0)
+    fn used_by(&self, holder: Holder) -> u64 {
+        self.used.get(&holder).copied().unwrap_or(0)
     }
 
     /// How many more bytes an account may take, if all together may have `limit`.
     pub fn remaining_capacity(&self, account: Account, limit: u64) -> u64 {
-        let (share, held) = self.share_and_held(account, limit, |left| left / 2);
-        share.saturating_sub(held)
+        let (share, used) = self.share_and_usage(account, limit, |left| left / 2);
+        share.saturating_sub(used)
     }
 
     /// The same for connections and waits, of which a tenant may take 15/16 of what all others leave, and at least one.
@@ -123,19 +123,19 @@ impl Charges {
         if account == Account::default() {
             return limit.checked_sub(self.total);
         }
-        let (share, held) = self.share_and_held(account, limit, |left| (left - left.div_ceil(16)).max(left.min(1)));
-        share.checked_sub(held)
+        let (share, used) = self.share_and_usage(account, limit, |left| (left - left.div_ceil(16)).max(left.min(1)));
+        share.checked_sub(used)
     }
 
     /// `part_of` gives the share of a holder from what the others leave.
-    fn share_and_held(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
-        let (mut share, mut held) = (limit, self.total);
+    fn share_and_usage(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
+        let (mut share, mut used) = (limit, self.total);
         for holder in account.path() {
-            let own = self.held_by(holder);
-            share = part_of(share.saturating_sub(held - own));
-            held = own;
+            let own = self.used_by(holder);
+            share = part_of(share.saturating_sub(used - own));
+            used = own;
         }
-        (share, held)
+        (share, used)
     }
 
     /// The bytes of all accounts.

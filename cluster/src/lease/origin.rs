@@ -4,8 +4,8 @@
 //! moves a change to another task passes the origin on with [`Origin::scope`].
 
 use super::Tenure;
+use super::acquired::{AcquiredLease, Fence};
 use super::granted::{GrantedLeases, TicketState};
-use super::held::{Fence, HeldLease};
 use crate::peer::proto;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ struct OriginState {
     source: RequestSource,
     is_abandoned: AtomicBool,
     /// The members that changes were forwarded to, each with the fence that the next response must wait for.
-    receivers: Mutex<Vec<(Arc<HeldLease>, Option<Fence>)>>,
+    receivers: Mutex<Vec<(Arc<AcquiredLease>, Option<Fence>)>>,
 }
 
 enum RequestSource {
@@ -86,8 +86,8 @@ impl Origin {
 
     /// Reports that the client has disconnected after it had `waited` for a response.
     ///
-    /// Its requests become late in two cases. If it has waited for a lease or more, it has timed out. If this node has just
-    /// failed a health check, a load balancer may have closed the connection.
+    /// Its requests become late in two cases. If it has waited for a lease or more, it has timed out. If this node has
+    /// just failed a health check, a load balancer may have closed the connection.
     ///
     /// Otherwise the requests still run: the client wants no response, or has only closed its sending side.
     pub fn note_disconnect(&self, waited: Duration) {
@@ -95,16 +95,16 @@ impl Origin {
             && self.tenure().is_some_and(|tenure| tenure.is_failover(waited))
         {
             state.is_abandoned.store(true, Relaxed);
-            state.receivers.lock().iter().for_each(|(held, _)| held.hurry());
+            state.receivers.lock().iter().for_each(|(lease, _)| lease.hurry());
         }
     }
 
-    pub(super) fn note_receiver(&self, held: &Arc<HeldLease>, fence: Option<Fence>) {
+    pub(super) fn note_receiver(&self, lease: &Arc<AcquiredLease>, fence: Option<Fence>) {
         let Some(state) = &self.0 else { return };
         let mut receivers = state.receivers.lock();
-        match receivers.iter_mut().find(|(known, _)| Arc::ptr_eq(known, held)) {
+        match receivers.iter_mut().find(|(known, _)| Arc::ptr_eq(known, lease)) {
             Some((_, pending)) => *pending = fence.max(*pending),
-            None => receivers.push((held.clone(), fence)),
+            None => receivers.push((lease.clone(), fence)),
         }
     }
 
@@ -117,11 +117,11 @@ impl Origin {
         let next = || {
             let receivers = state.receivers.lock();
             let mut pending = receivers.iter().enumerate();
-            pending.find_map(|(index, (held, fence))| fence.map(|fence| (index, held.clone(), fence)))
+            pending.find_map(|(index, (lease, fence))| fence.map(|fence| (index, lease.clone(), fence)))
         };
-        while let Some((index, held, fence)) = next() {
+        while let Some((index, lease, fence)) = next() {
             // The box keeps this rare wait out of the size of every connection.
-            Box::pin(held.wait_for(fence)).await;
+            Box::pin(lease.wait_for(fence)).await;
             state.receivers.lock()[index].1.take_if(|pending| *pending == fence);
         }
     }

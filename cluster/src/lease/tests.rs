@@ -12,7 +12,7 @@ const RECEIVER: NodeId = NodeId(2);
 struct Pair {
     sender: Leases,
     receiver: Leases,
-    held: Arc<HeldLease>,
+    lease: Arc<AcquiredLease>,
     tenures: Tenures,
 }
 
@@ -22,7 +22,7 @@ impl Pair {
         let sender = Leases::new(SENDER, LEASE, tenures.clone());
         sender.keeper.lock().voters = [1, 2, 3].map(NodeId).into();
         let pair = Self {
-            held: sender.add_member(RECEIVER),
+            lease: sender.add_member(RECEIVER),
             sender,
             receiver: Leases::new(RECEIVER, LEASE, Tenures::default()),
             tenures,
@@ -36,11 +36,11 @@ impl Pair {
     }
 
     fn renew_with_clock_ahead(&self, ms: u64) {
-        let request = self.held.next_request(self.sender.run);
+        let request = self.lease.next_request(self.sender.run);
         let sequence = request.sequence;
         let mut reply = self.receiver.grant(SENDER, request);
         reply.clock_ms += ms;
-        self.sender.accept(&self.held, sequence, Instant::now(), reply);
+        self.sender.accept(&self.lease, sequence, Instant::now(), reply);
     }
 
     fn connect(&self) -> Origin {
@@ -48,7 +48,7 @@ impl Pair {
     }
 
     fn ticket(&self, client: &Origin) -> Option<Ticket> {
-        self.held.clone().ticket(client.clone())
+        self.lease.clone().ticket(client.clone())
     }
 
     fn state(&self, ticket: proto::Ticket) -> TicketState {
@@ -62,7 +62,7 @@ async fn a_response_waits_until_the_receiver_knows_of_a_revoked_ticket() {
     let client = pair.connect();
     let [first, second, third] = [(); 3].map(|()| pair.ticket(&client).unwrap());
     let ids = [&first, &second, &third].map(Ticket::id);
-    let delayed = pair.held.next_request(pair.sender.run);
+    let delayed = pair.lease.next_request(pair.sender.run);
     drop(second);
     assert_eq!(client.wait_for_fences().now_or_never(), None);
     pair.renew();
@@ -79,7 +79,7 @@ async fn a_delayed_renewal_does_not_keep_a_ticket_beyond_its_fence() {
     let pair = Pair::new();
     let client = pair.connect();
     let ticket = pair.ticket(&client).unwrap();
-    let (id, delayed) = (ticket.id(), pair.held.next_request(pair.sender.run));
+    let (id, delayed) = (ticket.id(), pair.lease.next_request(pair.sender.run));
     drop(ticket);
     advance(LEASE).await;
     pair.receiver.grant(SENDER, delayed);

@@ -1,8 +1,8 @@
 //! Keeps leaderships away from a member that has lost one unasked. Each such loss makes clients wait for an election.
 //!
-//! The cause does not matter: the member was cut off or frozen, its link or disk is too slow, or a transfer to it failed.
-//! It must stay connected for some time before it gets leaderships back, and each relapse doubles that time. A restart
-//! ends the hold-down, so a rolling restart does not wait for it.
+//! The cause does not matter: the member was cut off or frozen, its link or disk is too slow, or a transfer to it
+//! failed. It must stay connected for some time before it gets leaderships back, and each relapse doubles that time. A
+//! restart ends the hold-down, so a rolling restart does not wait for it.
 //!
 //! A member is also held down until it has started its ranges. After a quick restart, their leaders still count it as
 //! caught up, but a transfer to it would fail.
@@ -53,11 +53,11 @@ impl HoldDowns {
         ranges: impl IntoIterator<Item = (RangeId, Option<NodeId>)>,
     ) {
         self.starting = seen.starting();
-        self.members.retain(|node, held| {
+        self.members.retain(|node, hold_down| {
             if !seen.live.contains(node) || !are_connected(seen, me, *node) {
-                held.last_fault = Instant::now();
+                hold_down.last_fault = Instant::now();
             }
-            process_of(seen, *node) == Some(held.process) && held.last_fault.elapsed() < FORGOTTEN_AFTER
+            process_of(seen, *node) == Some(hold_down.process) && hold_down.last_fault.elapsed() < FORGOTTEN_AFTER
         });
         let before = std::mem::take(&mut self.expected);
         for (range, preferred) in ranges {
@@ -100,25 +100,26 @@ impl HoldDowns {
         }
         let period = match self.members.get(&node) {
             None => FIRST_PERIOD,
-            Some(held) if leader.since > held.last_loss => MAX_PERIOD.min(2 * held.period),
+            Some(hold_down) if leader.since > hold_down.last_loss => MAX_PERIOD.min(2 * hold_down.period),
             // One fault costs a member several leaderships.
-            Some(held) => held.period,
+            Some(hold_down) => hold_down.period,
         };
         tracing::debug!(%range, %node, ?period, "a member has lost a leadership, and is held down");
         let now = Instant::now();
-        let held = HoldDown {
+        let hold_down = HoldDown {
             process,
             last_loss: now,
             last_fault: now,
             period,
         };
-        self.members.insert(node, held);
+        self.members.insert(node, hold_down);
     }
 
     /// Whether a member is held down.
     pub fn applies_to(&self, node: NodeId) -> bool {
-        let held = self.members.get(&node);
-        self.starting.contains(&node) || held.is_some_and(|held| held.last_fault.elapsed() < held.period)
+        let hold_down = self.members.get(&node);
+        self.starting.contains(&node)
+            || hold_down.is_some_and(|hold_down| hold_down.last_fault.elapsed() < hold_down.period)
     }
 }
 

@@ -409,7 +409,7 @@ impl FileSystem for MemoryFs {
         if !state.locks.insert(path.to_path_buf()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        Ok(Box::new(HeldLock {
+        Ok(Box::new(LockGuard {
             fs: self.clone(),
             path: path.to_path_buf(),
             life: state.life,
@@ -426,13 +426,13 @@ impl FileSystem for MemoryFs {
 }
 
 #[derive(Debug)]
-struct HeldLock {
+struct LockGuard {
     fs: MemoryFs,
     path: PathBuf,
     life: u64,
 }
 
-impl Drop for HeldLock {
+impl Drop for LockGuard {
     fn drop(&mut self) {
         let state = &mut *self.fs.state.lock();
         if state.life == self.life {

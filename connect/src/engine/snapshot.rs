@@ -33,7 +33,7 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
     });
     let mut states: Vec<PartitionState> = states.collect();
     states.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let failed = || (scheduler.held()).filter_map(|item| Some((item, item.failures.as_ref()?)));
+    let failed = || (scheduler.delayed()).filter_map(|item| Some((item, item.failures.as_ref()?)));
     let waiting = failed().map(|(item, failures)| Waiting {
         id: id(&item.record),
         failures: failures.clone(),

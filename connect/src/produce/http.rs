@@ -104,15 +104,15 @@ impl PublishEndpoint {
     async fn read(&self, body: Body) -> Result<Bytes, PublishError> {
         let too_large = || PublishError::TooLarge(format!("the body is longer than {} bytes", lines::MAX_LINE_BYTES));
         let size = body.size_hint().upper().unwrap_or(lines::MAX_LINE_BYTES as u64);
-        let held = match u32::try_from(size) {
+        let permit = match u32::try_from(size) {
             Ok(size) if size as usize <= lines::MAX_LINE_BYTES => self
                 .capacity
                 .try_acquire_many(size)
                 .map_err(|_| PublishError::QueueFull),
             _ => Err(too_large()),
         };
-        let _held = match held {
-            Ok(held) => held,
+        let _permit = match permit {
+            Ok(permit) => permit,
             Err(refusal) => {
                 discard(body).await;
                 return Err(refusal);

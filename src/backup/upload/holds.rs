@@ -67,11 +67,11 @@ pub(crate) async fn read_starts(backup: &Backup, request: StartsRequest) -> Star
         let Ok(led_range) = &led_ranges[&partition.range] else {
             continue;
         };
-        let held = led_range.log(partition.id()).map(HeldLog::new);
+        let held_log = led_range.log(partition.id()).map(HeldLog::new);
         if led_range.still_has(partition.id()) {
-            let start = held.as_ref().map_or(0, |held| held.hold.start().0);
+            let start = held_log.as_ref().map_or(0, |held_log| held_log.hold.start().0);
             list.starts.push(LogStart { partition, start });
-            logs.extend(held.map(|held| (partition.id(), held)));
+            logs.extend(held_log.map(|held_log| (partition.id(), held_log)));
         }
     }
     *backup.holds.logs.lock() = logs;

@@ -28,30 +28,33 @@ pub(super) struct Source {
     /// The log's offsets after the read barrier.
     pub offsets: Range<i64>,
     /// It is unset if the partition has never stored a record.
-    held: Option<Arc<HeldLog>>,
+    held_log: Option<Arc<HeldLog>>,
 }
 
 impl Source {
     /// `earlier`: the hold from the beginning of the round.
     pub fn new(task: UploadTask, led_range: &Result<LedRange>, earlier: Option<HeldLog>) -> Result<Self> {
         let led_range = led_range.as_ref().map_err(Clone::clone)?;
-        let held = led_range.log(task.partition.id()).map(|log| match earlier {
+        let held_log = led_range.log(task.partition.id()).map(|log| match earlier {
             Some(earlier) if Arc::ptr_eq(&earlier.log, &log) => earlier,
             _ => HeldLog::new(log),
         });
-        let (start, end) = held.as_ref().map(|held| held.log.bounds()).unwrap_or_default();
+        let (start, end) = held_log
+            .as_ref()
+            .map(|held_log| held_log.log.bounds())
+            .unwrap_or_default();
         if !led_range.still_has(task.partition.id()) {
             return Err(BackupError::unavailable("its leader has changed"));
         }
         Ok(Self {
             task,
             offsets: start.0..end.0,
-            held: held.map(Arc::new),
+            held_log: held_log.map(Arc::new),
         })
     }
 
     pub fn log(&self) -> Option<&Arc<PartitionLog>> {
-        self.held.as_ref().map(|held| &held.log)
+        self.held_log.as_ref().map(|held_log| &held_log.log)
     }
 
     /// Fails if the log has lost the last batch that was saved. Its deletion, compaction or damage does not count.
@@ -90,13 +93,17 @@ impl Source {
     /// Reads the first batches with these offsets. The chunk begins later if some are deleted, and is `None` if all
     /// are.
     pub async fn read(&self, offsets: Range<i64>, max_bytes: usize) -> Result<Option<Chunk>> {
-        let Some(held) = self.held.clone() else { return Ok(None) };
-        blocking(move || Ok(Chunk::of(&read_intact(&held, offsets, max_bytes)?))).await
+        let Some(held_log) = self.held_log.clone() else {
+            return Ok(None);
+        };
+        blocking(move || Ok(Chunk::of(&read_intact(&held_log, offsets, max_bytes)?))).await
     }
 
     /// Like [`Self::read`], but reads up to the end of `offsets`. Fails if that takes more than `max_bytes`.
     pub async fn read_all(&self, mut offsets: Range<i64>, max_bytes: u64) -> Result<Option<Chunk>> {
-        let Some(held) = self.held.clone() else { return Ok(None) };
+        let Some(held_log) = self.held_log.clone() else {
+            return Ok(None);
+        };
         blocking(move || {
             let mut all = Vec::new();
             let mut bytes = 0;
@@ -104,7 +111,7 @@ impl Source {
                 if bytes > max_bytes {
                     return Err(BackupError::unavailable("the log has more records than expected"));
                 }
-                let batches = read_intact(&held, offsets.clone(), READ_BYTES)?;
+                let batches = read_intact(&held_log, offsets.clone(), READ_BYTES)?;
                 let Some(last) = batches.last() else { return Ok(None) };
                 if batches[0].base_offset.0 > offsets.start {
                     all.clear();
@@ -120,13 +127,14 @@ impl Source {
 }
 
 /// Fails only if the first batch is damaged, so that all batches before a damaged one are saved.
-fn read_intact(held: &HeldLog, offsets: Range<i64>, mut max_bytes: usize) -> Result<Vec<StampedBatch>> {
+fn read_intact(held_log: &HeldLog, offsets: Range<i64>, mut max_bytes: usize) -> Result<Vec<StampedBatch>> {
     let read = |max_bytes| -> io::Result<Vec<StampedBatch>> {
         let read_chunk = || {
-            held.hold
+            held_log
+                .hold
                 .read_chunk(Offset(offsets.start), Offset(offsets.end), max_bytes)
         };
-        decode_chunk(held.log.between_rewrites(read_chunk)?)?.1.collect()
+        decode_chunk(held_log.log.between_rewrites(read_chunk)?)?.1.collect()
     };
     let mut result = read(max_bytes);
     while result.is_err() && max_bytes > 1 {

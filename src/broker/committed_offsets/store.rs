@@ -73,14 +73,14 @@ impl OffsetStore {
             return Ok(());
         }
         let range = self.coordinator_range(database)?;
-        let held = self.ranges.get(range).filter(|held| {
-            let now = held.leadership();
+        let replica = self.ranges.get(range).filter(|replica| {
+            let now = replica.leadership();
             now.serves_here && now.term == term
         });
-        let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
+        let replica = replica.ok_or(ProposeError::NotLeader { range, leader: None })?;
         // The leadership may be lost and won again before the command is in the log.
         let command = self.command(database, reader, changes, Some(term)).encode();
-        changed(&held.range.propose(Payload::head(command)).await?)
+        changed(&replica.range.propose(Payload::head(command)).await?)
     }
 
     fn command(
@@ -169,14 +169,14 @@ impl OffsetStore {
 
     /// Reads this node's replica of a database's coordinator range, without a barrier. `None` if it has none.
     fn read_local<T>(&self, database: DatabaseId, read: impl FnOnce(&OffsetTable) -> Option<T>) -> Option<T> {
-        let held = self.ranges.get(self.coordinator_range(database).ok()?)?;
-        read(&held.view.committed_offsets.lock())
+        let replica = self.ranges.get(self.coordinator_range(database).ok()?)?;
+        read(&replica.view.committed_offsets.lock())
     }
 
     /// The readers in all coordinator ranges that this node leads.
     pub fn led_readers(&self) -> BTreeSet<(DatabaseId, String)> {
         let led = self.ranges.led_here().into_iter();
-        led.flat_map(|(_, held)| held.view.committed_offsets.lock().all())
+        led.flat_map(|(_, replica)| replica.view.committed_offsets.lock().all())
             .collect()
     }
 
@@ -286,10 +286,13 @@ impl OffsetStore {
     /// Reads from a coordinator range that this node leads. The state includes everything acknowledged before this
     /// call.
     async fn read_led<T>(&self, range: RangeId, read: impl FnOnce(&OffsetTable) -> T) -> Result<T, OffsetStoreError> {
-        let held = self.ranges.get(range).filter(|held| held.leadership().serves_here);
-        let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
-        held.range.read_barrier().await?;
-        let committed_offsets = held.view.committed_offsets.lock();
+        let replica = self
+            .ranges
+            .get(range)
+            .filter(|replica| replica.leadership().serves_here);
+        let replica = replica.ok_or(ProposeError::NotLeader { range, leader: None })?;
+        replica.range.read_barrier().await?;
+        let committed_offsets = replica.view.committed_offsets.lock();
         Ok(read(&committed_offsets))
     }
 }

@@ -38,16 +38,16 @@ impl FollowerReads {
             let commits = self.commits(query).await;
             return response.send(Part::Commits(RangeCommits { commits })).await;
         }
-        let Some(held) = query.ranges.first().and_then(|range| self.ranges.get(RangeId(*range))) else {
+        let Some(replica) = query.ranges.first().and_then(|range| self.ranges.get(RangeId(*range))) else {
             return;
         };
-        let mut leadership = held.range.leadership();
+        let mut leadership = replica.range.leadership();
         let deposed = async { drop(leadership.wait_for(|now| !now.serves_here).await) };
         tokio::select! {
             biased;
             () = deposed => {}
             () = self.stop.cancelled() => {}
-            () = push_commits(&held, response) => {}
+            () = push_commits(&replica, response) => {}
         }
     }
 
@@ -62,23 +62,24 @@ impl FollowerReads {
     }
 
     async fn commit(&self, range: RangeId, query: &CommitQuery) -> Option<RangeCommit> {
-        let held = self.ranges.get(range)?;
+        let replica = self.ranges.get(range)?;
         if query.purpose() == Purpose::Lease {
             // The holder is noted first. So a deletion either finds it, or is part of the commit that it must apply.
             let holder = query.sender.parse().ok()?;
-            held.read_leases.lock().granted.insert(holder, Instant::now());
-            held.range.read_barrier().await.ok()?;
+            replica.read_leases.lock().granted.insert(holder, Instant::now());
+            replica.range.read_barrier().await.ok()?;
         }
-        let entry = held.range.committed().await?;
-        let now = held.leadership();
+        let entry = replica.range.committed().await?;
+        let now = replica.leadership();
         if !now.serves_here || now.term != entry.term {
             return None;
         }
-        let mut commit = to_message(&held, entry);
+        let mut commit = to_message(&replica, entry);
         commit.catalog_version = self.ranges.catalog.view().version();
         if query.purpose() == Purpose::Deletion {
-            let holders = held.read_leases.lock().holders(now.term);
-            let holders = holders.unwrap_or_else(|| &self.ranges.other_members() | &self.ranges.other_replicas(&held));
+            let holders = replica.read_leases.lock().holders(now.term);
+            let holders =
+                holders.unwrap_or_else(|| &self.ranges.other_members() | &self.ranges.other_replicas(&replica));
             commit.lease_holders = holders.iter().map(NodeId::to_string).collect();
         }
         Some(commit)
@@ -86,18 +87,18 @@ impl FollowerReads {
 }
 
 /// Sends the last commit whenever it changes, until the range stops. A slow connection gets fewer of them.
-async fn push_commits(held: &LocalRange, response: &ResponseSender) {
+async fn push_commits(replica: &LocalRange, response: &ResponseSender) {
     let mut sent = LogIndex(0);
-    while let Some(entry) = held.range.next_commit(sent).await {
+    while let Some(entry) = replica.range.next_commit(sent).await {
         sent = LogIndex(entry.index);
-        let commits = vec![to_message(held, entry)];
+        let commits = vec![to_message(replica, entry)];
         response.send(Part::Commits(RangeCommits { commits })).await;
     }
 }
 
-fn to_message(held: &LocalRange, entry: LogId) -> RangeCommit {
+fn to_message(replica: &LocalRange, entry: LogId) -> RangeCommit {
     RangeCommit {
-        range: held.range.id().0,
+        range: replica.range.id().0,
         term: entry.term,
         index: entry.index,
         ..RangeCommit::default()

@@ -67,29 +67,32 @@ impl FollowerReads {
     }
 
     pub(crate) fn has_lease(&self, range: RangeId) -> bool {
-        let began = self.ranges.get(range).and_then(|held| held.follower.lock().lease.began);
+        let began = self
+            .ranges
+            .get(range)
+            .and_then(|replica| replica.follower.lock().lease.began);
         began.is_some_and(|(at, at_ms)| at.elapsed().max(Duration::from_millis(own_ms().abs_diff(at_ms))) < READ_LEASE)
     }
 
     fn renew_if_due(self: &Arc<Self>, range: RangeId) {
-        let Some((leader, held)) = self.ranges.followed_range(range) else {
+        let Some((leader, replica)) = self.ranges.followed_range(range) else {
             return;
         };
-        let lease = &mut held.follower.lock().lease;
+        let lease = &mut replica.follower.lock().lease;
         if lease.requested.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL) {
             lease.requested = Some(Instant::now());
-            let renewal = self.clone().renew(leader, held.clone());
+            let renewal = self.clone().renew(leader, replica.clone());
             tasks::spawn("read-lease", self.stop.clone().run_until_cancelled_owned(renewal));
         }
     }
 
-    async fn renew(self: Arc<Self>, leader: NodeId, held: Arc<LocalRange>) {
+    async fn renew(self: Arc<Self>, leader: NodeId, replica: Arc<LocalRange>) {
         let sent = (Instant::now(), own_ms());
-        let commits = self.commits_at(leader, &[held.range.id()], Purpose::Lease).await;
+        let commits = self.commits_at(leader, &[replica.range.id()], Purpose::Lease).await;
         if let Some(commit) = commits.first()
-            && self.apply(&held, commit, READ_LEASE).await
+            && self.apply(&replica, commit, READ_LEASE).await
         {
-            let lease = &mut held.follower.lock().lease;
+            let lease = &mut replica.follower.lock().lease;
             lease.began = lease.began.max(Some(sent));
         }
     }

@@ -39,12 +39,12 @@ impl FollowerReads {
     /// stream.
     pub fn watch(self: &Arc<Self>, ranges: &BTreeSet<RangeId>) -> FollowerWatch {
         let mut watch = FollowerWatch::default();
-        for (leader, held) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
-            let mut follower = held.follower.lock();
+        for (leader, replica) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
+            let mut follower = replica.follower.lock();
             let watchers = follower.watchers.upgrade().unwrap_or_else(|| {
                 let watchers = Arc::<Watchers>::default();
                 follower.watchers = Arc::downgrade(&watchers);
-                let task = self.clone().run_watch(leader, held.clone(), watchers.clone());
+                let task = self.clone().run_watch(leader, replica.clone(), watchers.clone());
                 tasks::spawn("commit-watch", self.stop.clone().run_until_cancelled_owned(task));
                 watchers
             });
@@ -54,39 +54,39 @@ impl FollowerReads {
         watch
     }
 
-    async fn run_watch(self: Arc<Self>, leader: NodeId, held: Arc<LocalRange>, watchers: Arc<Watchers>) {
+    async fn run_watch(self: Arc<Self>, leader: NodeId, replica: Arc<LocalRange>, watchers: Arc<Watchers>) {
         let expiry = self.forward.leases().expiry(leader);
-        let mut leadership = held.range.leadership();
+        let mut leadership = replica.range.leadership();
         tokio::select! {
             biased;
-            () = until_unused(&held, &watchers) => return,
+            () = until_unused(&replica, &watchers) => return,
             _ = leadership.changed() => {}
-            ended = self.apply_pushed(leader, &held) => if let Err(error) = ended {
+            ended = self.apply_pushed(leader, &replica) => if let Err(error) = ended {
                 tracing::debug!(%leader, %error, "a stream of commits has ended");
             }
         }
         if expiry.is_cancelled() {
             self.remote.note_silent(leader);
         }
-        held.follower.lock().watchers = Weak::new();
-        self.note_lag(&held, LogIndex(0));
+        replica.follower.lock().watchers = Weak::new();
+        self.note_lag(&replica, LogIndex(0));
     }
 
-    async fn apply_pushed(&self, leader: NodeId, held: &LocalRange) -> Result<(), ForwardError> {
-        let request = Request::Commits(self.query(&[held.range.id()], Purpose::Watch));
+    async fn apply_pushed(&self, leader: NodeId, replica: &LocalRange) -> Result<(), ForwardError> {
+        let request = Request::Commits(self.query(&[replica.range.id()], Purpose::Watch));
         let mut stream = self.forward.request_stream(leader, request, MAX_DURATION).await?;
         while let Some(Part::Commits(pushed)) = stream.next().await? {
-            self.keeps_up(held, pushed.commits.first()).await;
+            self.keeps_up(replica, pushed.commits.first()).await;
         }
         Ok(())
     }
 }
 
 /// Resolves once the range has no readers. The next one then starts a new stream.
-async fn until_unused(held: &LocalRange, watchers: &Arc<Watchers>) {
+async fn until_unused(replica: &LocalRange, watchers: &Arc<Watchers>) {
     loop {
         sleep(LINGER).await;
-        let mut follower = held.follower.lock();
+        let mut follower = replica.follower.lock();
         if !watchers.has_new.swap(false, Relaxed) && Arc::strong_count(watchers) == 1 {
             follower.watchers = Weak::new();
             return;

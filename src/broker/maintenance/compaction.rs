@@ -62,27 +62,32 @@ impl Compactor {
             sleep(interval.min(INTERVAL)).await;
             repairer.run().await;
             failed.retain(|_, at| at.elapsed() < BACKOFF);
-            for (range, held) in self.ranges.all().iter() {
-                self.compact_range(*range, held, &mut failed).await;
+            for (range, replica) in self.ranges.all().iter() {
+                self.compact_range(*range, replica, &mut failed).await;
             }
             self.relocate_extents(&mut failed).await;
         }
     }
 
-    async fn compact_range(&self, range: RangeId, held: &Arc<LocalRange>, failed: &mut HashMap<PartitionId, Instant>) {
+    async fn compact_range(
+        &self,
+        range: RangeId,
+        replica: &Arc<LocalRange>,
+        failed: &mut HashMap<PartitionId, Instant>,
+    ) {
         let catalog = self.catalog.view();
         let compacted = partitions_of(&catalog, range, |topic| topic.cleanup.policy.compacts());
         let logs: Vec<_> = compacted.filter_map(|(_, id)| Some((id, self.logs.get(id)?))).collect();
         for (_, log) in &logs {
-            self.find_expired(log, held).await;
+            self.find_expired(log, replica).await;
         }
         let expired = logs
             .iter()
             .filter(|(_, log)| log.has_expired_tombstones(self.clock.surely_passed_ms()));
         let expired = expired.map(|(id, _)| *id).collect();
-        let everywhere = self.compacted_everywhere(held, expired).await;
+        let everywhere = self.compacted_everywhere(replica, expired).await;
         // On a full disk, all records count, and any saving is worth a pass.
-        let is_full = !logs.is_empty() && held.range.space().full;
+        let is_full = !logs.is_empty() && replica.range.space().full;
         let rules = |id: PartitionId, up_to| {
             let topic = self.compacted_topic(id)?;
             let mut rules = self.compaction_rules(&topic, up_to, everywhere.get(&id).copied().unwrap_or(Offset(0)));
@@ -127,7 +132,7 @@ impl Compactor {
         for (id, log, up_to) in due {
             // Read after the barrier, and again for each partition, because a pass takes time.
             let Some(rules) = rules(id, up_to) else { continue };
-            match self.compact(log, rules, held).await {
+            match self.compact(log, rules, replica).await {
                 Ok(removed) => drop(self.metrics.compaction_removed_bytes.inc_by(removed)),
                 Err(RewriteError::Interrupted) => {}
                 Err(error) => {
@@ -143,12 +148,12 @@ impl Compactor {
     }
 
     /// Finds how far a replica's tombstones have expired, for the other members to ask.
-    async fn find_expired(&self, log: &Arc<PartitionLog>, held: &LocalRange) {
+    async fn find_expired(&self, log: &Arc<PartitionLog>, replica: &LocalRange) {
         let (id, now_ms) = (log.id(), self.clock.surely_passed_ms());
-        if !log.may_have_expired(now_ms) || self.ranges.other_replicas(held).is_empty() {
+        if !log.may_have_expired(now_ms) || self.ranges.other_replicas(replica).is_empty() {
             return;
         }
-        let (log, throttle) = (log.clone(), self.throttle.yielding(held, id));
+        let (log, throttle) = (log.clone(), self.throttle.yielding(replica, id));
         if let Ok(Err(error)) = threads::blocking(move || log.find_expired(now_ms, &throttle)).await {
             tracing::debug!(partition = %id, %error, "can't search for expired tombstones, will retry");
         }
@@ -160,9 +165,9 @@ impl Compactor {
         topic.filter(|topic| topic.cleanup.policy.compacts())
     }
 
-    async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> RewriteResult<u64> {
-        held.range.purge_first_entries().await;
-        let throttle = self.throttle.yielding(held, log.id());
+    async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, replica: &LocalRange) -> RewriteResult<u64> {
+        replica.range.purge_first_entries().await;
+        let throttle = self.throttle.yielding(replica, log.id());
         threads::blocking(move || log.compact(&rules, &throttle)).await?
     }
 
@@ -178,12 +183,12 @@ impl Compactor {
             .unwrap_or_default()
         {
             let id = log.id();
-            let Some((topic, held)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
+            let Some((topic, replica)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
                 continue;
             };
             let (rules, throttle) = (
                 self.compaction_rules(&topic, offsets.end, Offset(0)),
-                self.throttle.yielding(&held, id),
+                self.throttle.yielding(&replica, id),
             );
             let relocated = threads::blocking(move || log.relocate(offsets, rules, &throttle)).await;
             if let Ok(Err(RewriteError::Failed(error))) = relocated {
@@ -225,13 +230,13 @@ impl Compactor {
     /// expired. Empty if a member does not answer.
     async fn compacted_everywhere(
         &self,
-        held: &LocalRange,
+        replica: &LocalRange,
         partitions: Vec<PartitionId>,
     ) -> HashMap<PartitionId, Offset> {
         if partitions.is_empty() {
             return HashMap::new();
         }
-        let replicas = self.ranges.other_replicas(held);
+        let replicas = self.ranges.other_replicas(replica);
         let queried = &replicas | &self.ranges.other_members();
         let own = partitions.iter().map(|id| compacted_end(&self.logs, &self.ranges, *id));
         let mut least: Vec<Offset> = own.collect();
@@ -246,7 +251,7 @@ impl Compactor {
                 }
             }
         }
-        if self.ranges.other_replicas(held) != replicas {
+        if self.ranges.other_replicas(replica) != replicas {
             return HashMap::new();
         }
         partitions.into_iter().zip(least).collect()

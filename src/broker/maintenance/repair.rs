@@ -80,15 +80,15 @@ impl Repairer {
             return Ok(());
         }
         let holder = self.ranges.holder_of(partition);
-        let Some((_, held)) = holder.filter(|(_, held)| !self.sources(held).is_empty()) else {
+        let Some((_, replica)) = holder.filter(|(_, replica)| !self.sources(replica).is_empty()) else {
             return Ok(());
         };
-        let mut attempt = match begin(&log, &held, offset).await? {
-            Some(repair) => self.complete(repair, partition, &held).await?,
+        let mut attempt = match begin(&log, &replica, offset).await? {
+            Some(repair) => self.complete(repair, partition, &replica).await?,
             None => Attempt::NeedsCheckpoint,
         };
         if attempt == Attempt::Overtaken {
-            attempt = self.replace_up_to(&log, &held, offset).await?;
+            attempt = self.replace_up_to(&log, &replica, offset).await?;
         }
         if attempt == Attempt::Replaced {
             tracing::info!(%partition, %offset, "repaired a damaged segment from another replica");
@@ -102,16 +102,16 @@ impl Repairer {
     async fn replace_up_to(
         &self,
         log: &Arc<PartitionLog>,
-        held: &LocalRange,
+        replica: &LocalRange,
         offset: Offset,
     ) -> RewriteResult<Attempt> {
         let mut from = log.log_start();
         while from <= offset {
-            let Some(mut repair) = begin(log, held, from).await? else {
+            let Some(mut repair) = begin(log, replica, from).await? else {
                 return Ok(Attempt::NeedsCheckpoint);
             };
             from = repair.distrust_own();
-            self.complete(repair, log.id(), held).await?;
+            self.complete(repair, log.id(), replica).await?;
         }
         Ok(Attempt::Replaced)
     }
@@ -121,17 +121,17 @@ impl Repairer {
         &self,
         mut repair: Box<Repair>,
         partition: PartitionId,
-        held: &LocalRange,
+        replica: &LocalRange,
     ) -> RewriteResult<Attempt> {
         loop {
-            let throttle = self.throttle.steady(held);
+            let throttle = self.throttle.steady(replica);
             let (copied, lacking) = step(repair, move |repair| repair.copy_intact(&throttle)).await?;
             if lacking.is_empty() {
                 threads::blocking(move || copied.commit()).await??;
                 return Ok(Attempt::Replaced);
             }
             let query = chunk_query(partition, lacking);
-            let (chunk, throttle) = (self.fetch(held, query).await?, self.throttle.steady(held));
+            let (chunk, throttle) = (self.fetch(replica, query).await?, self.throttle.steady(replica));
             self.metrics.repair_fetched_bytes.inc_by(chunk.len() as u64);
             let add = move |repair: &mut Repair| {
                 throttle(chunk.len())?;
@@ -149,18 +149,18 @@ impl Repairer {
 
     /// The members that may have a replica: those of the range first. Any other member may still have one from before a
     /// move. Compaction keeps tombstones for such a replica, so its batches revive no deleted key.
-    fn sources(&self, held: &LocalRange) -> Vec<NodeId> {
-        let replicas = self.ranges.other_replicas(held);
+    fn sources(&self, replica: &LocalRange) -> Vec<NodeId> {
+        let replicas = self.ranges.other_replicas(replica);
         let others = &self.ranges.other_members() - &replicas;
         replicas.into_iter().chain(others).collect()
     }
 
     /// The response of the first member that has the batches, if possible with their append times. Members that can't
     /// open their directories are asked last.
-    async fn fetch(&self, held: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
+    async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let (mut refusals, mut absent) = (Vec::new(), Vec::new());
         let mut without_times = None;
-        for node in self.sources(held) {
+        for node in self.sources(replica) {
             match self.forward.request(node, Request::Chunk(query), CHUNK_TIMEOUT).await {
                 Ok(Part::Chunk(chunk)) if chunk.is_empty() => {
                     refusals.push(format!("node {node} can't read it either"))
@@ -193,10 +193,10 @@ impl Repairer {
 }
 
 /// Begins the repair of the segment with `offset`. `None`: a checkpoint must cover the segment first, and is requested.
-async fn begin(log: &Arc<PartitionLog>, held: &LocalRange, offset: Offset) -> RewriteResult<Option<Box<Repair>>> {
+async fn begin(log: &Arc<PartitionLog>, replica: &LocalRange, offset: Offset) -> RewriteResult<Option<Box<Repair>>> {
     let log = log.clone();
     let RepairStart::Begun(repair) = threads::blocking(move || log.begin_repair(offset)).await?? else {
-        held.range.request_checkpoint().await;
+        replica.range.request_checkpoint().await;
         return Ok(None);
     };
     if planted::has(Bug::RepairsWithoutReplica) {

@@ -52,15 +52,15 @@ impl Retention {
                 log.roll_if(now_ms, age, bytes.map(|bytes| bytes / MIN_SEGMENTS));
             }
         }
-        for (range, held) in self.ranges.led_here() {
-            let mut topics = held.view.topics.lock().clone();
-            topics.extend(held.view.committed_offsets.lock().topics());
-            topics.extend(held.view.closed.lock().iter());
+        for (range, replica) in self.ranges.led_here() {
+            let mut topics = replica.view.topics.lock().clone();
+            topics.extend(replica.view.committed_offsets.lock().topics());
+            topics.extend(replica.view.closed.lock().iter());
             // Dropped topics that still have data in the range.
             for topic in topics.into_iter().filter(|topic| catalog.is_deleted(*topic)) {
                 self.ranges.drop_in_range(range, topic).await;
             }
-            let abandoned = abandoned_readers(&catalog, &held.view.committed_offsets.lock());
+            let abandoned = abandoned_readers(&catalog, &replica.view.committed_offsets.lock());
             join_all(
                 abandoned
                     .into_iter()

@@ -25,12 +25,12 @@ impl Throttle {
     /// damaged index by an intact one without the append times, and no repair would bring those back.
     pub fn yielding(
         &self,
-        held: &LocalRange,
+        replica: &LocalRange,
         partition: PartitionId,
     ) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
-        let (throttle, logs) = (self.steady(held), self.logs.clone());
+        let (throttle, logs) = (self.steady(replica), self.logs.clone());
         let known = logs.damage_found();
-        let has_other_replicas = held.range.members().len() > 1;
+        let has_other_replicas = replica.range.members().len() > 1;
         move |bytes| {
             if logs.damage_found() != known || (has_other_replicas && logs.is_damaged(partition)) {
                 return Err(RewriteError::Interrupted);
@@ -41,10 +41,10 @@ impl Throttle {
 
     /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when
     /// the node stops or disk space runs out.
-    pub fn steady(&self, held: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
+    pub fn steady(&self, replica: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
         let (stop, logs) = (self.stop.clone(), self.logs.clone());
         // The headroom is there to make room. Commands that free space need its last quarter.
-        let reserve = held.range.space().headroom / 4;
+        let reserve = replica.range.space().headroom / 4;
         move |bytes: usize| {
             threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
             match logs.free_bytes()? {

@@ -139,7 +139,7 @@ impl QueueLeader {
                     // No timer notices a clock that is set back.
                     self.changes.send_replace(());
                 }
-                let range = &led.held.range;
+                let range = &led.replica.range;
                 let passed = match barriers.get(&range.id()) {
                     Some(passed) => *passed,
                     None => matches!(timeout_at(deadline, range.read_barrier()).await, Ok(Ok(()))),
@@ -188,7 +188,7 @@ impl QueueLeader {
     async fn note_seen(&self, targets: &[QueuePartition], workers: &[u64]) {
         for target in targets {
             if let Ok(led) = self.find(*target, None) {
-                led.held
+                led.replica
                     .view
                     .windows
                     .lock()
@@ -201,13 +201,14 @@ impl QueueLeader {
     /// The led windows that match.
     pub fn windows(&self, matches: impl Fn(&Window) -> bool) -> Vec<QueuePartition> {
         let mut targets = Vec::new();
-        for (_, held) in self.local.ranges.led_here() {
+        for (_, replica) in self.local.ranges.led_here() {
             targets.extend(
-                held.view
+                replica
+                    .view
                     .windows
                     .lock()
                     .iter()
-                    .filter(|(target, window)| matches(window) && !held.view.is_closed(target.partition().topic))
+                    .filter(|(target, window)| matches(window) && !replica.view.is_closed(target.partition().topic))
                     .map(|(target, _)| target),
             );
         }
@@ -243,20 +244,20 @@ impl QueueLeader {
         let now_ms = self.clock.now_ms();
         let mut commands = Vec::new();
         let mut next_due_ms = None;
-        for (_, held) in self.local.ranges.led_here() {
-            let term = held.leadership().term;
-            held.view.windows.lock().note_leadership(term);
-            for (target, window) in held.view.windows.lock().iter() {
+        for (_, replica) in self.local.ranges.led_here() {
+            let term = replica.leadership().term;
+            replica.view.windows.lock().note_leadership(term);
+            for (target, window) in replica.view.windows.lock().iter() {
                 let topic = target.partition().topic;
                 // The backup still reads these windows. They are deleted with their topic.
-                if catalog.kept_topic(topic).is_some() || held.view.is_closed(topic) {
+                if catalog.kept_topic(topic).is_some() || replica.view.is_closed(topic) {
                     continue;
                 }
                 next_due_ms = next_due_ms.into_iter().chain(window.spans.next_due_ms()).min();
                 if catalog.was_queue_dropped(topic, target.queue()) {
                     let change = WindowChange::Delete(()).into();
                     commands.push((
-                        held.clone(),
+                        replica.clone(),
                         WindowCommand {
                             target,
                             term,
@@ -267,7 +268,7 @@ impl QueueLeader {
                 } else if window.has_expired(term, now_ms)
                     && let Ok(led) = self.find(target, None)
                 {
-                    commands.push((led.held, led.command));
+                    commands.push((led.replica, led.command));
                 }
             }
         }
@@ -277,8 +278,10 @@ impl QueueLeader {
         // The next look repeats what fails. A range without a majority must not hold up the others for long.
         let deadline = Instant::now() + 4 * SWEEP_PAUSE;
         let commands = commands.into_iter().take(MAX_SWEPT);
-        join_all(commands.map(|(held, command)| until(deadline, async move { submit(&held, command).await?.await })))
-            .await;
+        join_all(
+            commands.map(|(replica, command)| until(deadline, async move { submit(&replica, command).await?.await })),
+        )
+        .await;
         Some(now_ms)
     }
 }

@@ -26,7 +26,7 @@ const MAX_WINDOW_BYTES: u64 = 256 << 20;
 
 /// A window in a partition that this node leads. Valid for one request.
 pub(super) struct LedWindow {
-    pub held: Arc<LocalRange>,
+    pub replica: Arc<LocalRange>,
     /// A command without a change.
     pub command: WindowCommand,
     pub max_unfinished: i64,
@@ -46,12 +46,12 @@ impl LedWindow {
             return Err(QueueError::Dropped);
         }
         let queue = catalog.queue(id.topic, target.queue()).ok_or(QueueError::NotLeader)?;
-        let (_, held) = ranges.holder_of(id).ok_or(QueueError::NotLeader)?;
+        let (_, replica) = ranges.holder_of(id).ok_or(QueueError::NotLeader)?;
         let rules = catalog.queue_rules(queue);
         let stream_start = queue.stream_start.filter(|start| start.partition == id.index);
         let command = WindowCommand {
             target,
-            term: held.leadership().term,
+            term: replica.leadership().term,
             now_ms,
             start: queue.start(id.index),
             cursor: stream_start.map(|start| GroupCursor {
@@ -71,7 +71,7 @@ impl LedWindow {
             change: Change::default(),
         };
         let led = Self {
-            held,
+            replica,
             command,
             max_unfinished: rules.max_unfinished.map_or(i64::MAX, i64::from),
             is_share_group: !matches!(queue.kind, QueueKind::Message { .. }),
@@ -81,8 +81,13 @@ impl LedWindow {
 
     /// A partition that has left this replica looks empty. So believe what was read only if this holds afterwards.
     fn check_leadership(&self) -> Result<(), QueueError> {
-        let now = self.held.leadership();
-        let has_moved = self.held.view.moved.load().contains(&self.command.target.partition());
+        let now = self.replica.leadership();
+        let has_moved = self
+            .replica
+            .view
+            .moved
+            .load()
+            .contains(&self.command.target.partition());
         if !now.serves_here || now.term != self.command.term || has_moved {
             return Err(QueueError::NotLeader);
         }
@@ -91,7 +96,7 @@ impl LedWindow {
 
     /// Looks at the window, under the lock that all windows of the range share.
     pub fn look<T>(&self, look: impl FnOnce(&Window, &WindowTable) -> T) -> T {
-        let table = self.held.view.windows.lock();
+        let table = self.replica.view.windows.lock();
         match table.get(self.command.target) {
             Some(window) => look(window, &table),
             None => look(&Window::new(&self.command), &table),
@@ -111,7 +116,7 @@ impl LedWindow {
             target, worker, now_ms, ..
         } = &self.command;
         if worker.is_listed {
-            self.held
+            self.replica
                 .view
                 .windows
                 .lock()
@@ -120,7 +125,7 @@ impl LedWindow {
     }
 
     fn log(&self) -> Option<Arc<PartitionLog>> {
-        self.held
+        self.replica
             .view
             .logs
             .lock()
@@ -140,7 +145,7 @@ impl LedWindow {
         change: Option<WindowChange>,
     ) -> Result<impl Future<Output = QueueResult<Changed>> + use<>, QueueError> {
         submit(
-            &self.held,
+            &self.replica,
             WindowCommand {
                 change: Change { kind: change },
                 ..self.command.clone()
@@ -157,7 +162,7 @@ impl LedWindow {
         let is_new = self.look(|window, _| window.known(&self.command.worker).is_none());
         if self.has_no_effect(change.as_ref()) {
             // A newer leader may know other workers.
-            self.held.range.read_barrier().await?;
+            self.replica.range.read_barrier().await?;
             if self.has_no_effect(change.as_ref()) {
                 return self.check_leadership().map(|()| Changed::default());
             }
@@ -210,7 +215,7 @@ impl LedWindow {
         });
         // Any worker may have asked the last leader just before the election.
         let led_for = self
-            .held
+            .replica
             .view
             .windows
             .lock()
@@ -225,10 +230,10 @@ impl LedWindow {
 
 /// Submits a command to this node's replica. It is never forwarded, because it rests on what this leader has seen.
 pub(super) async fn submit(
-    held: &LocalRange,
+    replica: &LocalRange,
     command: WindowCommand,
 ) -> Result<impl Future<Output = QueueResult<Changed>> + use<>, QueueError> {
-    let applied = held
+    let applied = replica
         .range
         .submit(Payload::head(RangeCommand::Window(command).encode()))
         .await?;

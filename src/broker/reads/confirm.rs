@@ -22,8 +22,8 @@ impl LocalReader {
             }
         }
         let barriers = by_range.into_iter().map(|(range, mut partitions)| async move {
-            let held = self.ranges.get(range)?;
-            let passed = timeout(self.ranges.wait, held.range.read_barrier()).await;
+            let replica = self.ranges.get(range)?;
+            let passed = timeout(self.ranges.wait, replica.range.read_barrier()).await;
             // A split may have moved a partition meanwhile.
             partitions.retain(|id| self.ranges.current(*id) == Some(range));
             matches!(passed, Ok(Ok(()))).then_some(partitions)

@@ -12,8 +12,8 @@ use storage::ids::PartitionId;
 impl LocalReader {
     /// This node's replica of a partition that another member leads, unless it lags, is damaged or is moving.
     pub(crate) fn followed_partition(&self, id: PartitionId) -> Option<ServedPartition> {
-        let held = self.ranges.followed(id)?;
-        (!self.logs.is_damaged(id)).then(|| ServedPartition::new(self.logs.get(id), held.leadership().term))
+        let replica = self.ranges.followed(id)?;
+        (!self.logs.is_damaged(id)).then(|| ServedPartition::new(self.logs.get(id), replica.leadership().term))
     }
 
     fn followed(&self, id: PartitionId, from: &FetchFrom) -> Option<ServedPartition> {

@@ -24,19 +24,19 @@ async fn a_rewrite_waits_for_known_damage_that_another_replica_can_repair() {
         logs: store.logs.clone(),
         stop: Default::default(),
     };
-    let held = store.broker.ranges.get(topic.partitions[0]).unwrap();
+    let replica = store.broker.ranges.get(topic.partitions[0]).unwrap();
     assert!(
-        throttle.yielding(&held, id)(0).is_ok(),
+        throttle.yielding(&replica, id)(0).is_ok(),
         "no repair comes for a sole copy"
     );
-    store.host.add_learner(held.range.id(), NodeId(8)).await.unwrap();
+    store.host.add_learner(replica.range.id(), NodeId(8)).await.unwrap();
     // Raft publishes its members after it has responded.
-    while held.range.members().len() == 1 {
+    while replica.range.members().len() == 1 {
         tokio::task::yield_now().await;
     }
     assert!(matches!(
-        throttle.yielding(&held, id)(0),
+        throttle.yielding(&replica, id)(0),
         Err(RewriteError::Interrupted)
     ));
-    assert!(throttle.yielding(&held, PartitionId { index: 1, ..id })(0).is_ok());
+    assert!(throttle.yielding(&replica, PartitionId { index: 1, ..id })(0).is_ok());
 }

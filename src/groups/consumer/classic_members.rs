@@ -137,7 +137,7 @@ impl ConsumerGroup {
         self.update_targets(&claim.member_id, view, None, now)?;
         let member = self.members.get_mut(&claim.member_id).expect("it was checked");
         let loses = !member.revoking.is_empty() || member.assigned.keys().any(|id| !member.target.contains(id));
-        let gains = member.target.iter().any(|id| !self.held.contains(id));
+        let gains = member.target.iter().any(|id| !self.owned_partitions.contains(id));
         if !loses && !gains {
             // The targets may have changed back before it rejoined.
             member.rebalance_deadline = NEVER;

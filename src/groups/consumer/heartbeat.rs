@@ -220,7 +220,7 @@ impl ConsumerGroup {
 
     fn check_epoch(&self, request: &ConsumerHeartbeat) -> Result<&ConsumerMember, GroupError> {
         let member = self.member(&request.member_id, request.instance.as_deref())?;
-        let holds = |partition: &PartitionId| member.held_since(*partition).is_some();
+        let holds = |partition: &PartitionId| member.owned_since(*partition).is_some();
         let has_missed_response = request.epoch == member.previous_epoch && request.owned.iter().flatten().all(holds);
         if member.is_classic() {
             Err(GroupError::UnknownMember)
@@ -283,7 +283,7 @@ impl ConsumerGroup {
                 member.epoch = STATIC_LEAVE_EPOCH;
                 member.rebalance_deadline = NEVER;
                 for released in std::mem::take(&mut member.revoking).keys() {
-                    self.held.remove(released);
+                    self.owned_partitions.remove(released);
                 }
                 self.renew(id, now);
                 self.mark(id);

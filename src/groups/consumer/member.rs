@@ -9,7 +9,7 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 
 /// Partitions, each with the member epoch in which the member got it.
-pub(super) type HeldPartitions = BTreeMap<PartitionId, i32>;
+pub(super) type OwnedPartitions = BTreeMap<PartitionId, i32>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ConsumerMember {
@@ -32,9 +32,9 @@ pub(super) struct ConsumerMember {
     /// The partitions that it should have in the assignment epoch.
     pub(super) target: BTreeSet<PartitionId>,
     /// The partitions that it may use.
-    pub(super) assigned: HeldPartitions,
+    pub(super) assigned: OwnedPartitions,
     /// The partitions that it must give up, until it reports that it has.
-    pub(super) revoking: HeldPartitions,
+    pub(super) revoking: OwnedPartitions,
     /// Until this time, each response repeats its assignment. 0 once it has reported the assignment.
     pub(super) repeat_assignment_until: Millis,
     pub(super) session_deadline: Millis,
@@ -93,12 +93,12 @@ impl ConsumerMember {
         self.revoking.is_empty() || owned.is_some_and(is_acknowledged)
     }
 
-    pub(super) fn held(&self) -> impl Iterator<Item = PartitionId> {
+    pub(super) fn owned_partitions(&self) -> impl Iterator<Item = PartitionId> {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
     /// The member epoch in which it got the partition; `None` if it does not hold it.
-    pub(super) fn held_since(&self, partition: PartitionId) -> Option<i32> {
+    pub(super) fn owned_since(&self, partition: PartitionId) -> Option<i32> {
         let since = self.assigned.get(&partition).or_else(|| self.revoking.get(&partition));
         since.copied()
     }

@@ -3,7 +3,7 @@
 use super::ConsumerGroup;
 use super::classic_members::partition_ids;
 use super::describe::{encode, named};
-use super::member::{ConsumerMember, HeldPartitions};
+use super::member::{ConsumerMember, OwnedPartitions};
 use crate::classic::{ClassicGroup, ClassicMember};
 use crate::consumer_protocol::{self, CONSUMER};
 use crate::member::Millis;
@@ -48,7 +48,7 @@ impl ConsumerGroup {
         // During a cooperative rebalance, a member still owns partitions that are in no assignment.
         for (id, owned) in reported {
             let revoking = group.unheld(owned);
-            group.held.extend(revoking.keys());
+            group.owned_partitions.extend(revoking.keys());
             group.members.get_mut(&id).expect("it was adopted").revoking = revoking;
         }
         if group.bytes().saturating_sub(classic.bytes()) > classic.limits.free_bytes {
@@ -74,7 +74,7 @@ impl ConsumerGroup {
             user: old.client.user,
         };
         let assigned = match &old.assignment[..] {
-            [] => HeldPartitions::new(),
+            [] => OwnedPartitions::new(),
             assignment => self.unheld(partition_ids(
                 consumer_protocol::assigned(assignment)?,
                 view,
@@ -97,8 +97,8 @@ impl ConsumerGroup {
     }
 
     /// Those of the partitions that no member holds, as if they were assigned now.
-    fn unheld(&self, partitions: BTreeSet<PartitionId>) -> HeldPartitions {
-        let unheld = partitions.into_iter().filter(|id| !self.held.contains(id));
+    fn unheld(&self, partitions: BTreeSet<PartitionId>) -> OwnedPartitions {
+        let unheld = partitions.into_iter().filter(|id| !self.owned_partitions.contains(id));
         unheld.map(|id| (id, self.epoch)).collect()
     }
 

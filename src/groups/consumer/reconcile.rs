@@ -126,7 +126,7 @@ impl ConsumerGroup {
         let (kept, lost) = member.assigned.iter().partition(|(id, _)| member.target.contains(id));
         member.assigned = kept;
         for released in std::mem::replace(&mut member.revoking, lost).keys() {
-            self.held.remove(released);
+            self.owned_partitions.remove(released);
         }
         let mut has_changed = !member.revoking.is_empty();
         member.rebalance_deadline = NEVER;
@@ -135,13 +135,13 @@ impl ConsumerGroup {
             self.wake = self.wake.min(member.rebalance_deadline);
         } else {
             for released in std::mem::take(&mut member.revoking).keys() {
-                self.held.remove(released);
+                self.owned_partitions.remove(released);
             }
             if member.epoch != self.assignment_epoch {
                 (member.previous_epoch, member.epoch) = (claimed, self.assignment_epoch);
             }
             for partition in &member.target {
-                let is_free = self.held.insert(*partition) || planted::has(Bug::EarlyAssignment);
+                let is_free = self.owned_partitions.insert(*partition) || planted::has(Bug::EarlyAssignment);
                 if is_free && !member.assigned.contains_key(partition) {
                     member.assigned.insert(*partition, member.epoch);
                     has_changed = true;

@@ -1,6 +1,6 @@
 //! What is stored of a KIP-848 group: its epochs, and a row for each member. A write has only the rows that changed.
 
-use super::member::{ConsumerMember, HeldPartitions};
+use super::member::{ConsumerMember, OwnedPartitions};
 use super::{Assignor, ConsumerGroup};
 use crate::consumer_protocol::CONSUMER;
 use crate::group::GroupLimits;
@@ -107,7 +107,7 @@ fn encode((id, epoch): (&PartitionId, &i32)) -> Partition {
     }
 }
 
-fn decode(rows: &[Partition]) -> HeldPartitions {
-    let held = |row: &Partition| (PartitionId::new(row.topic, row.index), row.epoch);
-    rows.iter().map(held).collect()
+fn decode(rows: &[Partition]) -> OwnedPartitions {
+    let owned_partitions = |row: &Partition| (PartitionId::new(row.topic, row.index), row.epoch);
+    rows.iter().map(owned_partitions).collect()
 }

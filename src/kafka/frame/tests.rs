@@ -133,10 +133,10 @@ async fn reservations_shrink_under_memory_pressure() {
     client.write_all(&large[..1000]).await.unwrap();
     // Less than half is free: only a little memory is reserved, although the connection sent large frames before.
     bench.arriving = BytePool::new(2 * INITIAL_RESERVATION + 1);
-    let mut held = BytePermit::default();
+    let mut permit = BytePermit::default();
     bench
         .arriving
-        .grow(&mut held, INITIAL_RESERVATION + 1)
+        .grow(&mut permit, INITIAL_RESERVATION + 1)
         .now_or_never()
         .unwrap();
     let Bench {

@@ -130,7 +130,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     let fits: usize = wants.partitions.iter().map(|wanted| wanted.from.max_bytes).sum();
     bounds.min_bytes = bounds.min_bytes.min(bounds.max_bytes).min(fits + idle.max_bytes());
     let mut fetcher = Fetcher::new(call, wants, idle, &request.rack_id);
-    let (pass, held) = match read_at_once(&mut fetcher, &bounds, &request.rack_id).await {
+    let (pass, permit) = match read_at_once(&mut fetcher, &bounds, &request.rack_id).await {
         Some(read) => read,
         None => Box::pin(wait::read(&mut fetcher, bounds)).await,
     };
@@ -162,7 +162,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     if let Some(session) = session {
         session.put_back(active, fetcher.idle);
     }
-    Ok(KafkaResponse::Pieces(pieces, held))
+    Ok(KafkaResponse::Pieces(pieces, permit))
 }
 
 /// The response and its memory, if the fetch needs neither a wait nor another member.
@@ -171,8 +171,8 @@ async fn read_at_once(fetcher: &mut Fetcher<'_>, bounds: &FetchLimits, rack: &st
     if !first.is_final(bounds) {
         return None;
     }
-    let (pass, held) = fetcher.reserve_memory(bounds, first).await;
-    (!pass.needs_leader).then_some((pass, held))
+    let (pass, permit) = fetcher.reserve_memory(bounds, first).await;
+    (!pass.needs_leader).then_some((pass, permit))
 }
 
 /// Where the next fetch begins: at the first partition whose records did not fit, or else after the last one served.

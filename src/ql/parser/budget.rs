@@ -21,23 +21,23 @@ impl ScriptSize {
 
     /// The size of a copy of the value.
     pub(super) fn of(value: &Value) -> Self {
-        let mut held = Self::ONE;
+        let mut script_size = Self::ONE;
         match value {
-            Value::String(text) => held.copied += text.len(),
-            Value::Bytes(bytes) => held.copied += bytes.len(),
-            Value::Array(items) => items.iter().for_each(|item| held.add(Self::of(item))),
+            Value::String(text) => script_size.copied += text.len(),
+            Value::Bytes(bytes) => script_size.copied += bytes.len(),
+            Value::Array(items) => items.iter().for_each(|item| script_size.add(Self::of(item))),
             Value::Object(fields) => {
                 if !fields.is_empty() {
-                    held.values = VALUES_PER_OBJECT;
+                    script_size.values = VALUES_PER_OBJECT;
                 }
                 for (name, value) in fields {
-                    held.copied += name.len();
-                    held.add(Self::of(value));
+                    script_size.copied += name.len();
+                    script_size.add(Self::of(value));
                 }
             }
             _ => {}
         }
-        held
+        script_size
     }
 
     /// About the bytes that the values take in memory, and once more as text.

@@ -42,7 +42,7 @@ impl Parser<'_> {
         };
         let messages = self.list(|parser| {
             parser.expect_mark('(')?;
-            parser.held.take(message, parser.last)?;
+            parser.script_size.take(message, parser.last)?;
             let row = parser.list(|parser| parser.value(0))?;
             if row.len() != names.len() {
                 let message = format!("the row has {} values for {} fields", row.len(), names.len());

@@ -17,11 +17,11 @@ impl<'s> Parser<'s> {
             return Err(ErrorKind::TooDeep(MAX_DEPTH).at(span));
         }
         // Check the size before copying.
-        let held = match &token {
+        let script_size = match &token {
             Token::Parameter(name) => self.parameters.get(*name).map_or(ScriptSize::ONE, ScriptSize::of),
             _ => ScriptSize::ONE,
         };
-        self.held.take(held, span)?;
+        self.script_size.take(script_size, span)?;
         match token {
             Token::Word(word) => self.keyword_value(word),
             Token::Mark('[') => self.array(depth),
@@ -150,7 +150,7 @@ impl<'s> Parser<'s> {
                     values: VALUES_PER_OBJECT - 1,
                     copied: 0,
                 };
-                self.held.take(map, span)?;
+                self.script_size.take(map, span)?;
             }
             match fields.entry(name) {
                 Entry::Vacant(free) => free.insert(value),

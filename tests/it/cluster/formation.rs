@@ -1,7 +1,7 @@
 //! Stores that are formed, changed and recovered with TessariQL.
 
 use crate::support::requests::{batch, create, produce};
-use harness::cluster::{Cluster, held, led, metadata, node_id};
+use harness::cluster::{Cluster, led, metadata, node_id, stored_partitions};
 use harness::process::Process;
 use harness::wait::{TIMEOUT, until};
 use harness::wire::Wire;
@@ -211,12 +211,16 @@ fn a_range_that_was_moved_to_others_leaves_nothing_behind() {
         loop {
             let reported = cluster.anywhere(&[0, 1], &topic);
             let settled = |number: usize| {
-                !leads(&reported, number).is_empty() && held(&cluster.nodes[number]) == leads(&reported, number)
+                !leads(&reported, number).is_empty()
+                    && stored_partitions(&cluster.nodes[number]) == leads(&reported, number)
             };
             if settled(0) && settled(1) {
                 break;
             }
-            let held = [held(&cluster.nodes[0]), held(&cluster.nodes[1])];
+            let held = [
+                stored_partitions(&cluster.nodes[0]),
+                stored_partitions(&cluster.nodes[1]),
+            ];
             assert!(start.elapsed() < TIMEOUT, "{held:?}\n{reported}\n{}", cluster.logs());
             std::thread::sleep(std::time::Duration::from_millis(200));
         }

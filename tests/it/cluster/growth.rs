@@ -5,7 +5,7 @@
 use crate::support::acknowledged::Acknowledged;
 use crate::support::group_member::{Ledger, Member};
 use crate::support::load::{Load, Stream};
-use harness::cluster::{Cluster, alone, held};
+use harness::cluster::{Cluster, alone, stored_partitions};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
@@ -132,7 +132,10 @@ fn a_topic_spreads_over_six_members_and_gathers_on_three_under_clients() {
     cluster.anywhere(&[0], "ALTER STORE MOVE RATE 100000000");
     settle(&[0, 1, 2, 3, 4, 5], start);
     until("the copies that have moved are deleted", || {
-        cluster.nodes.iter().all(|node| held(node).len() < OLD_PARTITIONS)
+        cluster
+            .nodes
+            .iter()
+            .all(|node| stored_partitions(node).len() < OLD_PARTITIONS)
     });
 
     // Drain a member, and remove the first three.

@@ -1,7 +1,7 @@
 //! Moves that do not end by themselves, because they may fetch only a byte per second.
 
 use crate::support::requests::{batch, create, large, list_offset, produce, produce_one};
-use harness::cluster::{Cluster, held, metadata};
+use harness::cluster::{Cluster, metadata, stored_partitions};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::ResponseError;
@@ -47,7 +47,11 @@ fn with_incomplete_replicas() -> (Cluster, Wire) {
 
 /// The number of members that have segment files.
 fn holders(cluster: &Cluster) -> usize {
-    cluster.nodes.iter().filter(|node| !held(node).is_empty()).count()
+    cluster
+        .nodes
+        .iter()
+        .filter(|node| !stored_partitions(node).is_empty())
+        .count()
 }
 
 #[test]

@@ -34,7 +34,7 @@ struct Session<S> {
     floor: watch::Receiver<u64>,
     /// Index up to which the follower holds the log. Before its first response: the index that the first request
     /// assumes.
-    held: u64,
+    match_index: u64,
     /// `None` once the input has ended.
     input: Option<S>,
     out: mpsc::Sender<AppendRequest>,
@@ -66,7 +66,7 @@ where
             return Ok::<_, RPCError<Types>>(stream::empty().left_stream());
         };
         let mut client = client?;
-        let held = first.prev_log_id.map_or(0, |prev| prev.index);
+        let match_index = first.prev_log_id.map_or(0, |prev| prev.index);
         let first = convert::append_to(range, first).map_err(invalid_message)?;
         let in_flight = VecDeque::from([size(&first)]);
         let (out, requests) = mpsc::channel(1);
@@ -76,7 +76,7 @@ where
         let session = Session {
             range,
             floor,
-            held,
+            match_index,
             input: Some(input),
             out,
             responses: opened.into_inner(),
@@ -103,7 +103,7 @@ where
         let Self {
             range,
             floor,
-            held,
+            match_index,
             input,
             out,
             responses,
@@ -133,7 +133,7 @@ where
                     *max_in_flight = MAX_IN_FLIGHT;
                     *last_response = Instant::now();
                     if let Ok(Some(last)) = &result {
-                        *held = last.index.max(*held);
+                        *match_index = last.index.max(*match_index);
                     }
                     return Ok(Some(result));
                 }
@@ -149,7 +149,7 @@ where
                     None => *input = None,
                 },
                 // The floor never changes once the range has stopped.
-                Ok(_) = floor.wait_for(|floor| *held < *floor) => {
+                Ok(_) = floor.wait_for(|floor| *match_index < *floor) => {
                     let why = "the log no longer has the entries that it lacks; it needs a snapshot";
                     // `Unreachable` would start the backoff, during which the follower falls behind again.
                     return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());

@@ -169,8 +169,8 @@ impl<'c> Fetcher<'c> {
     /// reads a small pass instead, which may exceed the memory.
     pub async fn reserve_memory(&mut self, bounds: &FetchLimits, pass: FetchPass) -> (FetchPass, BytePermit) {
         let memory = self.call.fetch_memory();
-        if let Some(held) = memory.try_take(pass.in_memory()) {
-            return (pass, held);
+        if let Some(permit) = memory.try_take(pass.in_memory()) {
+            return (pass, permit);
         }
         drop(pass);
         let scarce = FetchLimits {
@@ -180,8 +180,8 @@ impl<'c> Fetcher<'c> {
         // If the next batch of a partition does not fit, partitions that were not read before get their turn. They may
         // be cold.
         let pass = self.read(&scarce).await;
-        let held = memory.try_take(pass.in_memory()).unwrap_or_default();
-        (pass, held)
+        let permit = memory.try_take(pass.in_memory()).unwrap_or_default();
+        (pass, permit)
     }
 
     fn pass(&mut self, reads: &mut ReadPass) -> FetchPass {

@@ -38,7 +38,7 @@ pub(super) struct RemoteLeader {
     /// The records in `results` were released during a wait.
     pub is_released: bool,
     /// Memory for the bytes in `results`.
-    pub held: BytePermit,
+    pub permit: BytePermit,
     /// Memory for the pass that is arriving.
     taken: BytePermit,
 }
@@ -60,7 +60,7 @@ impl RemoteLeader {
         self.results = results;
         self.has_responded = true;
         self.is_released = false;
-        self.held = std::mem::take(&mut self.taken);
+        self.permit = std::mem::take(&mut self.taken);
     }
 
     /// Releases the records and their memory. They must be requested again.
@@ -69,7 +69,7 @@ impl RemoteLeader {
             self.is_released |= fetched.slice.bytes > 0;
             fetched.slice.pieces = Vec::new();
         }
-        self.held = BytePermit::default();
+        self.permit = BytePermit::default();
     }
 
     /// Marks the leader as lost: all its partitions fail.

@@ -265,14 +265,14 @@ impl Round {
     async fn merge(self, fetcher: &mut Fetcher<'_>, bounds: &FetchLimits) -> (FetchPass, BytePermit) {
         // Permissions that were lost during the wait apply to the received answers, too.
         fetcher.look_up();
-        let mut held = BytePermit::default();
+        let mut permit = BytePermit::default();
         let mut remote: BTreeMap<usize, Result<Fetched, AccessError>> = BTreeMap::new();
         for leader in self.leaders {
-            held = held.absorb(leader.held);
+            permit = permit.absorb(leader.permit);
             remote.extend(leader.indexes.into_iter().zip(leader.results));
         }
         let (local, own) = fetcher.reserve_memory(bounds, self.local).await;
-        held = held.absorb(own);
+        permit = permit.absorb(own);
         let mut pass = FetchPass::default();
         for ((place, wanted), own) in fetcher.wants.partitions.iter().enumerate().zip(local.responses) {
             let mut response = match (remote.remove(&place), fetcher.find(wanted)) {
@@ -287,7 +287,7 @@ impl Round {
             }
             pass.add(response);
         }
-        (pass, held)
+        (pass, permit)
     }
 }
 

@@ -12,16 +12,16 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-pub(super) struct HeldLease {
+pub(super) struct AcquiredLease {
     duration: Duration,
-    state: Mutex<HeldState>,
+    state: Mutex<AcquiredLeaseState>,
     /// The sequence of the last renewal that the grantor has confirmed.
     confirmed: watch::Sender<u64>,
     hurry: Notify,
 }
 
 #[derive(Default)]
-struct HeldState {
+struct AcquiredLeaseState {
     last: Option<Renewal>,
     /// Whether the expiry of `last` is still to come.
     is_valid: bool,
@@ -44,7 +44,7 @@ struct Renewal {
 /// The permission to execute one forwarded change. Dropping it revokes that permission.
 pub(crate) struct Ticket {
     id: proto::Ticket,
-    held: Arc<HeldLease>,
+    lease: Arc<AcquiredLease>,
 }
 
 /// Tells when the grantor surely refuses the tickets that were revoked so far.
@@ -56,7 +56,7 @@ pub(super) struct Fence {
     expires: Instant,
 }
 
-impl HeldLease {
+impl AcquiredLease {
     pub fn new(duration: Duration) -> Self {
         Self {
             duration,
@@ -82,7 +82,7 @@ impl HeldLease {
         state.next_ticket += 1;
         state.open.insert(id.number, origin);
         drop(state);
-        Some(Ticket { id, held: self })
+        Some(Ticket { id, lease: self })
     }
 
     pub fn next_request(&self, run: u64) -> RenewRequest {
@@ -179,22 +179,22 @@ impl Ticket {
 
     /// Reports that the receiver has dealt with the change, or that it was never sent. No fence is needed then.
     pub fn close(self) {
-        self.held.state.lock().open.remove(&self.id.number);
+        self.lease.state.lock().open.remove(&self.id.number);
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut state = self.held.state.lock();
+        let mut state = self.lease.state.lock();
         let Some(origin) = state.open.remove(&self.id.number) else {
             return;
         };
         let fence = state.last.map(|last| Fence {
             sequence: state.sequence,
-            expires: last.received + validity(self.held.duration),
+            expires: last.received + validity(self.lease.duration),
         });
         drop(state);
-        origin.note_receiver(&self.held, fence);
-        self.held.hurry();
+        origin.note_receiver(&self.lease, fence);
+        self.lease.hurry();
     }
 }
