@@ -45,7 +45,7 @@ pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
 pub use recover::{reset_anchor, salvage_extents};
 pub use reservation::SpaceReservation;
-pub use schedule::{Turn, WriteScheduler};
+pub use schedule::{WritePermit, WriteScheduler};
 pub use segment::Space;
 
 use crate::anchor::{Anchor, AnchorPoint};

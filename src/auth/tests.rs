@@ -95,7 +95,7 @@ impl Store {
     }
 
     /// Occupies the only thread. No password is checked until the result is dropped.
-    async fn hold_the_turn(&self) -> std::sync::mpsc::Sender<()> {
+    async fn occupy_hasher(&self) -> std::sync::mpsc::Sender<()> {
         hasher::tests::occupy(&self.auth.hasher).await
     }
 
@@ -226,7 +226,7 @@ fn at_once<F: Future>(tries: &mut FuturesUnordered<F>) -> Vec<F::Output> {
 #[tokio::test]
 async fn a_full_queue_refuses_at_once() {
     let store = Store::with_ada().await;
-    let held = store.hold_the_turn().await;
+    let held = store.occupy_hasher().await;
     let tries = (0..2 * WAITING).map(|n| {
         let store = &store;
         async move { store.try_as(&format!("name{n}"), "x").await }
@@ -262,7 +262,7 @@ async fn a_flood_does_not_delay_other_addresses() {
     let (flood, other_address) = (from("10.0.0.1"), from("10.0.0.2"));
     // Ada authenticated before from the flood's address.
     store.auth.authenticate("ada", b"right", &flood).await.unwrap();
-    let held = store.hold_the_turn().await;
+    let held = store.occupy_hasher().await;
     let authenticate = |name: String, password: &'static str, origin: Origin| {
         let auth = &store.auth;
         async move {
@@ -301,7 +301,7 @@ async fn a_flood_does_not_delay_other_addresses() {
 #[tokio::test]
 async fn reauthentication_skips_the_strangers_queue() {
     let store = Store::with_ada().await;
-    let held = store.hold_the_turn().await;
+    let held = store.occupy_hasher().await;
     let strangers = (0..WAITING).map(|n| {
         let store = &store;
         async move { store.try_as(&format!("name{n}"), "x").await }

@@ -38,7 +38,7 @@ pub use proto::{
 pub(crate) use proto::{QueuePartitionResponse, WindowCommand};
 pub use status::QueueStatus;
 pub(crate) use table::WindowTable;
-pub use waiting::Turn;
+pub use waiting::WakePermit;
 pub(crate) use window::Window;
 
 use crate::machine::MachineParts;

@@ -34,7 +34,7 @@ pub(super) enum ProxyError {
 /// Reads the headers of one listener. The limits on clients before their authentication bound the number and the time.
 pub(super) struct ProxyReader {
     proxies: Vec<IpNet>,
-    turns: Semaphore,
+    permits: Semaphore,
     timeout: Duration,
 }
 
@@ -42,7 +42,7 @@ impl ProxyReader {
     pub fn new(limits: &PortLimits) -> Self {
         Self {
             proxies: limits.proxies.clone(),
-            turns: Semaphore::new(limits.unauthenticated.min(Semaphore::MAX_PERMITS)),
+            permits: Semaphore::new(limits.unauthenticated.min(Semaphore::MAX_PERMITS)),
             timeout: limits.authentication,
         }
     }
@@ -55,7 +55,7 @@ impl ProxyReader {
 
     /// Takes the header from the stream, and no byte after it. `None`: the connection is the balancer's own.
     pub async fn read(&self, stream: &mut TcpStream) -> Result<Option<ProxiedAddress>, ProxyError> {
-        let _turn = self.turns.try_acquire().map_err(|_| ProxyError::TooMany)?;
+        let _permit = self.permits.try_acquire().map_err(|_| ProxyError::TooMany)?;
         timeout(self.timeout, read_header(stream))
             .await
             .unwrap_or(Err(ProxyError::Late))

@@ -362,7 +362,7 @@ impl Coordinator {
         let (me, key, resolvers) = (self.me.clone(), key.clone(), self.resolvers.clone());
         self.spawn("group-subscriptions", async move {
             // The semaphores are never closed.
-            let _turn = resolvers[account.tenant() as usize % RESOLVERS].acquire().await;
+            let _permit = resolvers[account.tenant() as usize % RESOLVERS].acquire().await;
             // The job fails only if the node is stopping.
             let (Ok(topics), Some(me)) = (storage::threads::blocking(|| job.run()).await, me.upgrade()) else {
                 return;

@@ -34,7 +34,7 @@ pub struct RecordDecoder {
     /// Subjects are named after topics, as Kafka clients name them.
     names: TopicNames,
     /// One request is decoded at a time: a value may take 64 MiB for that.
-    turn: Arc<Semaphore>,
+    permit: Arc<Semaphore>,
 }
 
 #[derive(Deserialize)]
@@ -67,7 +67,7 @@ impl RecordDecoder {
         Ok(Self {
             registry: Registry::with_timing(config, timing)?,
             names,
-            turn: Arc::new(Semaphore::new(1)),
+            permit: Arc::new(Semaphore::new(1)),
         })
     }
 
@@ -149,10 +149,10 @@ async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) ->
         .await
         .map_err(|error| response::refusal(Code::Unavailable, &error.to_string()))?;
     let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIMEOUT);
-    let turn = decoder.turn.clone().acquire_owned().await;
+    let permit = decoder.permit.clone().acquire_owned().await;
     // Decoding takes too long for an async worker.
     let decoded = storage::threads::blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         runtime.block_on(decoder.decode_all(&name, request.parts, deadline))
     });
     let failed = |_| response::refusal(Code::Internal, "decoding failed");

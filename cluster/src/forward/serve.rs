@@ -111,7 +111,7 @@ pub(super) struct ForwardSession {
     /// Cancelled when no further command may be proposed.
     stop: CancellationToken,
     /// Locked by the stream that may propose, of all streams of the same member and range.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    propose_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Forward {
@@ -152,7 +152,7 @@ impl Forward {
             run: Bytes::copy_from_slice(&open.run),
             number: open.number,
             stop: CancellationToken::new(),
-            turn: last.map(|last| last.turn.clone()).unwrap_or_default(),
+            propose_lock: last.map(|last| last.propose_lock.clone()).unwrap_or_default(),
         };
         sessions.insert((from, RangeId(open.range)), session.clone());
         Some(session)
@@ -171,7 +171,7 @@ async fn propose(
 ) {
     let proposing = async {
         // Waits until the previous stream has proposed its last command.
-        let _turn = session.turn.lock().await;
+        let _guard = session.propose_lock.lock().await;
         // The caller may know of an election before its winner takes commands.
         if let Some(range) = forward.inner.parts.host.range(id) {
             let (mut leadership, me) = (range.leadership(), forward.inner.parts.node);

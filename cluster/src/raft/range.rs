@@ -20,7 +20,7 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
 use storage::tasks;
-use storage::wal::{Space, Turn};
+use storage::wal::{Space, WritePermit};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
@@ -91,7 +91,7 @@ pub struct Applied {
 pub(super) struct ReplySender<T> {
     to: oneshot::Sender<T>,
     _bytes: OwnedSemaphorePermit,
-    _turn: Option<Turn>,
+    _permit: Option<WritePermit>,
 }
 
 impl<T: OptionalSend + 'static> Responder<Types, T> for ReplySender<T> {
@@ -274,7 +274,7 @@ impl Range {
             return Err(ProposeError::NoSpace);
         }
         let bytes = inner.acquire_capacity(size).await?;
-        let turn = inner.log.wal.scheduler().take_turn(&command).await;
+        let permit = inner.log.wal.scheduler().acquire(&command).await;
         // This check follows all waits, so that no later request of the same client can get ahead of the command.
         if Origin::current().is_late() {
             return Err(ProposeError::Late);
@@ -283,7 +283,7 @@ impl Range {
         let reply = ReplySender {
             to,
             _bytes: bytes,
-            _turn: turn,
+            _permit: permit,
         };
         if let Err(fatal) = inner.raft.client_write_ff(command, Some(reply)).await {
             // openraft refuses a command only if its core has stopped. The command was not taken.

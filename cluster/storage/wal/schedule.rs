@@ -12,7 +12,7 @@ mod gather;
 mod in_flight;
 mod priority;
 
-pub use in_flight::Turn;
+pub use in_flight::WritePermit;
 
 use super::Body;
 use super::queue::{Job, LogOperation};
@@ -36,7 +36,7 @@ const SYNC_RATIO: f64 = 8.0;
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 const MIN_SAMPLES: u32 = 16;
 /// A turn lasts at most as long as this many large writes. So slow or stalled followers can't keep turns for ever.
-const TURN_WRITES: u32 = 8;
+const PERMIT_WRITES: u32 = 8;
 
 /// The policy of one node's log.
 pub struct WriteScheduler {
@@ -74,7 +74,7 @@ impl WriteScheduler {
 
     /// Waits until a leader may propose a command, at most half a second. Drop the result once that is committed or
     /// refused. Only a large command waits, and only while small records are written, too. Cancel-safe.
-    pub async fn take_turn(&self, command: &Payload) -> Option<Turn> {
+    pub async fn acquire(&self, command: &Payload) -> Option<WritePermit> {
         let bytes = command.size();
         if bytes < self.large_bytes {
             return None;
@@ -140,7 +140,7 @@ impl Measured {
         self.last_small.filter(|at| at.elapsed() < APPLIES_FOR)?;
         Some((
             MIN_IN_FLIGHT_BYTES.max(self.bytes_worth_a_sync()),
-            TURN_WRITES * self.large_write,
+            PERMIT_WRITES * self.large_write,
         ))
     }
 }

@@ -35,7 +35,7 @@ const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// More turns than there can be deliveries.
-const ALL_TURNS: u32 = 1 << 24;
+const ALL_PERMITS: u32 = 1 << 24;
 
 /// A command that gets events on its standard input.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub struct ExecRun {
     /// The queue and the task of [`supervise`], from the first event on.
     supervisor: Mutex<Option<(mpsc::Sender<Request>, JoinHandle<()>)>>,
     /// A delivery takes one turn, or all of them if it must be alone.
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 #[derive(Debug)]
@@ -77,17 +77,17 @@ impl ExecRun {
             timeout,
             terminal,
             supervisor: Mutex::default(),
-            turns: Semaphore::new(ALL_TURNS as usize),
+            permits: Semaphore::new(ALL_PERMITS as usize),
         }
     }
 
     pub(super) async fn deliver(&self, event: &Event) -> Verdict {
-        let turn = self.turns.acquire().await;
+        let permit = self.permits.acquire().await;
         if let Ok(verdict) = self.send(event).await {
             return verdict;
         }
-        drop(turn);
-        let _alone = self.turns.acquire_many(ALL_TURNS).await;
+        drop(permit);
+        let _alone = self.permits.acquire_many(ALL_PERMITS).await;
         // Ends in the second round at the latest: a new process then receives this event only.
         loop {
             if let Ok(verdict) = self.send(event).await {

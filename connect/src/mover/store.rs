@@ -147,7 +147,7 @@ impl StoreClient {
             .send()
             .await?;
         self.has_responded.store(true, Ordering::Relaxed);
-        let _turn = match response.content_length() {
+        let _permit = match response.content_length() {
             Some(..LARGE_RESPONSE_BYTES) => None,
             _ => self.large_response.acquire().await.ok(),
         };

@@ -27,28 +27,28 @@ const COUNTED_SPANS: i64 = 100;
 /// Plans the acquisitions of all windows that this node leads.
 pub(super) struct Planner {
     /// Only windows with requests have an entry.
-    lines: Mutex<BTreeMap<QueuePartition, Line>>,
+    queues: Mutex<BTreeMap<QueuePartition, ReservationQueue>>,
     wakeups: Arc<Wakeups>,
 }
 
 /// The requests for one window.
-struct Line {
-    turn: Arc<Semaphore>,
+struct ReservationQueue {
+    permit: Arc<Semaphore>,
     reserved: Vec<Reserved>,
 }
 
 /// A request's place in a line. Dropping it ends its reservation.
-struct Place<'p> {
+struct Reservation<'p> {
     planner: &'p Planner,
     target: QueuePartition,
-    turn: Option<Arc<Semaphore>>,
+    permit: Option<Arc<Semaphore>>,
     reserved: Option<Reserved>,
 }
 
 impl Planner {
     pub fn new(wakeups: Arc<Wakeups>) -> Self {
         Self {
-            lines: Mutex::default(),
+            queues: Mutex::default(),
             wakeups,
         }
     }
@@ -67,18 +67,18 @@ impl Planner {
         limits: &mut AcquireLimits,
     ) -> Result<BoxFuture<'_, QueueResult<Acquired>>, QueueError> {
         let target = led.command.target;
-        let mut place = Place {
+        let mut reservation = Reservation {
             planner: self,
             target,
-            turn: None,
+            permit: None,
             reserved: None,
         };
-        let turn = place
-            .turn
-            .insert(self.lines.lock().entry(target).or_default().turn.clone())
+        let permit = reservation
+            .permit
+            .insert(self.queues.lock().entry(target).or_default().permit.clone())
             .clone();
         // The semaphore is never closed.
-        let _turn = turn.acquire_owned().await;
+        let _turn = permit.acquire_owned().await;
         if has_ended_locks(led) {
             led.change(Some(WindowChange::Acquire(Acquisition::default()))).await?;
         }
@@ -100,7 +100,7 @@ impl Planner {
         if worker.is_listed && acquired.records.batches.iter().any(|batch| batch.id_ms.is_none()) {
             return Err(QueueError::Unreadable);
         }
-        place.reserve(&runs, next);
+        reservation.reserve(&runs, next);
         let stored = led.stored();
         let acquisition = Acquisition {
             runs,
@@ -111,7 +111,7 @@ impl Planner {
         limits.subtract(&acquired);
         Ok(Box::pin(async move {
             acquired.records.spans = applied.await?.spans;
-            drop(place);
+            drop(reservation);
             if acquired.records.is_empty() {
                 acquired.records.batches.clear();
             }
@@ -123,10 +123,10 @@ impl Planner {
     fn candidates(&self, led: &LedWindow, records: i64) -> Candidates {
         // Before the window: an acquisition that is applied in between then counts twice, instead of not at all.
         let reserved = self
-            .lines
+            .queues
             .lock()
             .get(&led.command.target)
-            .map(|line| line.reserved.clone())
+            .map(|queue| queue.reserved.clone())
             .unwrap_or_default();
         Candidates::find(led, &reserved, records)
     }
@@ -168,16 +168,16 @@ async fn select(
     Ok((Acquired { records, is_isolated }, runs))
 }
 
-impl Default for Line {
+impl Default for ReservationQueue {
     fn default() -> Self {
         Self {
-            turn: Arc::new(Semaphore::new(1)),
+            permit: Arc::new(Semaphore::new(1)),
             reserved: Vec::new(),
         }
     }
 }
 
-impl Place<'_> {
+impl Reservation<'_> {
     /// `next`: the first offset that is new.
     fn reserve(&mut self, runs: &[OffsetRun], next: i64) {
         let mut reserved = Reserved::default();
@@ -191,7 +191,7 @@ impl Place<'_> {
             }
         }
         self.planner
-            .lines
+            .queues
             .lock()
             .entry(self.target)
             .or_default()
@@ -201,16 +201,16 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let mut lines = self.planner.lines.lock();
-        self.turn = None;
-        let line = lines.entry(self.target).or_default();
-        line.reserved.retain(|other| Some(*other) != self.reserved);
-        if Arc::strong_count(&line.turn) == 1 {
-            lines.remove(&self.target);
+        let mut queues = self.planner.queues.lock();
+        self.permit = None;
+        let queue = queues.entry(self.target).or_default();
+        queue.reserved.retain(|other| Some(*other) != self.reserved);
+        if Arc::strong_count(&queue.permit) == 1 {
+            queues.remove(&self.target);
         }
-        drop(lines);
+        drop(queues);
         // The reservation may have hidden records from workers that wait.
         if self.reserved.is_some() {
             self.planner.wakeups.wake(&[self.target.partition()]);

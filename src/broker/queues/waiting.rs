@@ -6,8 +6,8 @@
 //!                  +----------------- they have tried to acquire, or have gone --------+
 //! ```
 //!
-//! Workers that wait for the same partitions form a line. No wake-up is lost with its worker: if the records are still there,
-//! the next wait reports them again. A line has an entry for each waiting request, and ends with the last one.
+//! Workers that wait for the same partitions form a line. No wake-up is lost with its worker: if the records are still
+//! there, the next wait reports them again. A line has an entry for each waiting request, and ends with the last one.
 
 use super::proto::WaitRequest;
 use super::{MAX_RECORDS, MAX_WAIT, QueuePartition, Queues, Worker};
@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How long a line waits for the workers that it has woken. One of them may be waiting for memory.
-const MAX_TURN: Duration = Duration::from_millis(100);
+const MAX_PERMIT_TIME: Duration = Duration::from_millis(100);
 
 /// The least time between two reports of a line's workers to the leaders.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
@@ -32,25 +32,25 @@ const ALL_RECORDS: i64 = i64::MAX;
 
 /// Keeps other workers from being woken for the same records. Drop it after the next [`Queues::acquire`].
 #[derive(Default)]
-pub struct Turn {
+pub struct WakePermit {
     _line: Option<watch::Receiver<()>>,
 }
 
 /// The lines by their partitions, which are sorted.
 #[derive(Default)]
-pub(super) struct WaitingLines(Mutex<BTreeMap<Vec<QueuePartition>, Arc<Line>>>);
+pub(super) struct WaitingLines(Mutex<BTreeMap<Vec<QueuePartition>, Arc<WaitQueue>>>);
 
-struct Line {
+struct WaitQueue {
     targets: Vec<QueuePartition>,
     /// The last worker has left.
     ended: CancellationToken,
-    /// Each [`Turn`] is a receiver.
-    turns: watch::Sender<()>,
-    state: Mutex<LineState>,
+    /// Each [`WakePermit`] is a receiver.
+    permits: watch::Sender<()>,
+    state: Mutex<WaitQueueState>,
 }
 
 #[derive(Default)]
-struct LineState {
+struct WaitQueueState {
     /// Those that are not woken yet, in the order of their arrival.
     waiters: BTreeMap<u64, Waiter>,
     arrivals: u64,
@@ -63,13 +63,13 @@ struct Waiter {
     key: Option<u64>,
     /// How many records it asks for.
     records: i64,
-    wake: oneshot::Sender<Turn>,
+    wake: oneshot::Sender<WakePermit>,
 }
 
 /// A worker's place in a line. Dropping it leaves the line.
-struct Place<'l> {
-    lines: &'l WaitingLines,
-    line: Arc<Line>,
+struct WaitEntry<'l> {
+    wait_queues: &'l WaitingLines,
+    wait_queue: Arc<WaitQueue>,
     number: u64,
 }
 
@@ -82,50 +82,50 @@ impl Queues {
         targets: &[QueuePartition],
         records: usize,
         wait: Duration,
-    ) -> Turn {
+    ) -> WakePermit {
         let (wake, woken) = oneshot::channel();
         let waiter = Waiter {
             key: worker.is_listed.then(|| worker.key()),
             records: records.clamp(1, MAX_RECORDS) as i64,
             wake,
         };
-        let place = self.waiting.join(targets, waiter);
-        if place.number == 0 && !targets.is_empty() {
+        let entry = self.waiting.join(targets, waiter);
+        if entry.number == 0 && !targets.is_empty() {
             // No worker can do this for the others: its request is not polled while its client is slow to read.
-            storage::tasks::spawn("queue-line", self.clone().serve_line(place.line.clone()));
+            storage::tasks::spawn("queue-line", self.clone().serve_wait_queue(entry.wait_queue.clone()));
         }
         match timeout(wait.min(MAX_WAIT), woken).await {
-            Ok(Ok(turn)) => turn,
-            _ => Turn::default(),
+            Ok(Ok(permit)) => permit,
+            _ => WakePermit::default(),
         }
     }
 
     /// Wakes the workers of a line, until it ends.
-    async fn serve_line(self: Arc<Self>, line: Arc<Line>) {
+    async fn serve_wait_queue(self: Arc<Self>, wait_queue: Arc<WaitQueue>) {
         let mut routes = self.routes.changed();
         loop {
             let records = tokio::select! {
                 biased;
-                () = line.ended.cancelled() => return,
+                () = wait_queue.ended.cancelled() => return,
                 Ok(()) = routes.changed() => ALL_RECORDS,
-                records = self.wait_at_leaders(&line) => records,
+                records = self.wait_at_leaders(&wait_queue) => records,
             };
-            line.wake(records);
+            wait_queue.wake(records);
             // After the timeout, other workers may take the records.
-            let _ = line
+            let _ = wait_queue
                 .ended
-                .run_until_cancelled(timeout(MAX_TURN, line.turns.closed()))
+                .run_until_cancelled(timeout(MAX_PERMIT_TIME, wait_queue.permits.closed()))
                 .await;
         }
     }
 
     /// Returns how many records are ready at the first leader that responds. All workers must learn of an error.
-    async fn wait_at_leaders(&self, line: &Line) -> i64 {
+    async fn wait_at_leaders(&self, wait_queue: &WaitQueue) -> i64 {
         let request = WaitRequest {
             wait_ms: MAX_WAIT.as_millis() as u64,
-            workers: line.workers_to_report(),
+            workers: wait_queue.workers_to_report(),
         };
-        let parts = self.by_leader(&line.targets).into_iter();
+        let parts = self.by_leader(&wait_queue.targets).into_iter();
         let mut waits: FuturesUnordered<_> = parts.map(|part| self.send(part, request.clone())).collect();
         let results = waits.next().await.unwrap_or_default();
         results
@@ -136,41 +136,41 @@ impl Queues {
 }
 
 impl WaitingLines {
-    fn join(&self, targets: &[QueuePartition], waiter: Waiter) -> Place<'_> {
+    fn join(&self, targets: &[QueuePartition], waiter: Waiter) -> WaitEntry<'_> {
         let mut targets = targets.to_vec();
         targets.sort_unstable();
-        let mut lines = self.0.lock();
-        let line = lines.entry(targets).or_insert_with_key(|targets| {
-            Arc::new(Line {
+        let mut wait_queues = self.0.lock();
+        let wait_queue = wait_queues.entry(targets).or_insert_with_key(|targets| {
+            Arc::new(WaitQueue {
                 targets: targets.clone(),
                 ended: CancellationToken::new(),
-                turns: watch::Sender::new(()),
+                permits: watch::Sender::new(()),
                 state: Mutex::default(),
             })
         });
-        let mut state = line.state.lock();
+        let mut state = wait_queue.state.lock();
         let number = state.arrivals;
         state.arrivals += 1;
         state.waiters.insert(number, waiter);
-        Place {
-            lines: self,
-            line: line.clone(),
+        WaitEntry {
+            wait_queues: self,
+            wait_queue: wait_queue.clone(),
             number,
         }
     }
 }
 
-impl Line {
+impl WaitQueue {
     /// Wakes the workers that have waited longest, until they ask for so many records.
     fn wake(&self, mut records: i64) {
         let mut state = self.state.lock();
         while records > 0
             && let Some((_, waiter)) = state.waiters.pop_first()
         {
-            let turn = Turn {
-                _line: Some(self.turns.subscribe()),
+            let permit = WakePermit {
+                _line: Some(self.permits.subscribe()),
             };
-            if waiter.wake.send(turn).is_ok() {
+            if waiter.wake.send(permit).is_ok() {
                 records -= waiter.records;
             }
         }
@@ -187,15 +187,15 @@ impl Line {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaitEntry<'_> {
     fn drop(&mut self) {
-        let mut lines = self.lines.0.lock();
-        let mut state = self.line.state.lock();
+        let mut wait_queues = self.wait_queues.0.lock();
+        let mut state = self.wait_queue.state.lock();
         state.waiters.remove(&self.number);
         state.departures += 1;
         if state.departures == state.arrivals {
-            lines.remove(&self.line.targets);
-            self.line.ended.cancel();
+            wait_queues.remove(&self.wait_queue.targets);
+            self.wait_queue.ended.cancel();
         }
     }
 }

@@ -184,11 +184,11 @@ impl LocalReader {
 
     /// Prefetches what the next fetches will read. Returns at once.
     fn read_ahead(&self, reads: Vec<PlannedRead>) {
-        if let Ok(turn) = self.read_aheads.clone().try_acquire_owned() {
+        if let Ok(permit) = self.read_aheads.clone().try_acquire_owned() {
             let logs = self.logs.clone();
             storage::threads::blocking(move || {
                 logs.prefetch(&reads);
-                drop(turn);
+                drop(permit);
             });
         }
     }

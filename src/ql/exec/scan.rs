@@ -377,7 +377,7 @@ impl Scanner {
             let reserved = scan.memory.bytes();
             scan.memory.reserve(ROUND_BYTES.min(wanted.len() * part_bytes)).await?;
             // The semaphore is never closed.
-            let _turn = match scan.filter {
+            let _permit = match scan.filter {
                 Some(_) => self.searches.acquire().await.ok(),
                 None => None,
             };

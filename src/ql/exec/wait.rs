@@ -53,7 +53,7 @@ impl ScriptRun<'_> {
             Ok(())
         };
         let mut is_of_group = false;
-        let mut turn = None;
+        let mut permit = None;
         loop {
             // The topic and the caller's permissions may change during the wait.
             let view = broker.catalog().view();
@@ -68,12 +68,12 @@ impl ScriptRun<'_> {
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &permissions)?;
                 let records = group.take(&mut self.budget).await?;
-                drop(turn.take());
+                drop(permit.take());
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
                 if !is_final {
                     begin_wait()?;
                 }
-                let woken = async { turn = Some(group.wait(until - Instant::now()).await) };
+                let woken = async { permit = Some(group.wait(until - Instant::now()).await) };
                 if is_final || !self.wait_for(woken).await {
                     return Ok(Outcome::messages(records));
                 }

@@ -9,7 +9,7 @@ use crate::stream::EncodedEntries;
 use crate::xread::{Start, XreadArguments, written};
 use auth::Action;
 use broker::entry_ids::{EntryId, successor};
-use broker::queues::{AcquireLimits, Claim, Inspection, Turn, Worker};
+use broker::queues::{AcquireLimits, Claim, Inspection, WakePermit, Worker};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ pub(crate) async fn xreadgroup(
     let worker = &consumer(worker)?;
     let deadline = requested.deadline(call);
     let mut changes = shared.changes.any.subscribe();
-    let mut turn = Turn::default();
+    let mut permit = WakePermit::default();
     loop {
         let groups = requested
             .streams
@@ -53,7 +53,7 @@ pub(crate) async fn xreadgroup(
         }
         .run(&groups)
         .await?;
-        drop(turn);
+        drop(permit);
         if !found.is_empty() {
             return Ok(written(&found, protocol));
         }
@@ -62,10 +62,10 @@ pub(crate) async fn xreadgroup(
         }
         call.release_memory();
         let targets: Vec<_> = groups.iter().map(StreamGroup::target).collect();
-        turn = tokio::select! {
-            turn = shared.broker.queues.wait(worker, &targets, requested.count, deadline - Instant::now()) => turn,
+        permit = tokio::select! {
+            permit = shared.broker.queues.wait(worker, &targets, requested.count, deadline - Instant::now()) => permit,
             // Topics or permissions may have changed.
-            _ = changes.changed() => Turn::default(),
+            _ = changes.changed() => WakePermit::default(),
             () = shared.stopping.cancelled() => return Ok(Reply::NullArray),
         };
     }

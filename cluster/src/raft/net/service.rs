@@ -25,12 +25,12 @@ const MAX_CHUNK_READS: usize = 4;
 struct Service {
     host: RangeHost,
     /// Limits the chunks read concurrently.
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 impl Service {
     async fn read_chunk(&self, bulk: Arc<dyn BulkSource>, chunk: Bytes) -> Result<Bytes, Status> {
-        let _turn = self.turns.acquire().await.map_err(stopped)?;
+        let _permit = self.permits.acquire().await.map_err(stopped)?;
         let read = storage::threads::blocking(move || bulk.read(&chunk));
         read.await.map_err(stopped)?.map_err(stopped)
     }
@@ -41,7 +41,7 @@ impl RangeHost {
     pub fn serve(&self, server: PeerServer) -> PeerServer {
         let service = Service {
             host: self.clone(),
-            turns: Semaphore::new(MAX_CHUNK_READS),
+            permits: Semaphore::new(MAX_CHUNK_READS),
         };
         let service = RaftServer::new(service).max_decoding_message_size(MAX_MESSAGE);
         server.with(service.max_encoding_message_size(MAX_MESSAGE))

@@ -15,26 +15,26 @@ use tokio::time::{Instant, timeout, timeout_at};
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
 /// The latest end of a turn, and its number.
-type TurnKey = (Instant, u64);
+type PermitKey = (Instant, u64);
 
 pub(super) struct InFlightLimit {
     /// Commands enter in the order of their arrival.
     first_in_line: Semaphore,
     /// The bytes of each turn.
-    turns: Mutex<BTreeMap<TurnKey, usize>>,
+    permits: Mutex<BTreeMap<PermitKey, usize>>,
     next_number: AtomicU64,
     ended: Notify,
 }
 
 /// A large command's share of the limit. It ends when this is dropped, or when its time is over.
-pub struct Turn {
+pub struct WritePermit {
     in_flight: Arc<InFlightLimit>,
-    key: TurnKey,
+    key: PermitKey,
 }
 
-impl Drop for Turn {
+impl Drop for WritePermit {
     fn drop(&mut self) {
-        self.in_flight.turns.lock().remove(&self.key);
+        self.in_flight.permits.lock().remove(&self.key);
         self.in_flight.ended.notify_one();
     }
 }
@@ -43,7 +43,7 @@ impl Default for InFlightLimit {
     fn default() -> Self {
         Self {
             first_in_line: Semaphore::new(1),
-            turns: Mutex::default(),
+            permits: Mutex::default(),
             next_number: AtomicU64::new(0),
             ended: Notify::new(),
         }
@@ -52,7 +52,7 @@ impl Default for InFlightLimit {
 
 impl InFlightLimit {
     /// Waits until nothing is in flight, or at most `limit` bytes with these. Cancel-safe.
-    pub async fn enter(self: &Arc<Self>, bytes: usize, limit: usize, lasts: Duration) -> Option<Turn> {
+    pub async fn enter(self: &Arc<Self>, bytes: usize, limit: usize, lasts: Duration) -> Option<WritePermit> {
         let entered = async {
             let _first = self.first_in_line.acquire().await;
             while let Some(next_end) = self.next_end_if_above(limit.saturating_sub(bytes)) {
@@ -60,8 +60,8 @@ impl InFlightLimit {
                 let _ = timeout_at(next_end, self.ended.notified()).await;
             }
             let key = (Instant::now() + lasts, self.next_number.fetch_add(1, Relaxed));
-            self.turns.lock().insert(key, bytes);
-            Turn {
+            self.permits.lock().insert(key, bytes);
+            WritePermit {
                 in_flight: self.clone(),
                 key,
             }
@@ -71,10 +71,10 @@ impl InFlightLimit {
 
     fn next_end_if_above(&self, bytes: usize) -> Option<Instant> {
         let now = Instant::now();
-        let mut turns = self.turns.lock();
-        turns.retain(|(end, _), _| *end > now);
-        let (next_end, _) = turns.keys().next()?;
-        (turns.values().sum::<usize>() > bytes).then_some(*next_end)
+        let mut permits = self.permits.lock();
+        permits.retain(|(end, _), _| *end > now);
+        let (next_end, _) = permits.keys().next()?;
+        (permits.values().sum::<usize>() > bytes).then_some(*next_end)
     }
 }
 
@@ -86,17 +86,17 @@ mod tests {
     const LASTS: Duration = Duration::from_millis(10);
 
     /// The commands that pass a limit of 100 bytes without a wait.
-    fn fill(in_flight: &Arc<InFlightLimit>, bytes: usize, lasts: Duration) -> Vec<Turn> {
+    fn fill(in_flight: &Arc<InFlightLimit>, bytes: usize, lasts: Duration) -> Vec<WritePermit> {
         std::iter::from_fn(|| in_flight.enter(bytes, 100, lasts).now_or_never()?).collect()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_turn_ends_with_its_command_or_with_its_time() {
+    async fn a_permit_ends_with_its_command_or_with_its_time() {
         let in_flight = Arc::default();
         assert_eq!(fill(&in_flight, 900, LASTS).len(), 1);
-        let mut turns = fill(&in_flight, 40, LASTS);
-        assert_eq!(turns.len(), 2);
-        turns.pop();
+        let mut permits = fill(&in_flight, 40, LASTS);
+        assert_eq!(permits.len(), 2);
+        permits.pop();
         assert_eq!(fill(&in_flight, 40, LASTS).len(), 1);
         assert!(in_flight.enter(100, 100, LASTS).await.is_some());
     }
@@ -104,7 +104,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_hung_disk_holds_no_command_for_ever() {
         let in_flight = Arc::default();
-        let _turns = fill(&in_flight, 40, 100 * MAX_WAIT);
+        let _permits = fill(&in_flight, 40, 100 * MAX_WAIT);
         assert!(in_flight.enter(40, 100, LASTS).await.is_none());
     }
 }

@@ -40,11 +40,11 @@ pub(super) async fn validate(
     let mut outcomes = if is_light(&items) {
         work(items, INLINE_DECOMPRESSED)
     } else {
-        let _turn = call.shared.validators.acquire().await;
+        let _permit = call.shared.validators.acquire().await;
         off_reactor(move || work(items, USUAL_DECOMPRESSED)).await
     };
     if outcomes.iter().any(|(_, outcome)| exceeds_cap(outcome)) {
-        let _turn = call.shared.large_validations.acquire().await;
+        let _permit = call.shared.large_validations.acquire().await;
         outcomes = off_reactor(move || {
             for (item, outcome) in &mut outcomes {
                 if exceeds_cap(outcome) {

@@ -5,7 +5,7 @@ use super::{ShareAccess, group_id, no_leader};
 use crate::call::KafkaCall;
 use crate::share_sessions::{CLOSE_EPOCH, OPEN_EPOCH, SharePartition, ShareSession};
 use crate::{errors, throttle};
-use broker::queues::{AcquireLimits, QueueError, QueuePartition, Records, Turn};
+use broker::queues::{AcquireLimits, QueueError, QueuePartition, Records, WakePermit};
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
@@ -113,13 +113,13 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
         .clamp(1, MAX_BYTES);
     let mut limits = AcquireLimits::new(request.max_records as usize, max_bytes);
     limits.completes_batch = request.share_acquire_mode != RECORD_LIMIT_MODE;
-    let mut turn = Turn::default();
+    let mut permit = WakePermit::default();
     while !call.peer.disconnected.is_cancelled() && !call.shared.stopping.is_cancelled() {
         if call.reservation.reserve(2 * max_bytes).await.is_err() {
             break;
         }
         let (acquired, empty) = acquire_once(call, session, limits).await;
-        drop(turn);
+        drop(permit);
         // The encoding reserves the real size. It can wait for that only if it holds nothing.
         call.reservation.shrink_to(0);
         if acquired.values().any(Result::is_ok) || Instant::now() >= deadline {
@@ -129,8 +129,8 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
             deadline = deadline.min(Instant::now() + ERROR_WAIT);
         }
         let queues = &call.broker().queues;
-        turn = tokio::select! {
-            turn = queues.wait(&session.worker, &empty, limits.records as usize, deadline - Instant::now()) => turn,
+        permit = tokio::select! {
+            permit = queues.wait(&session.worker, &empty, limits.records as usize, deadline - Instant::now()) => permit,
             () = call.peer.disconnected.cancelled() => break,
             () = call.shared.stopping.cancelled() => break,
         };

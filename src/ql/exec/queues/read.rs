@@ -9,7 +9,7 @@ use crate::exec::read::DEFAULT_LIMIT;
 use crate::exec::{ResultBudget, ResultRecord, check_writable, message};
 use auth::Action;
 use broker::Broker;
-use broker::queues::{AcquireLimits, QueuePartition, Records, Turn, Worker};
+use broker::queues::{AcquireLimits, QueuePartition, Records, WakePermit, Worker};
 use cluster::catalog::{CatalogState, Topic};
 use connections::{NoMemory, ResponseReservation};
 use std::ops::ControlFlow;
@@ -101,11 +101,11 @@ impl<'r> QueueRead<'r> {
     }
 
     /// Resolves when there may be messages, also in a partition that was added.
-    pub async fn wait(&self, wait: Duration) -> Turn {
+    pub async fn wait(&self, wait: Duration) -> WakePermit {
         let worker = Worker::unnamed();
         tokio::select! {
-            turn = self.broker.queues.wait(&worker, &self.targets, self.limit(), wait) => turn,
-            () = self.until_topic_changes() => Turn::default(),
+            permit = self.broker.queues.wait(&worker, &self.targets, self.limit(), wait) => permit,
+            () = self.until_topic_changes() => WakePermit::default(),
         }
     }
 

@@ -41,7 +41,7 @@ impl NodeAccess {
         let rate = self.bucket.state().link.rate;
         let mut left = rate.map_or(0, |rate| bytes as u64 / rate);
         while left > 0 {
-            let _turn = self.link.acquire().await;
+            let _permit = self.link.acquire().await;
             sleep(Duration::from_millis(left.min(TURN_MS))).await;
             left = left.saturating_sub(TURN_MS);
         }

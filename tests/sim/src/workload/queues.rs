@@ -251,7 +251,7 @@ impl<'c> SimulatedQueue<'c> {
             let acquiring = worker.clone();
             let responses = endpoints.ask(endpoints.some(), move |life| async move {
                 let queues = &life.node().broker.queues;
-                let _turn = queues
+                let _permit = queues
                     .wait(&acquiring, &targets, limits.records as usize, Duration::from_secs(2))
                     .await;
                 let responses = queues.acquire(&acquiring, &targets, limits).await;
