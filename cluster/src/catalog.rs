@@ -21,8 +21,8 @@ pub mod identifier;
 mod lag;
 mod machine;
 mod member;
+mod migration;
 mod model;
-mod move_in;
 mod moves;
 mod names;
 mod queues;
@@ -49,11 +49,11 @@ pub use member::{
     KafkaAddress, MAX_LISTENERS, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses,
     Roles, check_rack,
 };
+pub use migration::{KafkaSource, MigratingTopic, MigrationCommand};
 pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, RestoreSource, Role, Scope, Split, Topic,
     User,
 };
-pub use move_in::{KafkaSource, MoveInCommand, MovingTopic};
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};

@@ -91,8 +91,8 @@ pub enum Bug {
     TrustsManifests,
     /// A restored topic does not adopt the objects that it was restored from.
     SkipsAdoption,
-    /// A move from Kafka serves its topics without storing the positions of their groups.
-    MovesNoOffsets,
+    /// A migration from Kafka serves its topics without storing the positions of their groups.
+    MigratesNoOffsets,
     /// A queue takes a record whose lock has expired for finished.
     SkipsExpired,
     /// The child of a split begins without the progress of its queues.

@@ -4,10 +4,10 @@
 //! that a wrong file ends the process before it joins a group.
 
 mod kafka;
-mod move_file;
+mod migration_file;
 
 pub use kafka::{KafkaProperties, Purpose};
-pub use move_file::{MoveConfig, MoveSection, TopicSelection};
+pub use migration_file::{MigrationConfig, MigrationSection, TopicSelection};
 pub use tessaridb_registry::{ConfigError, RegistryConfig, Secret};
 
 use bytesize::ByteSize;

@@ -15,7 +15,7 @@ pub mod exit;
 mod inspector;
 pub mod ledger;
 mod librdkafka;
-pub mod mover;
+pub mod migrator;
 mod oauth;
 pub mod observe;
 pub mod produce;

@@ -4,10 +4,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tessaridb_connect::config::{ConnectorConfig, MoveConfig};
+use tessaridb_connect::config::{ConnectorConfig, MigrationConfig};
 use tessaridb_connect::exit::{ConnectError, survive_hangups};
 use tessaridb_connect::observe::Terminal;
-use tessaridb_connect::{check, connector, mover, produce, redrive};
+use tessaridb_connect::{check, connector, migrator, produce, redrive};
 use tracing_subscriber::EnvFilter;
 
 const VERSION: &str = build_version::version!();
@@ -62,9 +62,9 @@ enum Command {
 
     /// Migrate topics from Kafka into a store, with their offsets, groups, settings and ACLs.
     Move {
-        /// The step of the move.
+        /// The step of the migration.
         #[arg(value_enum)]
-        step: mover::MoveStep,
+        step: migrator::MigrationStep,
 
         /// The file with the sections kafka and move.
         file: PathBuf,
@@ -113,7 +113,7 @@ async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), Con
             produce::run(&ConnectorConfig::load(&file.path)?, topic, quiet).await
         }
         Command::Redrive { file, dry_run } => redrive::run(ConnectorConfig::load(&file.path)?, dry_run).await,
-        Command::Move { step, file } => mover::run(step, MoveConfig::load(&file)?, terminal).await,
+        Command::Move { step, file } => migrator::run(step, MigrationConfig::load(&file)?, terminal).await,
     }
 }
 

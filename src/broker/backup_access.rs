@@ -140,7 +140,7 @@ impl BackupAccess {
     ///
     /// # Errors
     /// As for any command.
-    pub async fn move_batches(
+    pub async fn migrate_batches(
         &self,
         topic: &Topic,
         index: u32,

@@ -6,7 +6,7 @@
 //!   GET  /metrics  Prometheus text             GET /         the web console, with its files in /console/
 //!   GET  /formed   whether the named members have joined
 //!   POST /decode   keys and values as typed JSON, for the console
-//!   POST /move     a step of a move from Kafka, for the connector
+//!   POST /move     a step of a migration from Kafka, for the connector
 //!   POST /session  a token for 12 hours        DELETE /session   ends the session
 //! ```
 //!
@@ -23,7 +23,7 @@ mod admission;
 mod authentication;
 mod console;
 mod decode;
-mod move_in;
+mod migration;
 mod probes;
 mod rebinding;
 mod response;
@@ -44,7 +44,7 @@ use axum::{Extension, Router};
 use connections::{Port, PortLimits};
 pub use decode::RecordDecoder;
 use metrics::{Collector, HttpMetrics};
-pub use move_in::MoveHandler;
+pub use migration::MigrationHandler;
 pub use probes::Readiness;
 use ql::exec::Scripts;
 pub use server::NotReadyReason;
@@ -65,7 +65,7 @@ pub struct Server {
     /// Its listener and its connections.
     pub port: Port,
     /// Serves `/move`, if it is set before [`Self::set_ready`].
-    pub moves: Option<MoveHandler>,
+    pub migrations: Option<MigrationHandler>,
     shared: Arc<server::HttpPort>,
     script_slots: ScriptSlots,
 }
@@ -80,7 +80,7 @@ pub struct ConsoleSettings {
 }
 
 struct HttpContext {
-    moves: Option<MoveHandler>,
+    migrations: Option<MigrationHandler>,
     scripts: Arc<dyn Scripts>,
     script_slots: ScriptSlots,
     auth: Arc<Auth>,
@@ -106,7 +106,7 @@ impl Server {
         let port = Port::open(listener, acceptor, shared.clone(), limits);
         Self {
             port,
-            moves: None,
+            migrations: None,
             shared,
             script_slots,
         }
@@ -128,7 +128,7 @@ impl Server {
         let own = metrics.clone();
         collectors.push(self.port.collector_with("http", move |to| own.register(to)));
         let context = HttpContext {
-            moves: self.moves.clone(),
+            migrations: self.migrations.clone(),
             scripts,
             script_slots: self.script_slots.clone(),
             auth,
@@ -145,7 +145,7 @@ impl Server {
             .route("/console/{file}", get(console::file))
             .route("/script", post(script::script))
             .route("/decode", post(decode::decode))
-            .route(move_api::PATH, post(move_in::serve))
+            .route(migration_api::PATH, post(migration::serve))
             .route("/session", post(authentication::open).delete(authentication::end))
             .route("/health", get(health))
             .route("/ready", get(probes::ready))

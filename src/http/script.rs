@@ -3,7 +3,7 @@
 use super::admission::{self, ScriptSlot};
 use super::response::invalid;
 use super::server::HttpClient;
-use super::{HttpContext, authentication, move_in, response};
+use super::{HttpContext, authentication, migration, response};
 use auth::Caller;
 use axum::Extension;
 use axum::body::Body;
@@ -77,7 +77,7 @@ pub(super) async fn receive(
         }
     };
     let holder = shared.auth.quota_holder(&caller.subject, client.remote.ip());
-    let read = read_body(client, holder, &mut body, move_in::body_limit(shared, parts, &caller)).await;
+    let read = read_body(client, holder, &mut body, migration::body_limit(shared, parts, &caller)).await;
     client.activity.set_frame_length(0);
     client.activity.frame_paused();
     // The rest of a late body is not waited for.

@@ -14,7 +14,7 @@ use connections::{Port, PortLimits};
 use futures::future::{OptionFuture, join_all, try_join_all};
 use http_api::{NotReadyReason, Readiness};
 use kafka::{BoundListener, KafkaServer, Listener};
-use move_in::MoveService;
+use migration::MigrationService;
 use resp::RespServer;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -237,13 +237,13 @@ impl ClientPorts {
         let all = ports.iter().chain(self.http.as_ref().map(|server| &server.port));
         all.for_each(|port| node.load.add_port(port.traffic()));
         if let Some(mut server) = self.http.take() {
-            let moves = MoveService {
+            let migrations = MigrationService {
                 broker: broker.clone(),
                 backup: node.store.backup.clone(),
                 auth: auth.clone(),
                 kafka: Arc::new(settings::kafka(config, node, &self.shared)),
             };
-            server.moves = Some(Arc::new(move |caller, body| moves.handle(caller, body)));
+            server.migrations = Some(Arc::new(move |caller, body| migrations.handle(caller, body)));
             let readiness = node.store.readiness(ready.subscribe());
             let named = vec![node.named_collector(config.metrics_partitions)];
             let console = settings::console(config)?;

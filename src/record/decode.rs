@@ -48,7 +48,7 @@ pub struct Headers<'a> {
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderView<'a> {
-    /// UTF-8 by the protocol. Not checked with `--kafka-validate header`, or in a move from Kafka.
+    /// UTF-8 by the protocol. Not checked with `--kafka-validate header`, or in a migration from Kafka.
     pub key: &'a [u8],
     /// `None`: null.
     pub value: Option<&'a [u8]>,

@@ -35,4 +35,4 @@ pub use filter::{empty_batch, filter_batch, without_delete_horizon};
 pub use header::{BatchHeader, Compression, HEADER_LEN, HeaderError, TimestampType, split_batches};
 pub use offset::Offset;
 pub use stamp::{Restamped, restamp_header, restamp_time};
-pub use validate::{BatchLimits, RecordBatchError, Validated, batch_crc, validate, validate_moved};
+pub use validate::{BatchLimits, RecordBatchError, Validated, batch_crc, validate, validate_migrated};

@@ -215,7 +215,7 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
 ///
 /// # Errors
 /// As for [`validate`], and [`RecordBatchError::Foreign`].
-pub fn validate_moved(batch: &[u8]) -> Result<(), RecordBatchError> {
+pub fn validate_migrated(batch: &[u8]) -> Result<(), RecordBatchError> {
     if first_batch(batch)?.len() != batch.len() {
         return Err(RecordBatchError::SeveralBatches);
     }

@@ -12,7 +12,7 @@ mod dead_letters;
 pub mod file;
 #[cfg(target_os = "linux")]
 mod hangs;
-mod move_in;
+mod migration;
 mod on_kafka;
 mod order;
 mod page;

@@ -6,7 +6,7 @@ mod deploy;
 mod docs;
 mod jobs;
 mod metrics;
-mod move_route;
+mod migration_route;
 mod node;
 mod panics;
 mod proto_formats;

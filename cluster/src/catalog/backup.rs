@@ -2,8 +2,8 @@
 
 use super::command::CatalogCommand;
 use super::group_settings::GroupSettings;
+use super::migration::MigrationCommand;
 use super::model::Scope;
-use super::move_in::MoveInCommand;
 use super::queues::Queue;
 use super::restore_report::RestoreReport;
 use super::state::{CatalogState, KeptTopic, SavedCatalog};
@@ -39,7 +39,7 @@ impl Default for BackupSchedule {
 pub struct RestoreSpec {
     /// Chosen by the proposer. A repeated command does nothing.
     pub id: Uuid,
-    /// Kafka's cluster id, if a mover feeds the restore. Then `point_ms` is its start, and no other field is set.
+    /// Kafka's cluster id, if a migrator feeds the restore. Then `point_ms` is its start, and no other field is set.
     pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
     pub topic: Option<String>,
@@ -76,7 +76,7 @@ pub enum RestoreState {
 pub struct Restore {
     /// What it reads.
     pub spec: RestoreSpec,
-    /// While it runs: the id of each topic in the backup, and its id here. A move has its id here twice.
+    /// While it runs: the id of each topic in the backup, and its id here. A migration has its id here twice.
     pub topics: Vec<(TopicId, TopicId)>,
     /// How far it is.
     pub state: RestoreState,
@@ -116,8 +116,9 @@ pub enum BackupCommand {
     AbortRestore { id: Uuid, why: String },
     /// Lets the ranges delete these [kept topics](KeptTopic).
     Release(BTreeSet<TopicId>),
-    /// Changes a restore that a mover feeds.
-    MoveIn(MoveInCommand),
+    /// Changes a restore that a migrator feeds.
+    #[serde(rename = "move_in")]
+    Migration(MigrationCommand),
 }
 
 impl From<BackupCommand> for CatalogCommand {

@@ -3,7 +3,7 @@
 use super::cleanup::Cleanup;
 use super::command::TopicSpec;
 use super::grants::Grants;
-use super::move_in::KafkaSource;
+use super::migration::KafkaSource;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,8 +101,8 @@ pub struct Topic {
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<RestoreSource>,
     /// Set if it moves in from Kafka, or has done so.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub moved_from: Option<Arc<KafkaSource>>,
+    #[serde(rename = "moved_from", default, skip_serializing_if = "is_default")]
+    pub migrated_from: Option<Arc<KafkaSource>>,
 }
 
 /// A topic in a restore point.

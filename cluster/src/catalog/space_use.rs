@@ -2,7 +2,7 @@
 
 use super::backup::BackupCommand;
 use super::command::{CatalogCommand, TopicChange};
-use super::move_in::MoveInCommand;
+use super::migration::MigrationCommand;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
 /// The need of an encoded command.
@@ -46,11 +46,11 @@ impl CatalogCommand {
                 BackupCommand::Schedule(_) | BackupCommand::NoteRestorePoint(_) => SpaceUse::Maintenance,
                 BackupCommand::AbortRestore { .. }
                 | BackupCommand::Release(_)
-                | BackupCommand::MoveIn(MoveInCommand::Discard(_)) => SpaceUse::Deletion,
+                | BackupCommand::Migration(MigrationCommand::Discard(_)) => SpaceUse::Deletion,
                 BackupCommand::BeginRestore { .. }
                 | BackupCommand::SkipDamaged { .. }
                 | BackupCommand::FinishRestore { .. }
-                | BackupCommand::MoveIn(_) => SpaceUse::Growth,
+                | BackupCommand::Migration(_) => SpaceUse::Growth,
             },
             Self::AlterTopic { changes, .. } => topic_space_use(changes),
             Self::OnBehalfOf { command, .. }

@@ -27,7 +27,7 @@ mod groups;
 mod invariants;
 mod kept;
 mod members;
-mod move_in;
+mod migration;
 mod pool;
 mod queues;
 mod racks;

@@ -5,7 +5,7 @@ use super::{Callbacks, ClusterInspector, QUERY_TIMEOUT};
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use crate::librdkafka::{Owned, nullable_slice, text};
-use move_api::SourceOffset;
+use migration_api::SourceOffset;
 use rdkafka::bindings::rd_kafka_admin_op_t::*;
 use rdkafka::bindings::rd_kafka_consumer_group_state_t::RD_KAFKA_CONSUMER_GROUP_STATE_STABLE as STABLE;
 use rdkafka::bindings::rd_kafka_resp_err_t::*;

@@ -4,7 +4,7 @@ use super::request::{AdminRequest, list};
 use super::{ClusterInspector, ReportedAccess, access};
 use crate::engine::EngineError;
 use crate::librdkafka::{Owned, text};
-use move_api::SourceAcl;
+use migration_api::SourceAcl;
 use rdkafka::bindings::rd_kafka_admin_op_t::*;
 use rdkafka::bindings::*;
 use rdkafka::producer::Producer;

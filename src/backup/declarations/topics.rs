@@ -97,7 +97,7 @@ pub(super) fn decode_topic(stored: proto::Topic) -> Result<Topic> {
         previous: None,
         is_restoring: false,
         restored_from: None,
-        moved_from: None,
+        migrated_from: None,
     })
 }
 

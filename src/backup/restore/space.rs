@@ -22,7 +22,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Most partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
-/// A move leaves room for so many further writes of the same size, because it sends several at once.
+/// A migration leaves room for so many further writes of the same size, because it sends several at once.
 const PARALLEL_WRITES: u64 = 8;
 
 impl Backup {
@@ -155,8 +155,8 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Res
 /// A query for each partition that is served in a scope, or moves into it.
 fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     let mut queries = Vec::new();
-    let moved = catalog.moved_topics().map(|(topic, _)| topic);
-    for topic in catalog.topics().chain(moved.filter(|topic| topic.is_restoring)) {
+    let migrated = catalog.migrated_topics().map(|(topic, _)| topic);
+    for topic in catalog.topics().chain(migrated.filter(|topic| topic.is_restoring)) {
         if catalog.is_within(Scope::Database(topic.database), scope) {
             let indexes = 0..topic.partitions.len() as u32;
             queries.extend(indexes.map(|index| PartitionQuery::new(topic, index, OffsetQuery::Unconfirmed)));

@@ -39,11 +39,11 @@ impl RoundOffsets {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
             // Moves end in any order, and may serve some of their topics before.
-            let moved = catalog.topics().filter(|topic| topic.moved_from.is_some());
+            let migrated = catalog.topics().filter(|topic| topic.migrated_from.is_some());
             let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
             (
                 last.map(|restore| restore.spec.id),
-                Vec::from_iter(moved.map(|topic| topic.id)),
+                Vec::from_iter(migrated.map(|topic| topic.id)),
             )
         };
         loop {
@@ -192,13 +192,13 @@ impl RoundOffsets {
 }
 
 /// Whether a topic has come with committed offsets that the restore point has yet to get. They must not wait for its
-/// namespace: the first upload of a moved topic may take hours.
+/// namespace: the first upload of a migrated topic may take hours.
 fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     if !point.has_topic(topic) {
-        return topic.restored_from.is_some() || topic.moved_from.is_some();
+        return topic.restored_from.is_some() || topic.migrated_from.is_some();
     }
     // Unlike a restored topic, a moved one has no earlier restore point that can stand in for a silent coordinator.
-    topic.moved_from.is_some() && point.may_lack_all_offsets(topic.id)
+    topic.migrated_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 
 fn group_scopes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<DatabaseId>> {
@@ -302,10 +302,10 @@ mod tests {
             round_ms: 0,
             offsets: Vec::new(),
         };
-        let topics = [(7, None), (8, Some(Arc::new(source)))].map(|(id, moved_from)| Topic {
+        let topics = [(7, None), (8, Some(Arc::new(source)))].map(|(id, migrated_from)| Topic {
             id: TopicId(id),
             name: id.to_string(),
-            moved_from,
+            migrated_from,
             ..Topic::default()
         });
         SavedCatalog::default().with_topics(topics.into_iter())
@@ -326,21 +326,21 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_topic_enters_a_partial_restore_point_with_its_committed_offsets() {
+    fn a_migrated_topic_enters_a_partial_restore_point_with_its_committed_offsets() {
         assert_eq!(saved_while_waiting(&RestorePoint::default()), [8]);
     }
 
     #[test]
-    fn moved_committed_offsets_count_as_missing_until_their_coordinator_responds() {
+    fn migrated_committed_offsets_count_as_missing_until_their_coordinator_responds() {
         let mut point = RestorePoint {
             declarations: catalog(),
             ..RestorePoint::default()
         };
-        let moved = point.declarations.topic_by_id(TopicId(8)).unwrap().clone();
-        assert!(!point.has_old_offsets(&moved));
+        let migrated = point.declarations.topic_by_id(TopicId(8)).unwrap().clone();
+        assert!(!point.has_old_offsets(&migrated));
         assert!(saved_while_waiting(&point).is_empty(), "a new group waits");
         point.lags.group_scopes = vec![1];
-        assert!(point.has_old_offsets(&moved));
+        assert!(point.has_old_offsets(&migrated));
         assert_eq!(saved_while_waiting(&point), [8]);
     }
 }

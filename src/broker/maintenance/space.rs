@@ -35,10 +35,10 @@ impl SpaceWatch {
         loop {
             let view = self.catalog.view();
             if !view.has_topics_of(&known) {
-                let moved = view.moved_topics().map(|(topic, _)| topic);
+                let migrated = view.migrated_topics().map(|(topic, _)| topic);
                 let compacted = view
                     .topics()
-                    .chain(moved)
+                    .chain(migrated)
                     .filter(|topic| topic.cleanup.policy.compacts());
                 self.logs.set_compacted(compacted.map(|topic| topic.id).collect());
                 known = view;

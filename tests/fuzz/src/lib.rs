@@ -26,7 +26,7 @@ pub struct Target {
     budget: fn(usize) -> usize,
 }
 
-/// `record`: validates a produced or moved batch and reads it.
+/// `record`: validates a produced or migrated batch and reads it.
 pub const RECORD_BATCH: Target = Target {
     name: "record_batch",
     run: record_batch::run,

@@ -1,12 +1,13 @@
 //! Raw batches; the same batches with correct length and CRC, so that mutations get past these checks; and the same
-//! records with each codec, which must give the same result as uncompressed. Each is also tried as a batch of a move.
+//! records with each codec, which must give the same result as uncompressed. Each is also tried as a batch of a
+//! migration.
 
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use record::Offset;
 use record::{
     BatchHeader, BatchLimits, Compression, HEADER_LEN, RecordBatchError, RecordReader, TimestampType, batch_crc,
-    find_by_timestamp, restamp_time, split_batches, validate, validate_moved,
+    find_by_timestamp, restamp_time, split_batches, validate, validate_migrated,
 };
 use std::io::Write;
 
@@ -26,7 +27,7 @@ pub(crate) fn run(data: &[u8]) {
     // Reading an invalid batch must be safe, too: a bit on disk may have flipped.
     read(data, CAP);
     let Some(sealed) = seal(data, None) else { return };
-    judge_moved(data);
+    judge_migrated(data);
     let plain = judge(&sealed);
     let header = BatchHeader::parse(&sealed).expect("sealed");
     if header.compression() == Some(Compression::None) {
@@ -47,23 +48,23 @@ fn codec_for(data: &[u8]) -> i16 {
 }
 
 /// Validates batches as `POST /move` does. `data` has at least a header.
-fn judge_moved(data: &[u8]) {
+fn judge_migrated(data: &[u8]) {
     for (_, batch) in split_batches(Bytes::copy_from_slice(data)).flatten() {
-        let _ = validate_moved(&batch);
+        let _ = validate_migrated(&batch);
     }
-    // A moved batch has leader epoch 0, and producer id -1.
+    // A migrated batch has leader epoch 0, and producer id -1.
     let mut data = data.to_vec();
     data[12..16].fill(0);
     data[43..51].fill(0xff);
     let sealed = seal(&data, None).expect("sealed");
-    let is_valid = validate_moved(&sealed).is_ok();
+    let is_valid = validate_migrated(&sealed).is_ok();
     let header = BatchHeader::parse(&sealed).expect("sealed");
-    // A move accepts compressed records that are too large to read within this target's budget.
+    // A migration accepts compressed records that are too large to read within this target's budget.
     if header.compression() != Some(Compression::None) {
         return;
     }
     let packed = seal(&data, Some(codec_for(&data))).expect("sealed");
-    assert_eq!(validate_moved(&packed).is_ok(), is_valid);
+    assert_eq!(validate_migrated(&packed).is_ok(), is_valid);
     if is_valid {
         let mut reader = RecordReader::new(&packed, CAP).expect("readable");
         let mut offsets = Vec::new();

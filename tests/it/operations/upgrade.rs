@@ -10,7 +10,7 @@ mod kafka;
 mod rolling;
 mod transcript;
 
-use super::move_route::PASSWORD;
+use super::migration_route::PASSWORD;
 use harness::process::Process;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

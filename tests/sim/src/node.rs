@@ -15,7 +15,7 @@ use consumer_groups::{Coordinator, GroupConfig};
 use dead_letters::DeadLetterWriter;
 use http_api::{Readiness, ReadinessCheck};
 use kafka::{BoundListener, KafkaConfig, KafkaServer, Listener};
-use move_in::MoveService;
+use migration::MigrationService;
 use partition_log::{LogConfig, Logs};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -44,7 +44,7 @@ pub struct Node {
     pub id: NodeId,
     pub broker: Arc<Broker>,
     pub backup: Arc<Backup>,
-    pub moves: MoveService,
+    pub migrations: MigrationService,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
     pub data_dir_damage: watch::Receiver<Option<String>>,
@@ -133,7 +133,7 @@ impl Beginning {
             readiness: store.readiness(serving.subscribe()),
             broker: store.broker.clone(),
             backup: store.backup.clone(),
-            moves: MoveService {
+            migrations: MigrationService {
                 broker: store.broker.clone(),
                 backup: store.backup.clone(),
                 auth: auth.clone(),

@@ -400,7 +400,7 @@ impl Plan {
     }
 
     /// Whether a topic moves in from Kafka. Only some seeds have that, which keeps the others short.
-    pub fn has_movers(&self) -> bool {
+    pub fn has_migrators(&self) -> bool {
         self.partitions != 4 && self.links.is_none() && self.absent.is_none() && self.backup.lasting.is_none()
     }
 

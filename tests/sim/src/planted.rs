@@ -54,7 +54,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::DiscardsProgress | Bug::PartialNeverExpires => "bounded",
         Bug::PartialSavesNoOffsets | Bug::TrustsManifests => "restores",
         Bug::SkipsAdoption => "restores:End",
-        Bug::MovesNoOffsets => crate::workload::move_in::NAME,
+        Bug::MigratesNoOffsets => crate::workload::migration::NAME,
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
         Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
         Bug::WaitsForSilentLeader => "pauses",
@@ -80,7 +80,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         }
         Bug::PartialSavesNoOffsets | Bug::PartialNeverExpires => plan.backup.lasting == Some(LastingFault::NoLeader),
         Bug::DropsUnsaved | Bug::SkipsAdoption => plan.backup.deletion == Some(Deletion::Drop),
-        Bug::MovesNoOffsets => plan.has_movers(),
+        Bug::MigratesNoOffsets => plan.has_migrators(),
         Bug::DiscardsProgress => plan.backup.lasting == Some(LastingFault::UnreadableBatch),
         Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenBackupLeader),
         // While the original process answers, the members refuse its copy anyway.

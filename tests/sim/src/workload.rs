@@ -8,7 +8,7 @@ mod declare;
 mod fetches;
 mod groups;
 mod members;
-pub mod move_in;
+pub mod migration;
 pub mod pipeline;
 mod producer;
 mod queues;
@@ -160,8 +160,8 @@ impl Clients {
         if self.plan.backup.deletion == Some(Deletion::Pipeline) {
             working.producers.push(tokio::spawn(pipeline::run(self.clone())));
         }
-        if self.plan.has_movers() {
-            working.producers.push(tokio::spawn(move_in::run(self.clone())));
+        if self.plan.has_migrators() {
+            working.producers.push(tokio::spawn(migration::run(self.clone())));
         }
         working
     }

@@ -32,7 +32,7 @@ impl CatalogState {
                 }
             }
             BackupCommand::Release(topics) => self.release_kept(|kept| topics.contains(&kept.topic.id)),
-            BackupCommand::MoveIn(command) => self.apply_move_in(command)?,
+            BackupCommand::Migration(command) => self.apply_migration(command)?,
             BackupCommand::BeginRestore { spec, saved, report } => self.begin_restore(spec, &saved, report)?,
             BackupCommand::SkipDamaged { id, report } => {
                 if let Some(restore) = self.add_to_report(id, report) {

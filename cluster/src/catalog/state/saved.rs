@@ -59,7 +59,7 @@ impl From<SavedRows> for SavedCatalog {
             row.partitions.fill(RangeId::default());
             row.previous = None;
             row.restored_from = None;
-            row.moved_from = None;
+            row.migrated_from = None;
             state.topics.insert((row.database, row.name.clone()), Arc::new(row));
         }
         for row in rows.queues {

@@ -11,7 +11,7 @@
 //! The fixtures contain such lines, so an existing request must keep its meaning.
 
 use super::{PASSWORD, checksum, kafka};
-use crate::operations::move_route::{Mover, batch_at, source};
+use crate::operations::migration_route::{Migrator, batch_at, source};
 use crate::resp::wire::Wire as RespWire;
 use crate::support::docs::read;
 use harness::process::Process;
@@ -90,7 +90,7 @@ fn send(node: &Process, line: &str) -> Result<Value, String> {
     let mut response = match Vec::from_iter(request.split(' ')).as_slice() {
         ["kafka", words @ ..] => kafka::send(node, user, words)?,
         ["redis", words @ ..] => redis(node, user, words)?,
-        ["move", step, topic] => move_in(node, step, topic),
+        ["move", step, topic] => migration(node, step, topic),
         _ => script(node, user, request)?,
     };
     visit(&mut response, &|value| {
@@ -140,17 +140,17 @@ fn redis(node: &Process, user: &str, command: &[&str]) -> Result<Value, String> 
     }
 }
 
-/// Begins or finishes the move of a topic from Kafka. The topic has the offsets 5 to 8, and no record at 6.
-fn move_in(node: &Process, step: &str, topic: &str) -> Value {
-    let mover = Mover::at(node);
+/// Begins or finishes the migration of a topic from Kafka. The topic has the offsets 5 to 8, and no record at 6.
+fn migration(node: &Process, step: &str, topic: &str) -> Value {
+    let migrator = Migrator::at(node);
     let mut kafka = source(topic, 5..9);
     kafka.topics[0].uuid = uuid::Uuid::from_u128(checksum(topic.as_bytes()).into());
-    let id = mover.declare(&kafka);
+    let id = migrator.declare(&kafka);
     match step {
-        "begin" => assert_eq!(mover.write(id, 5..8, &batch_at(&[5, 7])), 8),
+        "begin" => assert_eq!(migrator.write(id, 5..8, &batch_at(&[5, 7])), 8),
         "finish" => {
-            assert_eq!(mover.write(id, 8..9, &batch_at(&[8])), 9);
-            mover.finish(&kafka);
+            assert_eq!(migrator.write(id, 8..9, &batch_at(&[8])), 9);
+            migrator.finish(&kafka);
         }
         _ => panic!("a move has no step {step}"),
     }

@@ -7,7 +7,7 @@ use super::{Checked, Invariants, check};
 use crate::bucket::SimulatedBucket;
 use crate::node::Node;
 use crate::workload::pipeline::{INPUT, OUTPUT, PROGRESS};
-use crate::workload::{DROPPED, move_in};
+use crate::workload::{DROPPED, migration};
 use broker::CommittedOffset;
 use cluster::catalog::{Restore, RestoreState, Scope, Topic};
 use partition_log::PartitionLog;
@@ -44,7 +44,7 @@ impl RestoredStore {
     pub fn check(&self, invariants: &mut Invariants, topic: &Topic, table: &Topic) -> Checked {
         self.check_response()?;
         self.check_pipeline()?;
-        self.check_moved_group()?;
+        self.check_migrated_group()?;
         for register in invariants.ledger.registers() {
             // The retention tells whether this topic must exist.
             let is_dropped = register.topic() == Some(DROPPED) && self.topic(DROPPED).is_none();
@@ -82,14 +82,14 @@ impl RestoredStore {
         })
     }
 
-    fn check_moved_group(&self) -> Checked {
-        let Some(topic) = self.topic(move_in::TOPIC) else {
+    fn check_migrated_group(&self) -> Checked {
+        let Some(topic) = self.topic(migration::TOPIC) else {
             return Ok(());
         };
         let differences = &self.restore.report.differences;
         let is_named = differences.iter().any(|line| line.contains(&topic.full_name()));
-        let holds = is_named || self.committed(move_in::TOPIC, &topic.name, 0).is_some();
-        check(move_in::NAME, holds, || {
+        let holds = is_named || self.committed(migration::TOPIC, &topic.name, 0).is_some();
+        check(migration::NAME, holds, || {
             format!("the moved topic is restored without its group, and the response says {differences:?}")
         })
     }

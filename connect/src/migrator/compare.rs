@@ -1,0 +1,307 @@
+//! Compares a topic in Kafka with its copy, record by record.
+
+use super::keys::{KeyTable, Side};
+use super::progress::Progress;
+use super::reader::{Span, SpanEvent, SpanReader};
+use super::store::StoreClient;
+use super::survey::SurveyedTopic;
+use super::{Migrator, StepError, repeat};
+use crate::inspector::OffsetKind;
+use bytes::Bytes;
+use migration_api::{Bounds, MigrationRequest};
+use record::{BatchLimits, CopiedRecord, RecordReader, TimestampType, split_batches};
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+use tokio::runtime::Handle;
+
+/// Keys of a compacted partition that one pass compares. They take about 60 MB.
+const MAX_KEYS: usize = 1_500_000;
+
+/// Its key is random, so no producer can choose records with equal hashes.
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// A record with hashes in place of its bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Fingerprint {
+    pub offset: i64,
+    pub key: Option<u64>,
+    pub value: Option<u64>,
+    pub headers: u64,
+    pub timestamp: i64,
+    pub is_append_time: bool,
+}
+
+impl Fingerprint {
+    pub fn of(record: &CopiedRecord<'_>) -> Self {
+        Self {
+            offset: record.offset.0,
+            key: record.key.map(|key| HASHER.hash_one(key)),
+            value: record.value.map(|value| HASHER.hash_one(value)),
+            headers: record
+                .headers
+                .iter()
+                .fold(0, |before, header| HASHER.hash_one((before, header.key, header.value))),
+            timestamp: record.timestamp,
+            is_append_time: record.timestamp_type == TimestampType::LogAppendTime,
+        }
+    }
+
+    fn difference(&self, other: &Self) -> Option<&'static str> {
+        let parts = [
+            (self.key != other.key, "the keys differ"),
+            (self.value != other.value, "the values differ"),
+            (self.headers != other.headers, "the headers differ"),
+            (self.timestamp != other.timestamp, "the timestamps differ"),
+            (
+                self.is_append_time != other.is_append_time,
+                "the timestamp types differ",
+            ),
+        ];
+        parts.into_iter().find_map(|(differs, text)| differs.then_some(text))
+    }
+}
+
+/// The records of the store's batches.
+pub(super) fn fingerprints(batches: Bytes) -> Result<Vec<Fingerprint>, StepError> {
+    let mut found = Vec::new();
+    for batch in split_batches(batches) {
+        let (header, bytes) = batch.map_err(undecodable)?;
+        let mut reader = RecordReader::new(&bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(undecodable)?;
+        while let Some(record) = reader.next().map_err(undecodable)? {
+            found.push(Fingerprint::of(&CopiedRecord::of(record, &header)));
+        }
+    }
+    Ok(found)
+}
+
+fn undecodable(error: impl std::fmt::Display) -> StepError {
+    StepError::Failed(format!(
+        "the store has sent a damaged batch: {error}. Check `tessaridb status`"
+    ))
+}
+
+/// Reads a partition of the store in order.
+struct StoreCursor<'a> {
+    store: &'a StoreClient,
+    topic: u64,
+    /// `from` is the offset behind the decoded batches.
+    span: Span<'a>,
+    /// The partition's offsets, as of the last response.
+    bounds: Bounds,
+    batches: Bytes,
+    records: VecDeque<Fingerprint>,
+}
+
+impl<'a> StoreCursor<'a> {
+    /// Begins at `span.from`, or at the partition's start if that is later.
+    fn open(store: &'a StoreClient, topic: u64, span: Span<'a>) -> Result<Self, StepError> {
+        let mut cursor = Self {
+            store,
+            topic,
+            span,
+            bounds: Bounds::default(),
+            batches: Bytes::new(),
+            records: VecDeque::new(),
+        };
+        cursor.fetch()?;
+        cursor.span.from = span.from.max(cursor.bounds.start);
+        Ok(cursor)
+    }
+
+    fn fetch(&mut self) -> Result<(), StepError> {
+        let request = MigrationRequest::Read {
+            topic: self.topic,
+            partition: self.span.partition as u32,
+            from: Some(self.span.from),
+        };
+        (self.bounds, self.batches) = Handle::current().block_on(self.store.send(&request, Vec::new()))?;
+        Ok(())
+    }
+
+    /// Takes the next record, if its offset is below `limit`.
+    fn next_below(&mut self, limit: i64) -> Result<Option<Fingerprint>, StepError> {
+        while self.records.is_empty() && self.span.from < limit.min(self.bounds.end) {
+            let from = self.span.from;
+            if self.batches.is_empty() {
+                self.fetch()?;
+            }
+            if self.bounds.start > from {
+                return Err(StepError::Changed(format!(
+                    "{}: the store has deleted records",
+                    self.span
+                )));
+            }
+            let Some(batch) = split_batches(self.batches.clone()).next() else {
+                self.span.from = self.bounds.end;
+                break;
+            };
+            let (header, bytes) = batch.map_err(undecodable)?;
+            let records = fingerprints(self.batches.split_to(bytes.len()))?;
+            self.records
+                .extend(records.into_iter().filter(|record| record.offset >= from));
+            self.span.from = (from + 1).max(header.base_offset.0 + header.offset_count());
+        }
+        match self.records.front() {
+            Some(next) if next.offset < limit => Ok(self.records.pop_front()),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// What the comparison of a topic has found.
+#[derive(Default)]
+pub(super) struct Comparison {
+    /// Records that are the same on both sides.
+    pub equal: usize,
+    /// The first difference of each partition that has one.
+    pub differences: Vec<String>,
+    /// Keys that only Kafka has, and that clients of the store may have deleted since the cut-over.
+    pub undecided_keys: usize,
+}
+
+/// One pass over a partition.
+#[derive(Default)]
+struct Pass {
+    /// Only a compacted partition has it.
+    keys: Option<KeyTable>,
+    equal: usize,
+    has_unpaired: bool,
+    difference: Option<(i64, &'static str)>,
+    undecided_keys: usize,
+}
+
+impl Pass {
+    fn paired(&mut self, original: &Fingerprint, copy: &Fingerprint) {
+        match original.difference(copy) {
+            Some(text) => self.differs(original.offset, text),
+            None => self.equal += 1,
+        }
+        if let Some(keys) = &mut self.keys {
+            keys.add(Side::Kafka, original);
+            keys.add(Side::Store, copy);
+        }
+    }
+
+    /// Takes a record at an offset where the other side has none.
+    fn unpaired(&mut self, side: Side, record: &Fingerprint) {
+        self.has_unpaired = true;
+        match (&mut self.keys, side) {
+            (Some(keys), _) => keys.add(side, record),
+            (None, Side::Kafka) => self.differs(record.offset, "the record is missing in the store"),
+            (None, Side::Store) => self.differs(record.offset, "only the store has a record"),
+        }
+    }
+
+    fn differs(&mut self, offset: i64, text: &'static str) {
+        self.difference.get_or_insert((offset, text));
+    }
+
+    fn compare_records(
+        &mut self,
+        reader: &SpanReader,
+        cursor: &mut StoreCursor<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), StepError> {
+        let span = cursor.span;
+        let mut next = span.from;
+        reader.read(&[span], |_, event| {
+            let original = match event {
+                SpanEvent::Record(record) => {
+                    progress.advance(record.offset.0 + 1 - next, record.size());
+                    next = record.offset.0 + 1;
+                    Some(Fingerprint::of(&record))
+                }
+                SpanEvent::Complete => None,
+                SpanEvent::Gone => return Err(StepError::Changed(format!("{span}: Kafka has deleted records"))),
+            };
+            while let Some(copy) = cursor.next_below(original.map_or(span.to, |record| record.offset))? {
+                self.unpaired(Side::Store, &copy);
+            }
+            if let Some(original) = original {
+                match cursor.next_below(next)? {
+                    Some(copy) => self.paired(&original, &copy),
+                    None => self.unpaired(Side::Kafka, &original),
+                }
+            }
+            Ok(())
+        })?;
+        if cursor.bounds.end < span.to {
+            self.differs(cursor.bounds.end, "the partition ends here in the store");
+        }
+        Ok(())
+    }
+
+    /// Judges the last values of the keys. Returns the first hash of the next pass, if one is needed.
+    fn compare_keys(&mut self, cursor: &mut StoreCursor<'_>) -> Result<Option<u64>, StepError> {
+        let (true, Some(mut keys)) = (self.has_unpaired, self.keys.take()) else {
+            return Ok(None);
+        };
+        // Later records replace values in the store. Each later offset without a record may have been a tombstone.
+        let end = cursor.bounds.end;
+        let mut removed = end - cursor.span.to;
+        while let Some(later) = cursor.next_below(end)? {
+            keys.forget(&later);
+            removed -= 1;
+        }
+        for offsets in keys.differences() {
+            match offsets {
+                [Some(_), None] if (self.undecided_keys as i64) < removed => self.undecided_keys += 1,
+                [Some(offset), _] => self.differs(offset, "this last value of a key is missing in the store"),
+                [None, offset] => self.differs(offset.unwrap_or_default(), "only the store has a value for this key"),
+            }
+        }
+        Ok(keys.next_pass())
+    }
+}
+
+impl Migrator {
+    /// Compares each partition from the later of its two starts to its declared end.
+    pub(super) fn compare(&self, reader: &SpanReader, topic: &SurveyedTopic) -> Result<Comparison, StepError> {
+        let mut result = Comparison::default();
+        let Some(copy) = &topic.copy else {
+            return Ok(result);
+        };
+        let offsets = topic
+            .kafka
+            .partitions
+            .iter()
+            .map(|bounds| bounds.end.abs_diff(bounds.start));
+        let mut progress = self.progress("comparing", offsets.sum());
+        for (partition, (declared, now)) in copy.declared.iter().zip(&topic.kafka.partitions).enumerate() {
+            let mut span = Span {
+                topic: &copy.name,
+                partition,
+                from: now.start,
+                to: declared.end.min(now.end),
+            };
+            let mut next_pass = Some(0);
+            while let Some(first_hash) = next_pass {
+                let pass = repeat(|| {
+                    let partitions = [(span.topic, partition)];
+                    let starts = self
+                        .kafka
+                        .query(|inspector| inspector.offsets(&partitions, OffsetKind::Start))?;
+                    span.from = starts[0].min(span.to);
+                    let mut cursor = StoreCursor::open(&self.store, copy.id, span)?;
+                    let mut pass = Pass {
+                        keys: topic.is_compacted().then(|| KeyTable::new(first_hash, MAX_KEYS)),
+                        ..Pass::default()
+                    };
+                    pass.compare_records(reader, &mut cursor, &mut progress)?;
+                    next_pass = pass.compare_keys(&mut cursor)?;
+                    Ok(pass)
+                })?;
+                result.undecided_keys += pass.undecided_keys;
+                if let Some((offset, text)) = pass.difference {
+                    result.differences.push(format!("{span}, offset {offset}: {text}"));
+                    break;
+                }
+                if next_pass.is_none() {
+                    result.equal += pass.equal;
+                }
+            }
+        }
+        Ok(result)
+    }
+}

@@ -1,0 +1,71 @@
+//! The findings of a command: one line for each, on standard output.
+
+use super::StepError;
+use migration_api::Findings;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io::Write;
+
+/// Prints each finding once, however many rounds find it.
+#[derive(Default)]
+pub(super) struct Report {
+    printed: RefCell<BTreeSet<String>>,
+    is_blocked: Cell<bool>,
+}
+
+impl Report {
+    /// Prints a line that begins with `word`.
+    pub fn line(&self, word: &str, text: String) {
+        // Kafka's clients choose some of the names, and must not control the terminal.
+        let line = format!("{word:<8}{text}").replace(char::is_control, " ");
+        if self.printed.borrow_mut().insert(line.clone()) {
+            // A closed pipe must not end a cut-over.
+            let _ = writeln!(std::io::stdout(), "{line}");
+        }
+    }
+
+    /// Reports a cause for which the command fails.
+    pub fn blocks(&self, text: String) {
+        self.is_blocked.set(true);
+        self.line("blocks", text);
+    }
+
+    /// Warns of something that will not be as in Kafka.
+    pub fn differs(&self, text: String) {
+        self.line("differs", text);
+    }
+
+    pub fn note(&self, text: String) {
+        self.line("note", text);
+    }
+
+    /// Reports what the store has found.
+    pub fn add(&self, findings: Findings) {
+        findings.differs.into_iter().for_each(|text| self.differs(text));
+        findings.blocks.into_iter().for_each(|text| self.blocks(text));
+    }
+
+    /// Fails if anything has blocked so far.
+    pub fn check(&self) -> Result<(), StepError> {
+        if self.is_blocked.get() {
+            return Err(StepError::Blocked);
+        }
+        Ok(())
+    }
+}
+
+/// The first few distinct names, and the number of the others.
+pub(super) fn listed(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    const SHOWN: usize = 20;
+    let names: BTreeSet<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
+    let names = Vec::from_iter(names);
+    if names.len() <= SHOWN {
+        return names.join(", ");
+    }
+    format!("{} and {} more", names[..SHOWN].join(", "), names.len() - SHOWN)
+}
+
+/// A number with its noun, such as "1 topic" or "2 topics".
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

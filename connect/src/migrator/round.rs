@@ -1,0 +1,217 @@
+//! A round: declares the topics as Kafka has them now, and copies from the store's ends to Kafka's.
+
+use super::compare::{Fingerprint, fingerprints};
+use super::progress::Progress;
+use super::reader::{Span, SpanEvent, SpanReader};
+use super::report::listed;
+use super::survey::{Survey, SurveyedTopic};
+use super::transfer::transfer;
+use super::{Migrator, StepError, now_ms};
+use futures::{StreamExt, TryStreamExt};
+use migration_api::{Bounds, MigrationRequest};
+use std::collections::BTreeMap;
+use tokio::runtime::Handle;
+
+/// Requests for last records that are in flight together.
+const READS_AT_ONCE: usize = 16;
+const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean leader election";
+
+/// Why topics must be copied anew, by their names.
+pub(super) type Renewals = BTreeMap<String, &'static str>;
+
+impl SurveyedTopic {
+    /// Whether a tombstone may have come and gone in Kafka since the start of the copy's last complete round.
+    pub fn may_lack_tombstones(&self) -> bool {
+        let Some(copy) = &self.copy else {
+            return false;
+        };
+        let age_ms = now_ms() - copy.round_ms;
+        // The earlier setting counts, too: raising it brings back no tombstone.
+        let exceeds_earlier = copy.tombstone_ms.is_some_and(|ms| age_ms >= ms.cast_signed());
+        exceeds_earlier || (self.is_compacted() && age_ms >= self.number("delete.retention.ms").unwrap_or(0))
+    }
+
+    /// For each partition, the offsets that the copy lacks. A span may be empty.
+    pub fn missing(&self) -> impl Iterator<Item = Span<'_>> {
+        self.kafka.partitions.iter().enumerate().map(|(partition, bounds)| {
+            let stored = self.copy.as_ref().and_then(|copy| copy.stored.get(partition));
+            Span {
+                topic: &self.kafka.name,
+                partition,
+                from: stored.map_or(0, |stored| stored.end).clamp(bounds.start, bounds.end),
+                to: bounds.end,
+            }
+        })
+    }
+}
+
+impl Migrator {
+    /// A reader for the surveyed topics.
+    pub(super) fn reader(&self, survey: &Survey) -> Result<SpanReader, StepError> {
+        SpanReader::new(&self.config.kafka, survey.topics.keys().map(String::as_str))
+    }
+
+    pub(super) fn progress(&self, title: &'static str, offsets: u64) -> Progress {
+        Progress::new(title, offsets, self.config.section.rate, self.terminal.as_ref())
+    }
+
+    /// Copies up to the survey's ends, and returns the number of offsets. The survey gets the declared copies.
+    pub(super) fn round(&mut self, survey: &mut Survey) -> Result<u64, StepError> {
+        self.report.check()?;
+        let reader = self.reader(survey)?;
+        let renewals = self.renewals(survey, &reader)?;
+        self.declare(survey, renewals)?;
+
+        let mut work = Vec::new();
+        for topic in survey.pending() {
+            if let Some(id) = topic.kafka.known {
+                work.extend(
+                    topic
+                        .missing()
+                        .filter(|span| span.from < span.to)
+                        .map(|span| (id, span)),
+                );
+            }
+        }
+        let offsets = work.iter().map(|(_, span)| span.to.abs_diff(span.from)).sum();
+        let incomplete = transfer(&reader, &self.store, &work, self.progress("copying", offsets))?;
+
+        let is_complete =
+            |topic: &&SurveyedTopic| !incomplete.contains(&topic.kafka.name) && !topic.may_lack_tombstones();
+        self.store.call::<()>(&MigrationRequest::NoteRound {
+            topics: survey
+                .pending()
+                .filter(is_complete)
+                .filter_map(|topic| topic.kafka.known)
+                .collect(),
+            started_ms: survey.started_ms,
+        })?;
+        if !incomplete.is_empty() {
+            return Err(StepError::Changed(format!(
+                "Kafka has deleted records of {} during the copy (if this recurs, raise move.rate or the retention)",
+                listed(incomplete)
+            )));
+        }
+        Ok(offsets)
+    }
+
+    /// Makes the store's hidden topics match the survey, and puts them into it.
+    pub(super) fn declare(&mut self, survey: &mut Survey, renewals: Renewals) -> Result<(), StepError> {
+        if !survey.deleted.is_empty() {
+            let ids = survey.deleted.iter().map(|copy| copy.id).collect();
+            self.store.call::<()>(&MigrationRequest::Discard(ids))?;
+        }
+        for copy in survey.deleted.drain(..) {
+            self.report.note(format!(
+                "topic {}: Kafka no longer has it, so its copy is discarded",
+                copy.name
+            ));
+        }
+        for topic in survey.pending() {
+            let name = &topic.kafka.name;
+            if let Some(reason) = renewals.get(name) {
+                self.report
+                    .note(format!("topic {name}: it is copied anew, because {reason}"));
+                continue;
+            }
+            let stored = topic.copy.iter().flat_map(|copy| &copy.stored);
+            for (span, stored) in topic
+                .missing()
+                .zip(stored)
+                .filter(|(span, stored)| stored.end < span.from)
+            {
+                self.report.note(format!(
+                    "{span}: Kafka's retention has overtaken the copy at offset {}. It continues at the new start, {}",
+                    stored.end, span.from
+                ));
+            }
+        }
+        let mut source = self.source(survey);
+        for topic in &mut source.topics {
+            topic.starts_anew = renewals.contains_key(&topic.name);
+        }
+        self.report.add(self.store.call(&MigrationRequest::Declare(source))?);
+        self.report.check()?;
+        self.renewed.extend(renewals.into_keys());
+        self.seen.extend(survey.topics.keys().cloned());
+
+        let mut copies = self.status()?;
+        for (name, topic) in &mut survey.topics {
+            let copy = copies
+                .remove(name)
+                .filter(|copy| copy.is_finished || copy.uuid == topic.kafka.uuid);
+            let copy = copy.ok_or_else(|| StepError::Changed(format!("topic {name}: its copy is gone")))?;
+            topic.kafka.known = (!copy.is_finished).then_some(copy.id);
+            topic.copy = Some(copy);
+        }
+        Ok(())
+    }
+
+    /// Finds the hidden topics that cannot be continued.
+    pub(super) fn renewals(&self, survey: &Survey, reader: &SpanReader) -> Result<Renewals, StepError> {
+        let mut renewals = Renewals::new();
+        let mut copied = Vec::new();
+        for topic in survey.pending() {
+            let (kafka, Some(copy)) = (&topic.kafka, &topic.copy) else {
+                continue;
+            };
+            let reason = if copy.uuid != kafka.uuid || copy.declared.len() > kafka.partitions.len() {
+                "it was deleted and created again in Kafka"
+            } else if copy
+                .declared
+                .iter()
+                .zip(&kafka.partitions)
+                .any(|(declared, now)| declared.end > now.end)
+            {
+                TRUNCATED
+            // Once is enough for a command: no round may be fast enough, and `finish` compares the keys.
+            } else if topic.may_lack_tombstones() && !self.renewed.contains(&kafka.name) {
+                "its last round is older than delete.retention.ms, so a tombstone may be missing"
+            } else {
+                for (missing, bounds) in topic.missing().zip(&kafka.partitions) {
+                    let (from, to) = (bounds.start, missing.from);
+                    copied.extend((from < to).then_some((copy.id, Span { from, to, ..missing })));
+                }
+                continue;
+            };
+            renewals.insert(kafka.name.clone(), reason);
+        }
+
+        // From the copy's last record to the copy's end, Kafka must have that record and no other.
+        let reads = futures::stream::iter(copied).map(|(id, span)| self.last_record(id, span));
+        let (spans, mut expected): (Vec<_>, Vec<_>) =
+            Handle::current().block_on(reads.buffered(READS_AT_ONCE).try_collect())?;
+        reader.read(&spans, |index, event| {
+            let (span, last) = (spans[index], expected[index].take());
+            let is_intact = match event {
+                SpanEvent::Record(record) => last == Some(Fingerprint::of(&record)),
+                SpanEvent::Complete => last.is_none() || survey.topics[span.topic].is_compacted(),
+                SpanEvent::Gone => return Err(StepError::Changed(format!("{span}: Kafka has deleted records"))),
+            };
+            if !is_intact {
+                renewals.insert(span.topic.to_owned(), TRUNCATED);
+            }
+            Ok(())
+        })?;
+        Ok(renewals)
+    }
+
+    /// The copy's last record if that is in `span`, and the part of the span that begins with it.
+    async fn last_record<'a>(
+        &self,
+        topic: u64,
+        mut span: Span<'a>,
+    ) -> Result<(Span<'a>, Option<Fingerprint>), StepError> {
+        let request = MigrationRequest::Read {
+            topic,
+            partition: span.partition as u32,
+            from: None,
+        };
+        let (stored, batches): (Bounds, _) = self.store.send(&request, Vec::new()).await?;
+        span.from = span.from.max(stored.start);
+        let last = fingerprints(batches)?.pop().filter(|last| last.offset >= span.from);
+        span.from = last.map_or(span.from, |last| last.offset);
+        // A record behind the span comes from another migrator, which has checked the copy.
+        Ok((span, last.filter(|last| last.offset < span.to)))
+    }
+}

@@ -1,0 +1,227 @@
+//! `move copy` and `move finish`, and what all commands share.
+
+use super::report::{counted, listed};
+use super::round::Renewals;
+use super::survey::{Survey, SurveyedTopic};
+use super::{Migrator, StepError, repeat};
+use crate::inspector::KafkaGroup;
+use migration_api::{MigrationRequest, Source, SourceOffset};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long ends and committed offsets must stand still before the cut-over.
+const QUIET_TIME: Duration = Duration::from_secs(5);
+/// How long the last request of `finish` is repeated.
+const CUT_OVER_TIME: Duration = Duration::from_secs(25);
+/// `copy` warns if its last round takes longer, because `finish` will have as much to copy.
+const LONG_ROUND: Duration = Duration::from_secs(10);
+
+impl Migrator {
+    pub(super) fn copy(&mut self) -> Result<(), StepError> {
+        if repeat(|| self.begin())?.is_none() {
+            return Ok(());
+        }
+        let mut previous = u64::MAX;
+        let mut total = 0;
+        loop {
+            let start = Instant::now();
+            let (offsets, survey) = repeat(|| {
+                let mut survey = self.survey()?;
+                Ok((self.round(&mut survey)?, survey))
+            })?;
+            total += offsets;
+            let round = format!("copied {offsets} offsets in {:.1} s", start.elapsed().as_secs_f64());
+            if offsets > 0 && offsets < previous {
+                tracing::info!("a round has {round}");
+                previous = offsets;
+                continue;
+            }
+            if offsets > 0 && start.elapsed() > LONG_ROUND {
+                let text = "the copy is not catching up with the producers. Raise move.rate, or move fewer topics";
+                self.report.note(text.into());
+            }
+            for topic in survey.pending() {
+                if topic.may_lack_tombstones() {
+                    self.warn_of_tombstones(topic);
+                }
+                if topic.has_open_transaction() {
+                    let name = &topic.kafka.name;
+                    self.report
+                        .note(format!("topic {name}: it is copied up to an open transaction"));
+                }
+            }
+            repeat(|| self.warn_of_expired(&survey, &self.reader(&survey)?))?;
+            let topics = counted(survey.pending().count(), "hidden topic");
+            return self.done(format!(
+                "copied {total} offsets, and the store has {topics}. The last round {round}. Next: stop the clients, \
+                 and run `move finish`"
+            ));
+        }
+    }
+
+    pub(super) fn finish(&mut self) -> Result<(), StepError> {
+        // The applications are waiting.
+        self.config.section.rate = None;
+        let Some(first) = repeat(|| self.begin())? else {
+            return Ok(());
+        };
+        let groups = self.kafka.groups()?;
+        let looked = Instant::now();
+        self.warn_of_groups(&first, &groups);
+        repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
+        // The wait comes before the round, so that a refusal never waits for a long copy.
+        std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
+        let mut first_request = None;
+        let migrated = repeat(|| {
+            let (mut survey, source) = self.look_again(&first, &groups)?;
+            self.dry_run(source)?;
+            self.round(&mut survey)?;
+            self.check_keys(&mut survey)?;
+            let (_, mut source) = self.look_again(&first, &groups)?;
+            self.report.check()?;
+            // Only the copies that were checked may appear, and not those that another migrator has begun since.
+            for topic in &mut source.topics {
+                topic.known = survey.topics.get(&topic.name).and_then(|checked| checked.kafka.known);
+            }
+            let topics = counted(source.topics.len(), "topic");
+            let groups = counted(source.groups.len(), "group");
+            let since = *first_request.get_or_insert_with(Instant::now);
+            match self.store.call(&MigrationRequest::Finish(source)) {
+                Err(StepError::Changed(reason)) if since.elapsed() >= CUT_OVER_TIME => {
+                    return Err(StepError::Failed(format!(
+                        "{reason}. The topics may still appear: keep the clients stopped, and repeat the command"
+                    )));
+                }
+                findings => self.report.add(findings?),
+            }
+            Ok(format!("{topics} and {groups}"))
+        })?;
+        self.done(format!(
+            "the store serves {migrated}. Next: start the clients with its address, and run `move verify`"
+        ))
+    }
+
+    /// Blocks if a client uses the topics, or has done so since the first look.
+    fn look_again(&mut self, first: &Survey, first_groups: &[KafkaGroup]) -> Result<(Survey, Source), StepError> {
+        let groups = self.kafka.groups()?;
+        let survey = self.survey()?;
+        self.check_stopped(&survey, &groups);
+        self.check_replicas(&survey);
+        for topic in survey.pending().filter(|topic| !topic.has_open_transaction()) {
+            let name = &topic.kafka.name;
+            let change = match first.topics.get(name) {
+                Some(before) => topic.change_since(before.kafka.uuid, &before.kafka.partitions),
+                None => Some("it was just created in Kafka".into()),
+            };
+            if let Some(change) = change {
+                self.report.blocks(format!(
+                    "topic {name}: {change}. Stop its producers, and repeat the command"
+                ));
+            }
+        }
+        let source = self.whole_source(&survey, &groups)?;
+        let before = committed_offsets(&survey, first_groups);
+        for id in source.groups.keys().chain(before.keys()) {
+            if before.get(id) != source.groups.get(id) {
+                self.report.blocks(format!(
+                    "group {id}: its committed offsets in Kafka are still changing. Stop its consumers, and repeat \
+                     the command"
+                ));
+            }
+        }
+        Ok((survey, source))
+    }
+
+    /// Compares the topics whose round was too slow to see each tombstone. It empties those that differ.
+    fn check_keys(&mut self, survey: &mut Survey) -> Result<(), StepError> {
+        if !survey.pending().any(SurveyedTopic::may_lack_tombstones) {
+            return Ok(());
+        }
+        let reader = self.reader(survey)?;
+        let mut renewals = Renewals::new();
+        for topic in survey.pending().filter(|topic| topic.may_lack_tombstones()) {
+            if !self.compare(&reader, topic)?.differences.is_empty() {
+                renewals.insert(topic.kafka.name.clone(), "its keys differ from Kafka's");
+            }
+        }
+        if renewals.is_empty() {
+            return Ok(());
+        }
+        let names = listed(renewals.keys());
+        self.declare(survey, renewals)?;
+        Err(StepError::Changed(format!(
+            "Kafka has compacted {names} during the copy"
+        )))
+    }
+
+    /// The first survey of a command. `None` if all its topics have moved already.
+    pub(super) fn begin(&mut self) -> Result<Option<Survey>, StepError> {
+        let survey = self.survey()?;
+        self.check_selection(&survey)?;
+        let has_work = survey.pending().next().is_some();
+        for (name, topic) in survey.topics.iter().filter(|(_, topic)| topic.is_finished()) {
+            match late_change(topic) {
+                // An earlier wave must not hold up this one.
+                Some(line) if has_work => self.report.differs(line),
+                Some(line) => self.report.blocks(line),
+                None => self
+                    .report
+                    .note(format!("topic {name}: it has already moved, and stays as it is")),
+            }
+        }
+        if !has_work {
+            self.done("the move is already finished. Next: `move verify`".into())?;
+        }
+        Ok(has_work.then_some(survey))
+    }
+
+    /// The surveyed topics with their groups and ACLs.
+    pub(super) fn whole_source(&self, survey: &Survey, groups: &[KafkaGroup]) -> Result<Source, StepError> {
+        let mut source = self.source(survey);
+        source.groups = committed_offsets(survey, groups);
+        source.acls = self.acls(survey, &source)?;
+        Ok(source)
+    }
+
+    /// Reports what the store would refuse or change.
+    pub(super) fn dry_run(&self, mut source: Source) -> Result<(), StepError> {
+        // A copy that no longer fits Kafka's topic is no obstacle, because the next round replaces it.
+        for topic in &mut source.topics {
+            topic.starts_anew = topic.known.is_some();
+        }
+        self.report.add(self.store.call(&MigrationRequest::Plan(source))?);
+        Ok(())
+    }
+
+    /// Ends a command. It prints `text` only if nothing has blocked.
+    pub(super) fn done(&self, text: String) -> Result<(), StepError> {
+        self.report.check()?;
+        self.report.line("done", text);
+        Ok(())
+    }
+}
+
+/// The committed offsets in the pending topics, by group.
+fn committed_offsets(survey: &Survey, groups: &[KafkaGroup]) -> BTreeMap<String, Vec<SourceOffset>> {
+    let mut found: BTreeMap<String, Vec<SourceOffset>> = BTreeMap::new();
+    for group in groups {
+        for committed in group
+            .committed_offsets
+            .iter()
+            .filter(|committed| survey.is_pending(&committed.topic))
+        {
+            found.entry(group.id.clone()).or_default().push(committed.clone());
+        }
+    }
+    found
+}
+
+/// A line about a topic that has changed in Kafka after its cut-over.
+pub(super) fn late_change(topic: &SurveyedTopic) -> Option<String> {
+    let copy = topic.copy.as_ref().filter(|copy| copy.is_finished)?;
+    let change = topic.change_since(copy.uuid, &copy.declared)?;
+    Some(format!(
+        "topic {}: {change} after `finish`. Give its producers the store's address, and send the new records again",
+        copy.name
+    ))
+}

@@ -1,0 +1,301 @@
+//! The topics of a migration, as Kafka and the store have them now.
+
+use super::kafka::GRANT_ADVICE;
+use super::{Migrator, StepError, now_ms};
+use crate::engine::EngineError;
+use crate::inspector::{ClusterInspector, OffsetKind, Operation, ReportedAccess};
+use crate::librdkafka::error_message;
+use migration_api::{Bounds, MigratedTopic, MigrationRequest, Source, SourceTopic, Uuid};
+use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
+use rdkafka::error::RDKafkaErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Kafka stores its groups in this topic. It lists no groups of an offline partition, and reports no error.
+const GROUP_LOG: &str = "__consumer_offsets";
+
+/// One look at both sides.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// When it began, in milliseconds since the epoch.
+    pub started_ms: i64,
+    /// The topics that the file selects, by name.
+    pub topics: BTreeMap<String, SurveyedTopic>,
+    /// All topics that Kafka lists.
+    pub listed: BTreeSet<String>,
+    /// The hidden topics that Kafka no longer has.
+    pub deleted: Vec<MigratedTopic>,
+    /// For each topic with under-replicated partitions, the fewest in-sync replicas that one of them has.
+    pub under_replicated: BTreeMap<String, usize>,
+}
+
+/// A topic on both sides.
+pub(super) struct SurveyedTopic {
+    pub kafka: SourceTopic,
+    /// Kafka's ends, with the records of open transactions.
+    pub high_watermarks: Vec<i64>,
+    /// It was read before `kafka`. So another migrator cannot have declared higher ends, unless Kafka has lost records.
+    pub copy: Option<MigratedTopic>,
+}
+
+impl Survey {
+    /// The topics that have yet to appear in the store.
+    pub fn pending(&self) -> impl Iterator<Item = &SurveyedTopic> {
+        self.topics.values().filter(|topic| !topic.is_finished())
+    }
+
+    pub fn is_pending(&self, name: &str) -> bool {
+        self.topics.get(name).is_some_and(|topic| !topic.is_finished())
+    }
+}
+
+impl SurveyedTopic {
+    pub fn is_finished(&self) -> bool {
+        self.copy.as_ref().is_some_and(|copy| copy.is_finished)
+    }
+
+    pub fn is_compacted(&self) -> bool {
+        self.has_policy("compact")
+    }
+
+    pub fn has_policy(&self, name: &str) -> bool {
+        self.kafka
+            .settings
+            .get("cleanup.policy")
+            .is_some_and(|policy| policy.contains(name))
+    }
+
+    /// The value of a setting that is a number.
+    pub fn number(&self, setting: &str) -> Option<i64> {
+        self.kafka.settings.get(setting)?.parse().ok()
+    }
+
+    pub fn has_open_transaction(&self) -> bool {
+        let mut ends = self.kafka.partitions.iter().zip(&self.high_watermarks);
+        ends.any(|(bounds, high_watermark)| bounds.end < *high_watermark)
+    }
+
+    /// How Kafka's topic differs from an earlier one with this id and these offsets. Starts may move.
+    pub fn change_since(&self, uuid: Uuid, earlier: &[Bounds]) -> Option<String> {
+        if self.kafka.uuid != uuid {
+            return Some("it was deleted and created again in Kafka".into());
+        }
+        if self.high_watermarks.len() != earlier.len() {
+            let (before, now) = (earlier.len(), self.high_watermarks.len());
+            return Some(format!("its partitions in Kafka went from {before} to {now}"));
+        }
+        let mut ends = earlier.iter().zip(&self.high_watermarks).enumerate();
+        let (partition, (before, now)) = ends.find(|(_, (before, now))| before.end != **now)?;
+        Some(format!(
+            "the end of partition {partition} in Kafka has moved from {} to {now}",
+            before.end
+        ))
+    }
+}
+
+impl Migrator {
+    /// The store's topics from this cluster, by name.
+    pub(super) fn status(&self) -> Result<BTreeMap<String, MigratedTopic>, StepError> {
+        let topics: Vec<MigratedTopic> = self.store.call(&MigrationRequest::Status(self.scope.clone()))?;
+        Ok(topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
+    }
+
+    /// The surveyed topics as a request to the store, without groups and ACLs.
+    pub(super) fn source(&self, survey: &Survey) -> Source {
+        Source {
+            scope: self.scope.clone(),
+            started_ms: survey.started_ms,
+            topics: survey.topics.values().map(|topic| topic.kafka.clone()).collect(),
+            ..Source::default()
+        }
+    }
+
+    /// Looks at both sides. A selected topic that cannot be read is left out, and blocks in the report.
+    pub(super) fn survey(&mut self) -> Result<Survey, StepError> {
+        let copies = self.status()?;
+        let survey = self.kafka.query(|inspector| {
+            let mut survey = self.find_topics(inspector, &copies)?;
+            read_details(inspector, &mut survey)?;
+            Ok(survey)
+        })?;
+        for (name, topic) in &survey.topics {
+            if topic.copy.is_some() {
+                self.seen.insert(name.clone());
+            } else if self.seen.contains(name) {
+                return Err(StepError::Failed(format!(
+                    "topic {name}: its move was cancelled in the store. Repeat the command to begin a new one"
+                )));
+            }
+        }
+        self.seen.retain(|name| survey.topics.contains_key(name));
+        Ok(survey)
+    }
+
+    fn find_topics(
+        &self,
+        inspector: &ClusterInspector,
+        copies: &BTreeMap<String, MigratedTopic>,
+    ) -> Result<Survey, EngineError> {
+        let selection = &self.config.section.topics;
+        let mut survey = Survey {
+            started_ms: now_ms(),
+            ..Survey::default()
+        };
+        for topic in inspector.metadata()?.topics() {
+            let name = topic.name();
+            let is_needed = selection.contains(name) || name == GROUP_LOG;
+            if is_needed && topic.partitions().iter().any(|partition| partition.leader() < 0) {
+                return Err(EngineError::Client(format!("topic {name}: a partition has no leader")));
+            }
+            survey.listed.insert(name.to_owned());
+            let partitions = topic.partitions().iter();
+            let degraded = partitions.filter(|partition| partition.isr().len() < partition.replicas().len());
+            if let Some(fewest) = degraded.map(|partition| partition.isr().len()).min() {
+                survey.under_replicated.insert(name.to_owned(), fewest);
+            }
+        }
+        let selected = survey.listed.iter().filter(|name| selection.contains(name));
+        let names: BTreeSet<&str> = selected
+            .chain(&selection.names)
+            .chain(copies.keys())
+            .map(String::as_str)
+            .collect();
+        if names.is_empty() {
+            return Ok(survey);
+        }
+        for (name, found) in inspector.topics(&Vec::from_iter(names))? {
+            let copy = copies.get(&name);
+            let hidden = copy.filter(|copy| !copy.is_finished);
+            let lacking = found.access.lacking(&[Operation::Read, Operation::DescribeConfigs]);
+            match found.access {
+                ReportedAccess::Refused(RDKafkaErrorCode::UnknownTopicOrPartition) => {
+                    survey.deleted.extend(hidden.cloned());
+                    if selection.names.contains(&name) {
+                        self.report
+                            .blocks(format!("topic {name}: Kafka has no such topic. Correct move.topics"));
+                    } else if selection.contains(&name) {
+                        self.report
+                            .note(format!("topic {name}: it was deleted in Kafka, and is left out"));
+                    }
+                }
+                _ if !selection.contains(&name) => {
+                    if hidden.is_some() {
+                        self.report.note(format!(
+                            "topic {name}: it is not in move.topics, so its copy stays hidden. Finish it with another \
+                             file, or discard it later with CANCEL RESTORE"
+                        ));
+                    }
+                }
+                ReportedAccess::Refused(code) if !EngineError::is_denial(code) => {
+                    return Err(EngineError::Client(format!("topic {name}: {}", error_message(code))));
+                }
+                _ if !lacking.is_empty() => {
+                    let lacking = Vec::from_iter(lacking.iter().map(Operation::to_string)).join(" and ");
+                    self.report
+                        .blocks(format!("topic {name}: Kafka denies {lacking}. {GRANT_ADVICE}"));
+                }
+                _ => {
+                    let topic = SurveyedTopic {
+                        kafka: SourceTopic {
+                            name: name.clone(),
+                            uuid: Uuid::from_u128(found.id.unwrap_or(0)),
+                            partitions: vec![Bounds::default(); found.partitions],
+                            known: hidden.map(|copy| copy.id),
+                            ..SourceTopic::default()
+                        },
+                        high_watermarks: Vec::new(),
+                        copy: copy.cloned(),
+                    };
+                    survey.topics.insert(name, topic);
+                }
+            }
+        }
+        Ok(survey)
+    }
+
+    /// Blocks the topics with too few in-sync replicas. Kafka still acknowledges their writes with `acks=1`, but shows
+    /// the records to no consumer until the replicas return.
+    pub(super) fn check_replicas(&self, survey: &Survey) {
+        for topic in survey.pending() {
+            let name = &topic.kafka.name;
+            if let Some(&in_sync) = survey.under_replicated.get(name)
+                && let Some(required) = topic.number("min.insync.replicas")
+                && required > in_sync as i64
+            {
+                self.report.blocks(format!(
+                    "topic {name}: a partition has only {in_sync} of {required} min.insync.replicas, so Kafka may hide \
+                     its newest records. Start the missing brokers, or reassign the partition to those that run"
+                ));
+            }
+        }
+    }
+
+    /// Reports patterns that match nothing, and topics and groups that Kafka may hide from the user.
+    pub(super) fn check_selection(&self, survey: &Survey) -> Result<(), StepError> {
+        const CURE: &str = "Allow the user of [kafka] Describe on all topics, or name each one in move.topics";
+        let is_hidden = |name: &str| {
+            let found = self.kafka.query(|inspector| inspector.topics(&[name]))?;
+            let denied = ReportedAccess::Refused(RDKafkaErrorCode::TopicAuthorizationFailed);
+            Ok::<_, StepError>(found.values().any(|topic| topic.access == denied))
+        };
+        if !survey.listed.contains(GROUP_LOG) && is_hidden(GROUP_LOG)? {
+            self.report.differs(format!(
+                "groups: if a partition of {GROUP_LOG} is offline, its groups stay behind unnoticed. Check that all of \
+                 Kafka's brokers run, or allow the user of [kafka] Describe on that topic"
+            ));
+        }
+        // Kafka denies the description of a missing topic, too, unless an ACL covers its prefix.
+        let may_hide = |prefix: &str| is_hidden(&format!("{prefix}tessaridb-probe"));
+        let selection = &self.config.section.topics;
+        if selection.is_all() && may_hide("")? {
+            self.report.blocks(format!(
+                "topics: Kafka hides those that the user may not describe. {CURE}"
+            ));
+        } else if selection.is_all() && survey.topics.is_empty() {
+            self.report
+                .blocks("topics: Kafka has none that can move. Check kafka.bootstrap.servers".into());
+        }
+        for pattern in &selection.patterns {
+            let literal = pattern.as_str()[1..].replace("\\.", ".");
+            let prefix = literal
+                .split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c))
+                .next();
+            if may_hide(prefix.unwrap_or_default())? {
+                self.report.differs(format!(
+                    "pattern {pattern}: Kafka hides topics that the user may not describe, and they stay behind. {CURE}"
+                ));
+            }
+            if !survey.topics.keys().any(|name| pattern.is_match(name.as_bytes())) {
+                self.report.blocks(format!(
+                    "pattern {pattern}: it matches no readable topic. Correct move.topics"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Fills in the settings and offsets of the topics.
+fn read_details(inspector: &ClusterInspector, survey: &mut Survey) -> Result<(), EngineError> {
+    let names: Vec<&str> = survey.topics.keys().map(String::as_str).collect();
+    let mut settings = inspector.settings(RD_KAFKA_RESOURCE_TOPIC, &names)?;
+    let mut partitions = Vec::new();
+    for (name, topic) in &survey.topics {
+        partitions.extend((0..topic.kafka.partitions.len()).map(|partition| (name.as_str(), partition)));
+    }
+    // In this order, only an open transaction leaves the last stable offset below the high watermark.
+    let starts = inspector.offsets(&partitions, OffsetKind::Start)?;
+    let high_watermarks = inspector.offsets(&partitions, OffsetKind::HighWatermark)?;
+    let ends = inspector.offsets(&partitions, OffsetKind::LastStable)?;
+    let mut index = 0;
+    for (name, topic) in &mut survey.topics {
+        let missing = || EngineError::Client(format!("topic {name}: Kafka reports no settings"));
+        topic.kafka.settings = settings.remove(name).ok_or_else(missing)?;
+        for bounds in &mut topic.kafka.partitions {
+            bounds.start = starts[index];
+            bounds.end = ends[index].max(bounds.start);
+            topic.high_watermarks.push(high_watermarks[index].max(bounds.end));
+            index += 1;
+        }
+    }
+    Ok(())
+}

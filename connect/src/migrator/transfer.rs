@@ -1,0 +1,192 @@
+//! Copies spans of partitions: collects their records into batches, and the batches into requests.
+
+use super::progress::Progress;
+use super::reader::{Span, SpanEvent, SpanReader};
+use super::store::StoreClient;
+use super::{StepError, joined};
+use bytes::Bytes;
+use migration_api::{MigrationRequest, WritePart};
+use record::{CopiedBatch, CopiedRecord};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+/// Uncompressed bytes in a batch, unless it has only one record.
+const BATCH_BYTES: usize = 128 << 10;
+/// A request is sent once it has this many uncompressed bytes, this many batches, or this age.
+const REQUEST_BYTES: usize = 2 << 20;
+const REQUEST_BATCHES: usize = 1000;
+const REQUEST_AGE: Duration = Duration::from_secs(1);
+/// Requests in flight. Each partition uses one uploader, so its batches stay in order.
+const UPLOADERS: usize = 4;
+
+/// Copies each span to the hidden topic with the id beside it. Returns the topics that lost records in Kafka meanwhile.
+pub(super) fn transfer(
+    reader: &SpanReader,
+    store: &StoreClient,
+    work: &[(u64, Span<'_>)],
+    mut progress: Progress,
+) -> Result<BTreeSet<String>, StepError> {
+    let spans: Vec<Span<'_>> = work.iter().map(|(_, span)| *span).collect();
+    let mut batchers: Vec<Batcher> = work.iter().map(|(id, span)| Batcher::new(*id, span)).collect();
+    let mut uploaders: Vec<Uploader<'_>> = (0..UPLOADERS).map(|_| Uploader::new(store)).collect();
+    let mut incomplete = BTreeSet::new();
+    reader.read(&spans, |index, event| {
+        let (batcher, uploader) = (&mut batchers[index], &mut uploaders[index % UPLOADERS]);
+        match event {
+            SpanEvent::Record(record) => {
+                progress.advance(record.offset.0 + 1 - batcher.part.to, record.size());
+                batcher.push(&record, uploader)
+            }
+            SpanEvent::Complete => {
+                progress.advance(spans[index].to - batcher.part.to, 0);
+                batcher.part.to = spans[index].to;
+                batcher.flush(uploader)
+            }
+            SpanEvent::Gone => {
+                incomplete.insert(spans[index].topic.to_owned());
+                batcher.flush(uploader)
+            }
+        }
+    })?;
+    uploaders.iter_mut().try_for_each(Uploader::send)?;
+    uploaders.iter_mut().try_for_each(Uploader::wait)?;
+    Ok(incomplete)
+}
+
+/// The records of one partition that are in no request yet.
+struct Batcher {
+    /// The offsets that `batch` stands for, with the gaps around it.
+    part: WritePart,
+    batch: Option<CopiedBatch>,
+}
+
+impl Batcher {
+    fn new(topic: u64, span: &Span<'_>) -> Self {
+        Self {
+            part: WritePart {
+                topic,
+                partition: span.partition as u32,
+                from: span.from,
+                to: span.from,
+                bytes: 0,
+            },
+            batch: None,
+        }
+    }
+
+    fn push(&mut self, record: &CopiedRecord<'_>, uploader: &mut Uploader<'_>) -> Result<(), StepError> {
+        let is_added = self
+            .batch
+            .as_mut()
+            .is_some_and(|batch| batch.uncompressed_len() + record.size() <= BATCH_BYTES && batch.try_push(record));
+        if !is_added {
+            self.flush(uploader)?;
+            self.batch = Some(CopiedBatch::new(record));
+        }
+        self.part.to = record.offset.0 + 1;
+        if record.size() >= BATCH_BYTES {
+            self.flush(uploader)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, uploader: &mut Uploader<'_>) -> Result<(), StepError> {
+        if self.part.from < self.part.to {
+            uploader.add(self.part, self.batch.take())?;
+            self.part.from = self.part.to;
+        }
+        Ok(())
+    }
+}
+
+/// Fills one request while the one before is in flight.
+struct Uploader<'a> {
+    store: &'a StoreClient,
+    /// By topic and partition.
+    parts: BTreeMap<(u64, u32), (WritePart, Vec<Bytes>)>,
+    uncompressed_bytes: usize,
+    batches: usize,
+    last_sent: Instant,
+    in_flight: Option<JoinHandle<Result<(), StepError>>>,
+}
+
+impl<'a> Uploader<'a> {
+    fn new(store: &'a StoreClient) -> Self {
+        Self {
+            store,
+            parts: BTreeMap::new(),
+            uncompressed_bytes: 0,
+            batches: 0,
+            last_sent: Instant::now(),
+            in_flight: None,
+        }
+    }
+
+    fn add(&mut self, next: WritePart, batch: Option<CopiedBatch>) -> Result<(), StepError> {
+        let size = batch.as_ref().map_or(0, CopiedBatch::uncompressed_len);
+        // A large record gets a request of its own, and the migrator holds only one such request.
+        let is_large = size > 2 * REQUEST_BYTES;
+        if is_large {
+            self.send()?;
+        }
+        let (part, batches) = self
+            .parts
+            .entry((next.topic, next.partition))
+            .or_insert_with(|| (next, Vec::new()));
+        part.to = next.to;
+        if let Some(batch) = batch.map(CopiedBatch::build) {
+            part.bytes += batch.len();
+            batches.push(batch);
+        }
+        self.uncompressed_bytes += size;
+        self.batches += 1;
+        let is_full = self.uncompressed_bytes >= REQUEST_BYTES || self.batches >= REQUEST_BATCHES;
+        if is_full || self.last_sent.elapsed() >= REQUEST_AGE {
+            self.send()?;
+        }
+        if is_large {
+            self.wait()?;
+        }
+        Ok(())
+    }
+
+    fn send(&mut self) -> Result<(), StepError> {
+        if self.parts.is_empty() {
+            return Ok(());
+        }
+        self.wait()?;
+        let (parts, batches): (Vec<_>, Vec<_>) = std::mem::take(&mut self.parts).into_values().unzip();
+        self.uncompressed_bytes = 0;
+        self.batches = 0;
+        self.last_sent = Instant::now();
+        self.in_flight = Some(tokio::spawn(write(self.store.clone(), parts, batches.concat())));
+        Ok(())
+    }
+
+    fn wait(&mut self) -> Result<(), StepError> {
+        match self.in_flight.take() {
+            Some(request) => joined(Handle::current().block_on(request)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for Uploader<'_> {
+    fn drop(&mut self) {
+        if let Some(request) = &self.in_flight {
+            request.abort();
+        }
+    }
+}
+
+async fn write(store: StoreClient, parts: Vec<WritePart>, batches: Vec<Bytes>) -> Result<(), StepError> {
+    let (ends, _): (Vec<i64>, _) = store.send(&MigrationRequest::Write(parts.clone()), batches).await?;
+    if ends.len() != parts.len() || parts.iter().zip(ends).any(|(part, end)| end < part.to) {
+        return Err(StepError::Changed(
+            "the store has skipped batches, as it does if two movers run".into(),
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,264 @@
+//! Turns Kafka's ACLs into grants. An ACL blocks the migration unless the store can give the same access to records.
+
+use crate::review::{Destination, Review, is_from};
+use auth::topic_names::TopicNames;
+use cluster::catalog::identifier::Identifier;
+use cluster::catalog::{
+    CatalogCommand, CatalogState, Grant, Grants, ObjectKind, Operation, PasswordHash, ResourceKind, Role, Scope, User,
+    check_name,
+};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::protocol::StrBytes;
+use migration_api::SourceAcl;
+use std::sync::Arc;
+use storage::ids::DatabaseId;
+
+/// Codes of Kafka's protocol.
+const ALLOW: i8 = 3;
+const PREFIXED: i8 = 4;
+const RESOURCE_TYPES: &str = "unknown any topic group cluster transactional-id delegation-token user";
+const OPERATIONS: &str = "Unknown Any All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
+    AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
+
+/// Adds the grants to a review, and what it finds about permissions.
+pub(crate) fn review(review: &mut Review, state: CatalogState, names: &TopicNames, database: DatabaseId) {
+    let source = review.source.clone();
+    let hidden = state.running_restores().flat_map(|restore| &restore.topics);
+    let others = state
+        .topics_in(database)
+        .chain(hidden.filter_map(|(_, id)| state.topic_by_id(*id)))
+        .filter(|topic| !is_from(topic, &source.scope.cluster));
+    let mut trial = AclTrial {
+        other_topics: others.map(|topic| topic.full_name()).collect(),
+        review,
+        state,
+        names,
+        database: Scope::Database(database),
+    };
+    trial.note_roles();
+    for acl in &source.acls {
+        if !has_counterpart(acl) {
+            let line = format!(
+                "{}: it is left out, because the store has no such permission",
+                describe(acl)
+            );
+            trial.review.findings.differs.push(line);
+        } else if let Err(why) = trial.add(acl) {
+            trial.review.findings.blocks.push(format!(
+                "{}: {why}. Or set acls = false, and GRANT the permissions yourself",
+                describe(acl)
+            ));
+        }
+    }
+}
+
+/// A line for each user whose grants in the store allow more on a moving topic than its ACLs.
+pub(crate) fn earlier_grants(review: &Review, state: &CatalogState) -> Vec<String> {
+    let topics: Vec<String> = review.topics.iter().map(|topic| topic.path.join(".")).collect();
+    let prefix = review.destination.prefix();
+    let mut lines = Vec::new();
+    for user in state.users() {
+        if user.role >= Role::Editor || !prefix.starts_with(&state.name_prefix(user.scope)) {
+            continue;
+        }
+        let migrated = migrated_grants(review, &user.name);
+        let wider = user.grants.iter().find_map(|grant| {
+            let topic = topics.iter().find(|topic| opens(&grant, topic, &migrated))?;
+            Some((grant.operation, topic))
+        });
+        if let Some((operation, topic)) = wider {
+            lines.push(format!(
+                "user {}: a grant in the store allows it {operation} on {topic}, and no moving ACL does; to prevent \
+                 that, REVOKE or narrow the grant",
+                user.name
+            ));
+        }
+    }
+    lines
+}
+
+fn migrated_grants(review: &Review, name: &str) -> Grants {
+    let mut migrated: Vec<Grant> = Vec::new();
+    for (_, command) in &review.grants {
+        if let CatalogCommand::Grant { user, grants } = command
+            && user.name == name
+        {
+            migrated.extend_from_slice(grants);
+        }
+    }
+    migrated.into()
+}
+
+/// Whether a grant allows more on a topic than the `others` do. `topic` is a full name.
+fn opens(grant: &Grant, topic: &str, others: &Grants) -> bool {
+    let resource = &grant.resource;
+    let is_covered = topic == resource.name || (resource.is_prefix && topic.starts_with(&resource.name));
+    resource.kind == ResourceKind::Topic && is_covered && !others.allow(grant.operation, ResourceKind::Topic, topic)
+}
+
+/// A line for each ACL whose user lacks its grant.
+pub(crate) fn missing_grants(state: &CatalogState, to: &Destination, acls: &[SourceAcl]) -> Vec<String> {
+    let names = to.names();
+    let has_grant = |acl: &SourceAcl| {
+        let user = state.user(acl.principal.strip_prefix("User:")?)?;
+        let grant = kafka::grant_of_acl(user, &creation(acl), state, &names).ok()?;
+        Some(
+            user.grants
+                .allow(grant.operation, grant.resource.kind, grant.resource.name),
+        )
+    };
+    acls.iter()
+        .filter(|acl| has_counterpart(acl) && has_grant(acl) != Some(true))
+        .map(|acl| {
+            format!(
+                "{}: the store has no such grant; GRANT it if it is needed",
+                describe(acl)
+            )
+        })
+        .collect()
+}
+
+/// False for transactions, tokens, and the administration of brokers.
+fn has_counterpart(acl: &SourceAcl) -> bool {
+    ResourceKind::from_repr(acl.resource_type).is_some_and(|kind| {
+        let operation = Operation::from_repr(acl.operation);
+        acl.permission != ALLOW || operation.is_some_and(|operation| kind.operations().contains(&operation))
+    })
+}
+
+fn describe(acl: &SourceAcl) -> String {
+    let word = |words: &'static str, code: i8| words.split(' ').nth(code as usize).unwrap_or("unknown");
+    format!(
+        "ACL {} {} {} on {}{} {} from host {}",
+        if acl.permission == ALLOW { "ALLOW" } else { "DENY" },
+        acl.principal,
+        word(OPERATIONS, acl.operation),
+        word(RESOURCE_TYPES, acl.resource_type),
+        if acl.pattern_type == PREFIXED { " prefix" } else { "" },
+        acl.resource_name,
+        acl.host
+    )
+}
+
+fn creation(acl: &SourceAcl) -> AclCreation {
+    AclCreation::default()
+        .with_resource_type(acl.resource_type)
+        .with_resource_name(StrBytes::from_string(acl.resource_name.clone()))
+        .with_resource_pattern_type(acl.pattern_type)
+        .with_host(StrBytes::from_string(acl.host.clone()))
+        .with_operation(acl.operation)
+        .with_permission_type(acl.permission)
+}
+
+struct AclTrial<'r> {
+    review: &'r mut Review,
+    /// The catalog with the grants so far, and with a stand-in for each missing user.
+    state: CatalogState,
+    names: &'r TopicNames,
+    database: Scope,
+    /// The full names of the topics that are not from this cluster: those of the database, and all hidden ones.
+    other_topics: Vec<String>,
+}
+
+impl AclTrial<'_> {
+    fn note_roles(&mut self) {
+        for user in self.state.users() {
+            if user.role != Role::None && !user.owns_store() && self.state.is_within(self.database, user.scope) {
+                self.review.findings.differs.push(format!(
+                    "user {}: its role {} gives access to all moved topics without an ACL; the role none prevents that",
+                    user.name,
+                    <&str>::from(user.role)
+                ));
+            }
+        }
+    }
+
+    /// An error is the cause with its cure.
+    fn add(&mut self, acl: &SourceAcl) -> Result<(), String> {
+        let user = self.user(&acl.principal)?;
+        let names = self.review.destination.names();
+        let grant = kafka::grant_of_acl(&user, &creation(acl), &self.state, &names)?;
+        if let Some(topic) = self.opened_topic(&user, &grant) {
+            return Err(format!(
+                "it would also give access to the store's topic {topic}: narrow it, or GRANT that permission first \
+                 if you want it"
+            ));
+        }
+        let creates_any = grant.resource.kind == ResourceKind::Store && grant.operation == Operation::Create;
+        if creates_any && user.role < Role::Editor && user.scope != self.database {
+            self.review.findings.differs.push(format!(
+                "{}: it also allows new topics in other databases; to prevent that, declare the user ON this one",
+                describe(acl)
+            ));
+        }
+        let command = CatalogCommand::Grant {
+            user: (&*user).into(),
+            grants: vec![grant],
+        };
+        self.state.apply(command.clone()).map_err(|error| error.to_string())?;
+        self.review.grants.push((format!("move in {}", describe(acl)), command));
+        Ok(())
+    }
+
+    /// A topic that Kafka does not know, and on which the grant would give a new right.
+    fn opened_topic(&self, user: &User, grant: &Grant) -> Option<&String> {
+        if user.role >= Role::Editor {
+            return None;
+        }
+        self.other_topics.iter().find(|name| opens(grant, name, &user.grants))
+    }
+
+    fn user(&mut self, principal: &str) -> Result<Arc<User>, String> {
+        let name = principal.strip_prefix("User:").unwrap_or_default();
+        if check_name(ObjectKind::User, name).is_err() {
+            return Err(
+                "the store can't have such a user: give the ACL to users with names like User:billing".to_owned(),
+            );
+        }
+        if self.state.user(name).is_none() {
+            self.add_stand_in(name)?;
+        }
+        match self.state.user(name) {
+            Some(user) if user.owns_store() || self.reaches_migration(user.scope) => Ok(user.clone()),
+            _ => Err(format!(
+                "the store's user {name} has other topics or groups under these names: drop it, and declare it again"
+            )),
+        }
+    }
+
+    /// Whether the users of a scope find the migrated topics and groups.
+    fn reaches_migration(&self, scope: Scope) -> bool {
+        self.state.is_within(self.database, scope)
+            && self.names.group_scope_for(&self.state, scope) == self.review.group_scope
+    }
+
+    /// Reports a missing user once. The stand-in lets the trial find the other faults of its ACLs.
+    fn add_stand_in(&mut self, name: &str) -> Result<(), String> {
+        let to = &self.review.destination;
+        let (scope, on) = if self.reaches_migration(Scope::Store) {
+            (Scope::Store, String::new())
+        } else {
+            let on = format!(" ON {}.{}", Identifier(&to.namespace), Identifier(&to.database));
+            (self.database, on)
+        };
+        let blocks = &mut self.review.findings.blocks;
+        if self.state.is_open() {
+            blocks
+                .push("ACLs: the store has no users; declare its owner first, and name that user in [move]".to_owned());
+        }
+        blocks.push(format!(
+            "user {name}: it has ACLs, and its password can't be read from Kafka. Run: \
+             DEFINE USER {}{on} ROLE none PASSWORD '<password>';",
+            Identifier(name)
+        ));
+        let define = CatalogCommand::DefineUser {
+            name: name.to_owned(),
+            if_not_exists: false,
+            only_first: false,
+            scope: self.state.name_of_scope(scope).ok_or("the database is not declared")?,
+            role: Role::None,
+            hash: PasswordHash::new(""),
+        };
+        self.state.apply(define).map(drop).map_err(|error| error.to_string())
+    }
+}

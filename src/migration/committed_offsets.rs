@@ -1,0 +1,124 @@
+//! Gives the groups exactly Kafka's committed offsets in the hidden topics. Their committed offsets in other topics
+//! stay.
+
+use crate::review::Review;
+use crate::{MigrationService, PARALLEL_STEPS, Result, ended, not_stored, unavailable};
+use broker::{CommittedOffset, OffsetStoreError, ReaderChange};
+use cluster::catalog::Topic;
+use consumer_groups::reader_name;
+use futures::future::{join_all, try_join_all};
+use migration_api::MigrationError;
+use record::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage::ids::{DatabaseId, PartitionId};
+
+/// Committed offsets by reader and partition.
+type ReaderOffsets = BTreeMap<(String, PartitionId), CommittedOffset>;
+
+impl MigrationService {
+    pub(crate) async fn store_offsets(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
+        let group_scope = review.group_scope.storage_id();
+        let wanted = self.wanted_offsets(review, topics)?;
+        let present = self.present_offsets(group_scope, topics).await?;
+        // If the topics are still hidden, no client has committed what was read. So a late change can't undo a commit.
+        let state = self.current_catalog().await?;
+        if topics.iter().any(|topic| state.migrating_topic(topic.id).is_none()) {
+            return Err(ended());
+        }
+        let account = state.scope_account(review.group_scope);
+        let mut readers = changes(present, wanted).into_iter();
+        while readers.len() > 0 {
+            let mut steps = Vec::new();
+            for (reader, changes) in readers.by_ref().take(PARALLEL_STEPS) {
+                steps.push(self.broker.backup.change_offsets(group_scope, reader, account, changes));
+            }
+            try_join_all(steps).await.map_err(|error| match error {
+                OffsetStoreError::Propose(error) => not_stored(error),
+                error => unavailable(error),
+            })?;
+        }
+        Ok(())
+    }
+
+    fn wanted_offsets(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
+        let by_name: BTreeMap<_, _> = topics.iter().map(|topic| (&topic.name, topic)).collect();
+        // The committed offsets count as committed now, so that they do not expire at once.
+        let commit_ms = self.broker.now_ms();
+        let mut wanted = ReaderOffsets::new();
+        for (group, committed_offsets) in &review.source.groups {
+            for found in committed_offsets {
+                let Some(topic) = by_name.get(&found.topic) else {
+                    continue;
+                };
+                if found.partition as usize >= topic.partitions.len() {
+                    return Err(MigrationError::Invalid(format!(
+                        "group {group}: topic {} has no partition {}; delete that offset in Kafka",
+                        found.topic, found.partition
+                    )));
+                }
+                let committed = CommittedOffset {
+                    offset: found.offset,
+                    // A consumer would wait for a leader with Kafka's epoch.
+                    leader_epoch: -1,
+                    metadata: found.metadata.clone(),
+                    commit_ms,
+                    has_short_name: Some(true),
+                };
+                wanted.insert(
+                    (reader_name(group), PartitionId::new(topic.id.0, found.partition)),
+                    committed,
+                );
+            }
+        }
+        Ok(wanted)
+    }
+
+    /// The committed offsets in these topics. In hidden ones, an interrupted `Finish` has left them.
+    pub(crate) async fn present_offsets(
+        &self,
+        group_scope: DatabaseId,
+        topics: &[Arc<Topic>],
+    ) -> Result<ReaderOffsets> {
+        let group_scopes = BTreeSet::from([group_scope]);
+        let mut present = ReaderOffsets::new();
+        for topics in topics.chunks(PARALLEL_STEPS) {
+            let lists = join_all(
+                topics
+                    .iter()
+                    .map(|topic| self.broker.committed_offsets.in_databases(&group_scopes, topic.id)),
+            );
+            for ((rows, error), topic) in lists.await.into_iter().zip(topics) {
+                if let Some(error) = error {
+                    return Err(unavailable(error));
+                }
+                for (_, reader, index, committed) in rows {
+                    present.insert((reader, PartitionId::new(topic.id.0, index)), committed);
+                }
+            }
+        }
+        Ok(present)
+    }
+}
+
+/// The changes of each reader. They apply only while it has its `present` offsets.
+fn changes(mut present: ReaderOffsets, wanted: ReaderOffsets) -> BTreeMap<String, Vec<ReaderChange>> {
+    let mut changes = BTreeMap::<String, Vec<ReaderChange>>::new();
+    for (key, committed) in wanted {
+        let seen = present.remove(&key).map(|seen| Offset(seen.offset));
+        let (reader, id) = key;
+        changes
+            .entry(reader)
+            .or_default()
+            .push(ReaderChange::SetIf(id, seen, committed));
+    }
+    for ((reader, id), seen) in present {
+        // A deletion has no condition of its own.
+        let condition = ReaderChange::SetIf(id, Some(Offset(seen.offset)), seen);
+        changes
+            .entry(reader)
+            .or_default()
+            .extend([condition, ReaderChange::Delete(id)]);
+    }
+    changes
+}

@@ -1,0 +1,121 @@
+//! The store's side of a migration from Kafka: a restore that the connector feeds. docs/internals/move-in.md has the
+//! design.
+//!
+//! ```text
+//!   Plan      review                                   changes nothing
+//!   Declare   review --> catalog --> starts            hidden topics, with the offsets of this round
+//!   Write     validate --> ranges                      up to those offsets
+//!   Finish    review --> committed offsets --> catalog         grants and topics appear at once
+//! ```
+//!
+//! No member keeps state between two requests.
+
+mod acls;
+mod committed_offsets;
+mod compare;
+mod declare;
+mod read;
+mod review;
+mod write;
+
+use auth::{Auth, Caller};
+use backup::Backup;
+use broker::Broker;
+use bytes::Bytes;
+use cluster::catalog::CatalogState;
+use cluster::raft::ProposeError;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use kafka::KafkaConfig;
+use migration_api::{MigrationError, MigrationRequest, decode, encode};
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The time limit of a request. Its repeat skips what is done.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many partitions, topics or groups one request works on at a time.
+const PARALLEL_STEPS: usize = 64;
+
+type Result<T> = std::result::Result<T, MigrationError>;
+
+/// Serves the requests of migrators. Cheap to clone.
+#[derive(Clone)]
+pub struct MigrationService {
+    /// Stores records and committed offsets.
+    pub broker: Arc<Broker>,
+    /// Knows whether records fit. It needs no bucket.
+    pub backup: Arc<Backup>,
+    /// Has the audit log.
+    pub auth: Arc<Auth>,
+    /// The names and the default settings that Kafka clients get here.
+    pub kafka: Arc<KafkaConfig>,
+}
+
+impl MigrationService {
+    /// Turns the body of a request into that of its response. The caller must be an owner of the store.
+    pub fn handle(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Vec<u8>>> {
+        let service = self.clone();
+        Box::pin(async move {
+            let response = timeout(REQUEST_TIMEOUT, service.dispatch(&caller, body)).await;
+            response.map_err(|_| unavailable(format!("the store has not responded within {REQUEST_TIMEOUT:?}")))?
+        })
+    }
+
+    async fn dispatch(&self, caller: &Caller, body: Bytes) -> Result<Vec<u8>> {
+        let malformed =
+            |error| MigrationError::Invalid(format!("malformed request: {error}; use the store's own connector"));
+        let (request, batches) = blocking(move || decode::<MigrationRequest>(body).map_err(malformed)).await?;
+        let state = self.current_catalog().await?;
+        match request {
+            MigrationRequest::Status(scope) => return Ok(encode(&self.status(&state, &scope).boxed().await?)),
+            MigrationRequest::Plan(source) => return Ok(encode(&self.plan(state, source).boxed().await?)),
+            MigrationRequest::Declare(source) => {
+                return Ok(encode(&self.declare(caller, state, source).boxed().await?));
+            }
+            MigrationRequest::Write(parts) => return Ok(encode(&self.write(state, parts, batches).boxed().await?)),
+            MigrationRequest::Finish(source) => return Ok(encode(&self.finish(caller, state, source).boxed().await?)),
+            MigrationRequest::Compare(source) => return Ok(encode(&self.compare(state, source).boxed().await?)),
+            MigrationRequest::Read { topic, partition, from } => {
+                return self.read(&state, topic, partition, from).boxed().await;
+            }
+            MigrationRequest::NoteRound { topics, started_ms } => {
+                self.note_round(caller, &state, &topics, started_ms).boxed().await?;
+            }
+            MigrationRequest::Discard(topics) => self.discard(caller, &state, &topics).boxed().await?,
+        }
+        Ok(encode(&()))
+    }
+
+    /// The migrator may have sent its last request to another member.
+    async fn current_catalog(&self) -> Result<Arc<CatalogState>> {
+        let catalog = self.broker.catalog();
+        catalog.read_barrier().boxed().await.map_err(unavailable)?;
+        Ok(catalog.view())
+    }
+}
+
+fn unavailable(why: impl Display) -> MigrationError {
+    MigrationError::Unavailable(why.to_string())
+}
+
+/// The error for a hidden topic that is gone.
+fn ended() -> MigrationError {
+    MigrationError::Stale("the move of a topic was cancelled, or another mover has finished or restarted it".to_owned())
+}
+
+fn not_stored(error: ProposeError) -> MigrationError {
+    match error {
+        ProposeError::NoSpace => {
+            MigrationError::Invalid("a disk of the store is full; free some space, and repeat the command".to_owned())
+        }
+        ProposeError::TooLarge(_) => MigrationError::Invalid(error.to_string()),
+        error => unavailable(error),
+    }
+}
+
+/// Runs work that may take much CPU time.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    storage::threads::blocking(work).await.map_err(unavailable)?
+}

@@ -1,0 +1,77 @@
+//! `tessaridb connect move` from Apache Kafka. The cases are in tests/move, and those of one test share a Kafka.
+
+use crate::clients::ecosystem::worker::java;
+use harness::cluster::alone;
+use harness::{install, paths};
+use std::process::Command;
+
+/// Runs a module or a class of tests/move. `MIGRATION_CASE` selects the cases that have this text in their names.
+fn run(cases: &str) {
+    let kafka = differential::kafka::jars().expect("Kafka's jars");
+    let mut command = Command::new(install::python());
+    command
+        .args(["-B", "-m", "unittest", "--verbose", cases])
+        .current_dir(paths::root().join("tests/move"))
+        .env("TESSARIDB", paths::broker())
+        .env("KAFKA_JARS", kafka.join("*"))
+        .env("TOOL_JARS", java().get_args().last().expect("a class path"));
+    if let Ok(name) = std::env::var("MOVE_CASE") {
+        command.args(["-k", &name]);
+    }
+    let _alone = alone();
+    install::run(&mut command);
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn topics_migrate_as_the_page_says() {
+    run("test_page");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn records_positions_and_settings_arrive_as_they_are() {
+    run("test_records");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn the_copy_follows_what_changes_in_kafka() {
+    run("test_rounds");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn finish_and_verify_find_clients_and_differences() {
+    run("test_cut_over");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn users_get_only_the_permissions_that_kafka_gave() {
+    run("test_rights");
+}
+
+#[test]
+#[ignore = "needs Python, Java, user namespaces"]
+fn operator_errors_and_a_full_disk_do_no_harm() {
+    run("test_operator");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn a_dead_broker_of_kafka_costs_no_record_and_no_group() {
+    run("test_brokers");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn live_applications_migrate_in_two_waves() {
+    run("test_waves.Waves");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn a_migration_survives_kills_of_the_migrator_and_of_members() {
+    run("test_waves.WavesWithKills");
+}
