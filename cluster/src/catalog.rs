@@ -23,10 +23,10 @@ mod machine;
 mod member;
 mod migration;
 mod model;
-mod moves;
 mod names;
 mod queues;
 mod quotas;
+mod reassignments;
 mod restore_report;
 mod space_use;
 mod state;
@@ -54,10 +54,10 @@ pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, RestoreSource, Role, Scope, Split, Topic,
     User,
 };
-pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
+pub use reassignments::{ReassignmentChange, ReassignmentSettings};
 pub use restore_report::{LackingOffsets, RestoreReport};
 pub use state::{CatalogState, KeptTopic, MAX_DECLARED_BYTES, MAX_PARTITIONS, MAX_REPLICAS, SavedCatalog, SavedRows};
 

@@ -14,7 +14,7 @@
 
 mod members;
 
-pub use members::{BrokenLink, MemberStatus, Move, NoMajority, Operation};
+pub use members::{BrokenLink, MemberStatus, NoMajority, Operation, Reassignment};
 
 use crate::raft::{Leadership, Range};
 use arc_swap::ArcSwap;

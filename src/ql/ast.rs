@@ -4,8 +4,8 @@ use super::error::Span;
 use super::value::{Object, Value};
 use crate::MessagePosition;
 use cluster::catalog::{
-    Acknowledge, MemberChange, MemberSpec, MoveChange, Operation, QuotaEntity, QuotaKind, Role, Roles, ScopeName,
-    TopicChange, TopicSpec,
+    Acknowledge, MemberChange, MemberSpec, Operation, QuotaEntity, QuotaKind, ReassignmentChange, Role, Roles,
+    ScopeName, TopicChange, TopicSpec,
 };
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -342,7 +342,7 @@ pub enum Administration {
     /// `DEFINE NODE ROLES`: the roles of this node.
     NodeRoles(Roles),
     /// `ALTER STORE`.
-    AlterMoves(MoveChange),
+    AlterReassignments(ReassignmentChange),
     HoldVersion {
         is_held: bool,
     },

@@ -5,8 +5,8 @@ use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    Acknowledge, Cleanup, CleanupChange, MemberChange, MoveChange, QuotaEntity, QuotaKind, QuotaName, Roles, ScopeName,
-    TopicChange,
+    Acknowledge, Cleanup, CleanupChange, MemberChange, QuotaEntity, QuotaKind, QuotaName, ReassignmentChange, Roles,
+    ScopeName, TopicChange,
 };
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -299,13 +299,13 @@ impl Display for Administration {
                     MemberChange::Leads(count) => clause_or_none(f, "LEADS", *count),
                 }
             }
-            Self::AlterMoves(change) => {
+            Self::AlterReassignments(change) => {
                 f.write_str("ALTER STORE")?;
                 match change {
-                    MoveChange::IsPaused(true) => f.write_str(" PAUSE MOVES"),
-                    MoveChange::IsPaused(false) => f.write_str(" RESUME MOVES"),
-                    MoveChange::BytesPerSecond(rate) => clause_or_none(f, "MOVE RATE", *rate),
-                    MoveChange::ReplaceAfterMs(ms) => clause_or_none(f, "REPLACE AFTER", ms.map(time)),
+                    ReassignmentChange::IsPaused(true) => f.write_str(" PAUSE MOVES"),
+                    ReassignmentChange::IsPaused(false) => f.write_str(" RESUME MOVES"),
+                    ReassignmentChange::BytesPerSecond(rate) => clause_or_none(f, "MOVE RATE", *rate),
+                    ReassignmentChange::ReplaceAfterMs(ms) => clause_or_none(f, "REPLACE AFTER", ms.map(time)),
                 }
             }
             Self::HoldVersion { is_held: true } => f.write_str("ALTER STORE HOLD VERSION"),

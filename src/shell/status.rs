@@ -60,7 +60,7 @@ impl Shell {
         let mut out = format!("{}: {state}\n\n", harmless(&self.store.name()));
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
-            out += &moves(node.field("moves"));
+            out += &reassignments(node.field("moves"));
             let held = if *node.field("store_version_held") == Value::Bool(true) {
                 ", held"
             } else {
@@ -121,16 +121,18 @@ fn member(member: &Value) -> Row {
     .collect()
 }
 
-/// A line about the moves under way; nothing if there are none.
-fn moves(moves: &Value) -> String {
-    let (&Value::Int(count @ 1..), Some(left), Some(all)) =
-        (moves.field("ranges"), bytes(moves, "bytes_left"), bytes(moves, "bytes"))
-    else {
+/// A line about the reassignments under way; nothing if there are none.
+fn reassignments(reassignments: &Value) -> String {
+    let (&Value::Int(count @ 1..), Some(left), Some(all)) = (
+        reassignments.field("ranges"),
+        bytes(reassignments, "bytes_left"),
+        bytes(reassignments, "bytes"),
+    ) else {
         return String::new();
     };
-    let time = match time(moves.field("time_left")) {
+    let time = match time(reassignments.field("time_left")) {
         Some(time) => format!(", about {time}"),
-        None if *moves.field("paused") == Value::Bool(true) => ", paused".to_owned(),
+        None if *reassignments.field("paused") == Value::Bool(true) => ", paused".to_owned(),
         None => String::new(),
     };
     format!(
@@ -193,11 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn moves_show_their_progress() {
-        let line = |source| moves(&parse_literal(source).unwrap());
+    fn reassignments_show_their_progress() {
+        let line = |source| reassignments(&parse_literal(source).unwrap());
         assert_eq!(line("{ ranges: 0, bytes: 0, bytes_left: 0 }"), "");
-        let moving = line("{ ranges: 2, bytes: 2048, bytes_left: 1024, time_left: 61s }");
-        assert_eq!(moving, "\nmoving 2 ranges: 1.02 kB of 2.05 kB left, about 1m 1s\n");
+        let reassignment = line("{ ranges: 2, bytes: 2048, bytes_left: 1024, time_left: 61s }");
+        assert_eq!(
+            reassignment,
+            "\nmoving 2 ranges: 1.02 kB of 2.05 kB left, about 1m 1s\n"
+        );
     }
 
     #[test]

@@ -17,8 +17,8 @@ mod late;
 mod links;
 mod lost_disk;
 mod maintenance;
-mod moves;
 mod opening;
 mod racks;
+mod reassignments;
 #[cfg(target_os = "linux")]
 mod stale_responses;

@@ -1,7 +1,7 @@
 //! Members of the store: the rows that `DEFINE REPLICA` writes, and the commands that change them.
 
 use super::error::CatalogError;
-use super::moves::MoveChange;
+use super::reassignments::ReassignmentChange;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage::ids::{BrokerId, NodeId, RangeId};
@@ -287,8 +287,9 @@ pub enum MemberCommand {
         child: RangeId,
         index: LogIndex,
     },
-    /// Changes a setting of moves.
-    AlterMoves(MoveChange),
+    /// Changes a setting of reassignments.
+    #[serde(rename = "alter_moves")]
+    AlterReassignments(ReassignmentChange),
     /// Keeps the store version as it is, or lets it rise again.
     HoldVersion { is_held: bool },
     /// Raises the store version, unless it is higher already.

@@ -9,9 +9,9 @@ use super::grants::Resource;
 use super::group_settings::GroupSettings;
 use super::member::Member;
 use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, User};
-use super::moves::MoveSettings;
 use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
+use super::reassignments::ReassignmentSettings;
 use dropped::Dropped;
 use imbl::{OrdMap, OrdSet};
 use queues::DeclaredQueues;
@@ -71,7 +71,7 @@ pub struct CatalogState {
     ranges: OrdMap<RangeId, Arc<RangeRow>>,
     /// The highest term of a range that was retired.
     retired_term: u64,
-    moves: MoveSettings,
+    reassignments: ReassignmentSettings,
     pub(super) backup: BackupState,
     group_settings: OrdMap<(Scope, String), GroupSettings>,
     queues: DeclaredQueues,
@@ -260,9 +260,9 @@ impl CatalogState {
         self.ranges.values()
     }
 
-    /// The settings of moves.
-    pub fn moves(&self) -> MoveSettings {
-        self.moves
+    /// The settings of reassignments.
+    pub fn reassignments(&self) -> ReassignmentSettings {
+        self.reassignments
     }
 
     /// Whether both views have the same topics. The check is cheap: it compares pointers. It never misses a change

@@ -103,7 +103,7 @@ fn judge(
             check_owner(member, ids, state)?;
             Loss::DataDir {
                 is_serving: false,
-                can_replicate: !state.moves().is_paused,
+                can_replicate: !state.reassignments().is_paused,
             }
         }
     };

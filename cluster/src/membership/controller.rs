@@ -41,7 +41,7 @@ impl Controller {
         seen: &ClusterView,
         started: Instant,
     ) -> BTreeSet<NodeId> {
-        let limit = state.moves().replace_after_ms.map(Duration::from_millis);
+        let limit = state.reassignments().replace_after_ms.map(Duration::from_millis);
         // This node may have been the one that was cut off.
         let Some(limit) = limit.filter(|limit| started.elapsed() >= *limit && self.since.elapsed() >= HIDDEN_AFTER)
         else {

@@ -9,7 +9,8 @@
 //! 5. Members lead what `LEADS` says, or even shares of the partitions and of the namespaces. Then a member with much
 //!    more traffic than the others is relieved. Preferred leaders are stable, so leadership returns to a member that
 //!    comes back.
-//! 6. A range is split if that allows a better balance. This comes before the moves, so that records move only once.
+//! 6. A range is split if that allows a better balance. This comes before the reassignments, so that records move only
+//!    once.
 
 mod layout;
 mod spread;
@@ -75,7 +76,7 @@ fn is_splitting(state: &CatalogState, seen: &ClusterView) -> bool {
 fn may_balance(state: &CatalogState, seen: &ClusterView) -> bool {
     let mut joining = state.members().filter(|member| member.phase == MemberPhase::Declared);
     let one_joins = joining.any(|member| member.node.is_some_and(|node| seen.live.contains(&node)));
-    !state.moves().is_paused && !one_joins && !is_splitting(state, seen)
+    !state.reassignments().is_paused && !one_joins && !is_splitting(state, seen)
 }
 
 fn is_settled(seen: &ClusterView, row: &RangeRow) -> bool {
@@ -114,7 +115,7 @@ fn best_split(seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(u
             let (weight, largest) = placed.weight(measure);
             let is_divisible = placed.partitions > 1 && largest <= weight - weight.div_ceil(3);
             let is_healthy = |node: &NodeId| seen.live.contains(node) && seen.disk(*node) == DiskState::Healthy;
-            placed.may_move && is_divisible && required.nodes(placed).0.iter().all(is_healthy)
+            placed.may_reassign && is_divisible && required.nodes(placed).0.iter().all(is_healthy)
         };
         let ranges = best.split_candidates(measure, MIN_SPLIT_PERCENT, SPLITS_TRIED, may_split);
         let cut = |range: usize| [2, 3, 6].map(|parts| (range, (best.ranges[range].partitions / parts).max(1)));

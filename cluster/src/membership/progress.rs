@@ -5,7 +5,7 @@
 
 use super::gossip::ClusterView;
 use super::overview::{MemberState, overview};
-use super::status::move_of;
+use super::status::reassignment_of;
 use crate::catalog::{CatalogState, MemberPhase};
 use crate::routes::Operation;
 use parking_lot::Mutex;
@@ -52,16 +52,16 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
             let done = split.child.0.into();
             operations.insert(Operation::Split(row.id), Progress { done, left: 0 });
         }
-        if let Some(moving) = move_of(seen, row) {
-            let left = (moving.adding.len() + moving.removing.len()) as u64;
+        if let Some(reassignment) = reassignment_of(seen, row) {
+            let left = (reassignment.adding.len() + reassignment.removing.len()) as u64;
             let mut progress = Progress { done: 0, left };
-            for node in moving.adding {
+            for node in reassignment.adding {
                 progress.add_replica(seen, row.id, node);
             }
-            for node in moving.removing {
+            for node in reassignment.removing {
                 *handed_over.entry(node).or_default() += progress.done;
             }
-            operations.insert(Operation::Move(row.id), progress);
+            operations.insert(Operation::Reassignment(row.id), progress);
         }
     }
     for observed in overview(state, me, seen) {

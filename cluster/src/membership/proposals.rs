@@ -29,7 +29,7 @@ pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::{CatalogMachine, MoveChange};
+    use crate::catalog::{CatalogMachine, ReassignmentChange};
     use crate::raft::{HostConfig, RangeHost, Start};
     use std::path::Path;
     use std::sync::Arc;
@@ -49,9 +49,9 @@ mod tests {
         let catalog = Catalog::new(source, range.unwrap());
 
         let refused = MemberCommand::Left { node: NodeId(9) };
-        let pause = MemberCommand::AlterMoves(MoveChange::IsPaused(true));
+        let pause = MemberCommand::AlterReassignments(ReassignmentChange::IsPaused(true));
         propose(catalog.clone(), vec![refused, pause]).await;
-        assert!(catalog.view().moves().is_paused);
+        assert!(catalog.view().reassignments().is_paused);
         host.shutdown().await;
     }
 }

@@ -42,7 +42,7 @@ impl Replica {
 pub enum Loss {
     /// Its id, because an empty node is at its address. Its data is gone already.
     Id,
-    /// Its vote, in a move or a drain.
+    /// Its vote, in a reassignment or a drain.
     Vote,
     /// The files of a range that has moved away.
     Files,
@@ -190,7 +190,7 @@ pub fn check_range(
              for the repair",
             name(other)
         ),
-        Obstacle::CannotReplicate if state.moves().is_paused => {
+        Obstacle::CannotReplicate if state.reassignments().is_paused => {
             "moves are paused; run ALTER STORE RESUME MOVES".to_owned()
         }
         Obstacle::CannotReplicate => format!("the disk of node {node} is full or slow"),

@@ -189,7 +189,7 @@ impl Membership {
         let seen = self.inner.gossip.seen_running();
         let loss = Loss::DataDir {
             is_serving: true,
-            can_replicate: !state.moves().is_paused && seen.disk(self.me()) == DiskState::Healthy,
+            can_replicate: !state.reassignments().is_paused && seen.disk(self.me()) == DiskState::Healthy,
         };
         redundancy::check_node(state, &seen, self.me(), loss)
     }
@@ -387,7 +387,7 @@ impl Membership {
         inner
             .clock
             .compare(&inner.gossip.clocks(me, |node| state.member(node).is_some()));
-        store.host.set_move_rate(state.moves().rate());
+        store.host.set_reassignment_rate(state.reassignments().rate());
         store.host.wal().write_commit_indexes();
         let mut seen = inner.gossip.seen();
         if led.contains_key(&SYSTEM_RANGE) {
@@ -443,7 +443,7 @@ impl Membership {
                 None => goal.and_then(|goal| next_step(me, &goal, &replicas)),
             };
             let is_paused = |step: &Step| match step {
-                Step::AddLearner(_) => *range != SYSTEM_RANGE && state.moves().is_paused,
+                Step::AddLearner(_) => *range != SYSTEM_RANGE && state.reassignments().is_paused,
                 Step::Transfer(_) => delays_transfer,
                 Step::RemoveLearner(_) | Step::Voters(_) => false,
             };

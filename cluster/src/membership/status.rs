@@ -5,7 +5,7 @@ use super::disks;
 use super::gossip::ClusterView;
 use crate::catalog::{CatalogState, RangeRow};
 use crate::raft::DiskState;
-use crate::routes::{MemberStatus, Move, NoMajority};
+use crate::routes::{MemberStatus, NoMajority, Reassignment};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
@@ -22,9 +22,9 @@ pub(super) fn status(
     let catalog_voters = seen
         .range(SYSTEM_RANGE)
         .map_or(voters, |report| report.voters().collect());
-    let moves: BTreeMap<RangeId, Move> = state
+    let reassignments: BTreeMap<RangeId, Reassignment> = state
         .ranges()
-        .filter_map(|row| Some((row.id, move_of(seen, row)?)))
+        .filter_map(|row| Some((row.id, reassignment_of(seen, row)?)))
         .collect();
     let heard = seen.heard();
     let alive = |node: &NodeId| {
@@ -57,8 +57,8 @@ pub(super) fn status(
         catalog_voters,
         catalog_versions: versions.collect(),
         full: seen.live.iter().copied().filter(is_full).collect(),
-        move_time_left: time_left(seen, &moves),
-        moves,
+        reassignment_time_left: time_left(seen, &reassignments),
+        reassignments,
         steps_back: disks::steps_back(state, seen, me),
         diverged: disks::diverged(seen),
         moved: Default::default(),
@@ -86,14 +86,14 @@ pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     }
 }
 
-/// The move of a range whose voters are not those of its row.
-pub(super) fn move_of(seen: &ClusterView, row: &RangeRow) -> Option<Move> {
+/// The reassignment of a range whose voters are not those of its row.
+pub(super) fn reassignment_of(seen: &ClusterView, row: &RangeRow) -> Option<Reassignment> {
     let report = seen
         .range(row.id)
         .filter(|report| !report.voters().eq(row.voters.iter().copied()))?;
     let mut adding = row.voters.clone();
     adding.retain(|node| report.voters().all(|voter| voter != *node));
-    Some(Move {
+    Some(Reassignment {
         removing: report.voters().filter(|node| !row.voters.contains(node)).collect(),
         bytes: report.usage.bytes * adding.len() as u64,
         bytes_left: adding.iter().map(|node| seen.bytes_left(row.id, *node)).sum(),
@@ -102,10 +102,10 @@ pub(super) fn move_of(seen: &ClusterView, row: &RangeRow) -> Option<Move> {
 }
 
 /// The time that the slowest member needs at its recent rate. `None` if one of them fetches nothing.
-fn time_left(seen: &ClusterView, moves: &BTreeMap<RangeId, Move>) -> Option<Duration> {
+fn time_left(seen: &ClusterView, reassignments: &BTreeMap<RangeId, Reassignment>) -> Option<Duration> {
     let mut left: BTreeMap<NodeId, u64> = BTreeMap::new();
-    for (range, moving) in moves {
-        for node in &moving.adding {
+    for (range, reassignment) in reassignments {
+        for node in &reassignment.adding {
             *left.entry(*node).or_default() += seen.bytes_left(*range, *node);
         }
     }

@@ -15,7 +15,8 @@ use storage::ids::{NodeId, RangeId};
 /// Leadership is not transferred to a follower that lacks more entries than this.
 const MAX_TRANSFER_LAG: u64 = 4096;
 
-/// A new replica gets a snapshot instead of a log of more bytes than this. Only snapshots are fetched at the move rate.
+/// A new replica gets a snapshot instead of a log of more bytes than this. Only snapshots are fetched at the
+/// reassignment rate.
 const MAX_UNPACED_BYTES: u64 = 1 << 20;
 
 /// Why a membership change or leader transfer failed. Each variant names its outcome class.

@@ -237,8 +237,8 @@ impl RangeHost {
     }
 
     /// Sets how many bytes per second new replicas fetch. `None`: no limit.
-    pub(crate) fn set_move_rate(&self, rate: Option<u64>) {
-        self.inner.fetch_throttle.set_move_rate(rate);
+    pub(crate) fn set_reassignment_rate(&self, rate: Option<u64>) {
+        self.inner.fetch_throttle.set_reassignment_rate(rate);
     }
 
     /// Bytes per second that this node has fetched from other replicas in the last seconds.

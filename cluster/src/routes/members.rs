@@ -31,9 +31,9 @@ pub struct MemberStatus {
     /// The version of each member's catalog, and the time of that report in milliseconds since the epoch.
     pub catalog_versions: BTreeMap<NodeId, (u64, i64)>,
     /// The ranges that are on their way to other members.
-    pub moves: BTreeMap<RangeId, Move>,
+    pub reassignments: BTreeMap<RangeId, Reassignment>,
     /// How long these will take at the recent rates. `None` if a member makes no progress.
-    pub move_time_left: Option<Duration>,
+    pub reassignment_time_left: Option<Duration>,
     /// The operations that have made no progress for five minutes or more, and for how long.
     pub stuck: BTreeMap<Operation, Duration>,
 }
@@ -63,12 +63,12 @@ pub enum Operation {
     /// A range gives partitions to its child.
     Split(RangeId),
     /// A range changes its voters.
-    Move(RangeId),
+    Reassignment(RangeId),
 }
 
 /// A change of a range's voters that is in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Move {
+pub struct Reassignment {
     /// Members that should vote, and don't yet.
     pub adding: Vec<NodeId>,
     /// Members that vote until those do.
@@ -96,23 +96,29 @@ impl MemberStatus {
         alive.count() * 2 > voters.len()
     }
 
-    /// The declared `voters` of a range, and then the members that keep their replicas until a move is complete.
+    /// The declared `voters` of a range, and then the members that keep their replicas until a reassignment is
+    /// complete.
     pub fn replicas(&self, range: RangeId, voters: &[NodeId]) -> Vec<NodeId> {
-        let removing = self.moves.get(&range).into_iter().flat_map(|moving| &moving.removing);
+        let removing = self
+            .reassignments
+            .get(&range)
+            .into_iter()
+            .flat_map(|reassignment| &reassignment.removing);
         let leaving = removing.filter(|node| !voters.contains(node));
         voters.iter().chain(leaving).copied().collect()
     }
 
-    /// The members that vote in a range now. They differ from the declared `voters` during a move.
+    /// The members that vote in a range now. They differ from the declared `voters` during a reassignment.
     pub fn actual_voters(&self, range: RangeId, voters: &[NodeId]) -> Vec<NodeId> {
         let mut actual = self.replicas(range, voters);
-        if let Some(moving) = self.moves.get(&range) {
-            actual.retain(|node| !moving.adding.contains(node));
+        if let Some(reassignment) = self.reassignments.get(&range) {
+            actual.retain(|node| !reassignment.adding.contains(node));
         }
         actual
     }
 
-    /// Whether fewer replicas of a range are in sync than it has declared `voters`. A move alone does not cause that.
+    /// Whether fewer replicas of a range are in sync than it has declared `voters`. A reassignment alone does not cause
+    /// that.
     pub fn is_under_replicated(&self, range: RangeId, voters: &[NodeId]) -> bool {
         let replicas = self.replicas(range, voters).into_iter();
         replicas.filter(|node| self.is_in_sync(range, *node)).count() < voters.len()

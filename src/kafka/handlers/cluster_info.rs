@@ -112,7 +112,7 @@ pub(crate) async fn list_partition_reassignments(
     let (state, members) = (call.view(), call.broker().routes().members());
     let access = Access::new(call, &state);
     let allowed = access.cluster(Action::Describe);
-    if allowed.is_ok() && request.topics.is_none() && !members.moves.is_empty() {
+    if allowed.is_ok() && request.topics.is_none() && !members.reassignments.is_empty() {
         call.reservation.reserve(listing_bytes(access.named_topics())).await?;
     }
     let brokers = |nodes: &[NodeId]| {
@@ -121,13 +121,13 @@ pub(crate) async fn list_partition_reassignments(
     };
     let reassignment = |topic: &Topic, partition: i32| {
         let row = state.range(topic.partitions[partitions::index(topic, partition).ok()? as usize])?;
-        let moving = members.moves.get(&row.id)?;
+        let reassignment = members.reassignments.get(&row.id)?;
         Some(
             OngoingPartitionReassignment::default()
                 .with_partition_index(partition)
                 .with_replicas(brokers(&members.replicas(row.id, &row.voters)))
-                .with_adding_replicas(brokers(&moving.adding))
-                .with_removing_replicas(brokers(&moving.removing)),
+                .with_adding_replicas(brokers(&reassignment.adding))
+                .with_removing_replicas(brokers(&reassignment.removing)),
         )
     };
     let requested = request
@@ -135,12 +135,12 @@ pub(crate) async fn list_partition_reassignments(
         .map(|topics| topics.into_iter().map(|one| (one.name, one.partition_indexes)));
     let topics = selected(&access, requested).into_iter().filter(|_| allowed.is_ok());
     let topics = topics.map(|(topic, name, partitions)| {
-        let moving = partitions
+        let reassignment = partitions
             .into_iter()
             .filter_map(|partition| reassignment(topic, partition));
         OngoingTopicReassignment::default()
             .with_name(name)
-            .with_partitions(moving.collect())
+            .with_partitions(reassignment.collect())
     });
     let topics = topics.filter(|topic| !topic.partitions.is_empty()).collect();
     let (code, message) = AdminError::fields(allowed.map_err(AdminError::from));

@@ -185,7 +185,7 @@ impl StatementPermissions<'_> {
             }
             Administration::AlterReplica { name, change } => self.member(MemberCommand::Alter { name, change })?,
             Administration::DropReplica(name) => self.member(MemberCommand::Drop { name })?,
-            Administration::AlterMoves(change) => self.member(MemberCommand::AlterMoves(change))?,
+            Administration::AlterReassignments(change) => self.member(MemberCommand::AlterReassignments(change))?,
             Administration::HoldVersion { is_held } => self.member(MemberCommand::HoldVersion { is_held })?,
             Administration::NodeRoles(roles) => {
                 let node = broker.node();

@@ -4,7 +4,7 @@ use super::super::value::Value;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::membership::{LoadSource, MemberState, Membership, Overview};
 use cluster::peer::proto::MemberLoad;
-use cluster::routes::{MemberStatus, Move, Routes};
+use cluster::routes::{MemberStatus, Reassignment, Routes};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl MemberDirectory {
         Value::object([
             ("broker", broker.into()),
             ("members", Value::Array(members)),
-            ("moves", moves(view, &routes.members())),
+            ("moves", reassignments(view, &routes.members())),
             ("node", self.node.to_string().into()),
             ("store_version", view.store_version().into()),
             (
@@ -69,16 +69,16 @@ impl MemberDirectory {
     }
 }
 
-/// The settings of moves, and the progress of those under way. A store of one member has none.
-fn moves(view: &CatalogState, members: &MemberStatus) -> Value {
+/// The settings of reassignments, and the progress of those under way. A store of one member has none.
+fn reassignments(view: &CatalogState, members: &MemberStatus) -> Value {
     if view.members().nth(1).is_none() {
         return Value::None;
     }
-    let sum = |of: fn(&Move) -> u64| members.moves.values().map(of).sum::<u64>().into();
-    let (settings, time) = (view.moves(), |ms| Value::Duration(Duration::from_millis(ms)));
+    let sum = |of: fn(&Reassignment) -> u64| members.reassignments.values().map(of).sum::<u64>().into();
+    let (settings, time) = (view.reassignments(), |ms| Value::Duration(Duration::from_millis(ms)));
     let time_left = members
-        .move_time_left
-        .filter(|_| !members.moves.is_empty() && !settings.is_paused);
+        .reassignment_time_left
+        .filter(|_| !members.reassignments.is_empty() && !settings.is_paused);
     Value::object([
         ("bytes", sum(|one| one.bytes)),
         ("bytes_left", sum(|one| one.bytes_left)),

@@ -3,7 +3,7 @@
 use super::super::ast::{Administration, Statement};
 use super::super::error::Error;
 use super::Parser;
-use cluster::catalog::{MemberChange, MemberSpec, MoveChange, ObjectKind, Roles};
+use cluster::catalog::{MemberChange, MemberSpec, ObjectKind, ReassignmentChange, Roles};
 use std::collections::BTreeMap;
 use storage::ids::NodeId;
 
@@ -70,18 +70,18 @@ impl Parser<'_> {
             }
             "MOVE" => {
                 self.expect("RATE")?;
-                MoveChange::BytesPerSecond(self.or_none(|parser| parser.count(1, i64::MAX as u64))?)
+                ReassignmentChange::BytesPerSecond(self.or_none(|parser| parser.count(1, i64::MAX as u64))?)
             }
             "REPLACE" => {
                 self.expect("AFTER")?;
-                MoveChange::ReplaceAfterMs(self.or_none(Self::ms)?)
+                ReassignmentChange::ReplaceAfterMs(self.or_none(Self::ms)?)
             }
             verb => {
                 self.expect("MOVES")?;
-                MoveChange::IsPaused(verb == "PAUSE")
+                ReassignmentChange::IsPaused(verb == "PAUSE")
             }
         };
-        Ok(Statement::Administer(Administration::AlterMoves(change)))
+        Ok(Statement::Administer(Administration::AlterReassignments(change)))
     }
 
     pub(super) fn node_roles(&mut self) -> Result<Administration, Error> {

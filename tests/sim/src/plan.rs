@@ -129,7 +129,7 @@ pub enum Fault {
         node: usize,
     },
     /// An operator pauses all moves.
-    PauseMoves {
+    PauseReassignments {
         /// Milliseconds until they are resumed.
         lasts: u64,
     },

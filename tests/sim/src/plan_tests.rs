@@ -45,7 +45,7 @@ fn every_kind_of_fault_comes_about() {
     ));
     assert!(has(|f| matches!(f, Fault::Clock { .. })));
     assert!(has(|f| matches!(f, Fault::Slow { .. })));
-    assert!(has(|f| matches!(f, Fault::PauseMoves { .. })));
+    assert!(has(|f| matches!(f, Fault::PauseReassignments { .. })));
     for wanted in [
         OperatorError::Drill,
         OperatorError::Copy,

@@ -70,8 +70,11 @@ pub fn unsettled(world: &World, plan: &Plan) -> Option<String> {
     }
     for node in open_nodes(world) {
         let (id, members) = (node.id.0, node.broker.routes().members());
-        if node.broker.catalog().view().version() != view.version() || !members.moves.is_empty() {
-            return Some(format!("node {id} has another catalog, or sees {:?}", members.moves));
+        if node.broker.catalog().view().version() != view.version() || !members.reassignments.is_empty() {
+            return Some(format!(
+                "node {id} has another catalog, or sees {:?}",
+                members.reassignments
+            ));
         }
         if plan.awaits_removals {
             let is_kept =

@@ -15,7 +15,7 @@ use crate::replicas;
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::{
-    Clients, Operator, Shared, Stage, Working, change_roles, declare, pause_moves, scratch, split, wake_all,
+    Clients, Operator, Shared, Stage, Working, change_roles, declare, pause_reassignments, scratch, split, wake_all,
 };
 use crate::world::{Motion, World};
 use cluster::catalog::Topic;
@@ -285,7 +285,7 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Damage { node, damage } => world.aim(*node, *damage),
         Fault::Roles { node, lasts } => world.operate(|endpoints| change_roles(endpoints, *node, *lasts)),
         Fault::Grow { node } => world.operate(|endpoints| change_roles(endpoints, *node, 0)),
-        Fault::PauseMoves { lasts } => world.operate(|endpoints| pause_moves(endpoints, *lasts)),
+        Fault::PauseReassignments { lasts } => world.operate(|endpoints| pause_reassignments(endpoints, *lasts)),
         Fault::Slow { node } => world.slow_syncs(*node, Some(1_500)),
         Fault::OperatorError { node, operator_error } => world.begin_operator_error(*node, *operator_error),
         Fault::Split { range } => world.operate(|endpoints| split(endpoints, *range)),
@@ -321,7 +321,7 @@ fn ends_fault(world: &mut World, fault: &Fault) {
         Fault::Slow { node } => world.slow_syncs(*node, None),
         Fault::OperatorError { node, operator_error } => world.end_operator_error(*node, *operator_error),
         Fault::HandOver { .. }
-        | Fault::PauseMoves { .. }
+        | Fault::PauseReassignments { .. }
         | Fault::Replace { .. }
         | Fault::Roles { .. }
         | Fault::Grow { .. }

@@ -47,7 +47,7 @@ pub use producer::probe;
 pub use ranges::{scratch, split};
 pub use reader::ask_twice;
 pub use replace::replace;
-pub use roles::{change_roles, pause_moves};
+pub use roles::{change_roles, pause_reassignments};
 
 /// How far the simulation is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

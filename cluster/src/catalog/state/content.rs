@@ -1,7 +1,7 @@
 //! Whether a store has anything that would be lost if its node joined another store.
 
 use super::CatalogState;
-use crate::catalog::moves::MoveSettings;
+use crate::catalog::reassignments::ReassignmentSettings;
 
 impl CatalogState {
     /// Whether a statement has declared or set anything besides members.
@@ -15,7 +15,7 @@ impl CatalogState {
             quotas,
             group_settings,
             is_version_held,
-            moves,
+            reassignments,
             backup,
             // These hold data only while there is a namespace.
             databases: _,
@@ -52,7 +52,7 @@ impl CatalogState {
             || !quotas.is_empty()
             || !group_settings.is_empty()
             || *is_version_held
-            || *moves != MoveSettings::default()
+            || *reassignments != ReassignmentSettings::default()
             || backup.is_on
     }
 }

@@ -126,7 +126,7 @@ impl CatalogState {
                 partitions,
             } => self.begin_split(range, &voters, partitions)?,
             MemberCommand::FinishSplit { range, child, index } => self.finish_split(range, child, index),
-            MemberCommand::AlterMoves(change) => self.moves.apply(change)?,
+            MemberCommand::AlterReassignments(change) => self.reassignments.apply(change)?,
             MemberCommand::HoldVersion { is_held } => self.is_version_held = is_held,
             MemberCommand::RaiseVersion { to, members } => self.raise_version(to, &members)?,
         }

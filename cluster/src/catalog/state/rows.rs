@@ -9,8 +9,8 @@ use crate::catalog::backup::BackupState;
 use crate::catalog::group_settings::GroupSettings;
 use crate::catalog::member::Member;
 use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User};
-use crate::catalog::moves::MoveSettings;
 use crate::catalog::quotas::{QuotaEntity, QuotaRates};
+use crate::catalog::reassignments::ReassignmentSettings;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -31,7 +31,8 @@ pub(crate) struct Rows {
     topics: Vec<Arc<Topic>>,
     ranges: Vec<Arc<RangeRow>>,
     retired_term: u64,
-    moves: MoveSettings,
+    #[serde(rename = "moves")]
+    reassignments: ReassignmentSettings,
     backup: BackupState,
     group_settings: Vec<((Scope, String), GroupSettings)>,
     queues: DeclaredQueues,
@@ -63,7 +64,7 @@ impl From<&CatalogState> for Rows {
             topics: s.topics.values().cloned().collect(),
             ranges: s.ranges.values().cloned().collect(),
             retired_term: s.retired_term,
-            moves: s.moves,
+            reassignments: s.reassignments,
             backup: s.backup.clone(),
             group_settings: s.group_settings.clone().into_iter().collect(),
             queues: s.queues.clone(),
@@ -103,7 +104,7 @@ impl From<Rows> for CatalogState {
             topics: index(&r.topics, |t| (t.database, t.name.clone())),
             ranges: index(&r.ranges, |g| g.id),
             retired_term: r.retired_term,
-            moves: r.moves,
+            reassignments: r.reassignments,
             backup: r.backup,
             group_settings: r.group_settings.into_iter().collect(),
             queues: r.queues,

@@ -143,7 +143,7 @@ impl CatalogState {
             banned: _,
             ranges: _,
             retired_term: _,
-            moves: _,
+            reassignments: _,
             backup: _,
             dropped: _,
             has_changed_users: _,

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use storage::ids::NodeId;
 use storage::machine::RangeUsage;
 
-/// A difference of so many stored bytes between a member and its even share is not worth a move.
+/// A difference of so many stored bytes between a member and its even share is not worth a reassignment.
 const BYTES_SLACK: u64 = 32 << 20;
 /// A member is relieved if it has 1.5 times the average traffic, and at least this many bytes per second more.
 const TRAFFIC_SLACK: u64 = 1_000_000;
@@ -37,7 +37,7 @@ pub(super) struct Placed<'s> {
     voters: Vec<usize>,
     leader: Option<usize>,
     /// Whether its voters may change.
-    pub may_move: bool,
+    pub may_reassign: bool,
 }
 
 /// What a split can even out.
@@ -70,7 +70,7 @@ impl Placed<'_> {
     }
 }
 
-/// The bytes that a member can take, without those of the moves to it that have begun.
+/// The bytes that a member can take, without those of the reassignments to it that have begun.
 fn remaining_capacity(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Option<u64> {
     let report = seen
         .recent(node)
@@ -105,7 +105,7 @@ impl<'s> Layout<'s> {
             usage: seen.range(row.id).map(|report| report.usage).unwrap_or_default(),
             voters: row.voters.iter().filter_map(index).collect(),
             leader: row.leader.as_ref().and_then(index),
-            may_move: seen.range(row.id).is_some() && !state.is_splitting(row) && !state.moves().is_paused,
+            may_reassign: seen.range(row.id).is_some() && !state.is_splitting(row) && !state.reassignments().is_paused,
         };
         let ranges: Vec<Placed> = state.ranges().map(|row| placed(row)).collect();
         // The others have no leader for longer than an election takes.
@@ -127,7 +127,7 @@ impl<'s> Layout<'s> {
     pub fn nodes(&self, range: &Placed) -> (Vec<NodeId>, Option<NodeId>) {
         let mut voters: Vec<NodeId> = range.voters.iter().map(|site| self.sites[*site].node).collect();
         voters.sort_unstable();
-        let voters = if range.may_move && !voters.is_empty() {
+        let voters = if range.may_reassign && !voters.is_empty() {
             voters
         } else {
             range.row.voters.clone()
@@ -237,7 +237,7 @@ impl<'s> Layout<'s> {
     pub fn fill_replicas(&mut self, seen: &ClusterView) {
         let (wanted, before) = (self.state.replicas_wanted(), self.replicas());
         let mut now = before.clone();
-        for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_move) {
+        for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_reassign) {
             placed.voters.iter().for_each(|site| now.remove(range, *site));
             let candidate = |(index, site): (usize, &Site)| {
                 let (is_new, [bytes, partitions, ranges]) = (!placed.voters.contains(&index), now.loads[index]);
@@ -271,21 +271,21 @@ impl<'s> Layout<'s> {
 
     /// Moves copies to even out the members.
     pub fn balance_replicas(&mut self) {
-        self.move_replicas(self.replicas());
+        self.reassign_replicas(self.replicas());
     }
 
     /// The same, until all members hold equally many partitions.
     pub fn level_partitions(&mut self) {
         let mut replicas = self.replicas();
         replicas.tighten(1);
-        self.move_replicas(replicas);
+        self.reassign_replicas(replicas);
     }
 
-    /// No move crowds a rack, or begins while a replica of its range is away.
-    fn move_replicas(&mut self, before: Spread<3>) {
+    /// No reassignment crowds a rack, or begins while a replica of its range is away.
+    fn reassign_replicas(&mut self, before: Spread<3>) {
         let targets = |now: &Spread<3>, range: usize, from: usize| {
             let voters = &now.members[range];
-            if !self.ranges[range].may_move || !voters.iter().all(|site| self.sites[*site].is_live) {
+            if !self.ranges[range].may_reassign || !voters.iter().all(|site| self.sites[*site].is_live) {
                 return Vec::new();
             }
             let neighbours = |site: usize| {

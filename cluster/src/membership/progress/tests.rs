@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
-const MOVING: RangeId = RangeId(1);
+const REASSIGNED: RangeId = RangeId(1);
 const SPLITTING: RangeId = RangeId(2);
 
 /// Member one is dropped. One of its ranges moves to two, and the other is split. Three never starts.
@@ -54,7 +54,7 @@ fn busy_store() -> CatalogState {
         MemberCommand::Joined { node: TWO },
         MemberCommand::Drop { name: "one".into() },
         MemberCommand::Place {
-            range: MOVING,
+            range: REASSIGNED,
             voters: vec![TWO],
             leader: None,
         },
@@ -86,11 +86,11 @@ fn reports(written: u64, done: u64) -> ClusterView {
         ..RangeReport::default()
     };
     let one = StatusReport {
-        led: [(MOVING, range)].into(),
+        led: [(REASSIGNED, range)].into(),
         ..StatusReport::default()
     };
     let two = StatusReport {
-        copied: [(MOVING, done)].into(),
+        copied: [(REASSIGNED, done)].into(),
         load: Some(MemberLoad {
             damaged_segments: 1,
             repaired_segments: done,
@@ -122,7 +122,7 @@ async fn every_kind_of_operation_is_stuck_after_five_minutes_although_clients_wr
         Operation::Drain("one".into()),
         Operation::CatchUp("two".into()),
         Operation::Split(SPLITTING),
-        Operation::Move(MOVING),
+        Operation::Reassignment(REASSIGNED),
     ];
     assert_eq!(after(&watch, SAMPLE_INTERVAL, |_| reports(1000, 0)).await, all);
 }
@@ -135,13 +135,17 @@ async fn a_slow_operation_is_not_stuck() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_keeps_its_time_over_an_election_but_not_over_its_end() {
+async fn a_reassignment_keeps_its_time_over_an_election_but_not_over_its_end() {
     let watch = ProgressWatch::default();
-    let moving = Operation::Move(MOVING);
+    let reassignment = Operation::Reassignment(REASSIGNED);
     after(&watch, STUCK_AFTER, |_| reports(0, 0)).await;
     for (gap, is_stuck) in [(SAMPLE_INTERVAL, true), (FORGET_AFTER, false)] {
-        assert!(!after(&watch, gap, |_| ClusterView::default()).await.contains(&moving));
+        assert!(
+            !after(&watch, gap, |_| ClusterView::default())
+                .await
+                .contains(&reassignment)
+        );
         let stuck = after(&watch, SAMPLE_INTERVAL, |_| reports(0, 0)).await;
-        assert_eq!(stuck.contains(&moving), is_stuck);
+        assert_eq!(stuck.contains(&reassignment), is_stuck);
     }
 }

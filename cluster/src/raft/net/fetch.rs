@@ -38,8 +38,8 @@ pub(in crate::raft) struct Fetcher {
     committed: Option<LogId>,
     /// The vote of the snapshot's sender, or a later one.
     leader: Option<Vote>,
-    /// Whether the records are for a move, and are fetched at its pace.
-    is_move: bool,
+    /// Whether the records are for a reassignment, and are fetched at its pace.
+    is_reassignment: bool,
     /// The first one gets the next request.
     members: VecDeque<NodeId>,
     /// Consecutive failures.
@@ -66,7 +66,7 @@ impl Fetcher {
             runtime: Handle::current(),
             committed: None,
             leader: None,
-            is_move: false,
+            is_reassignment: false,
             members: VecDeque::new(),
             failures: 0,
         }
@@ -74,12 +74,12 @@ impl Fetcher {
 
     /// A fetcher for a snapshot. It tries the snapshot's members first. Use it on a thread that may block.
     ///
-    /// Only the first snapshot of a learner is a move. Later ones bring what was written meanwhile: at the pace of a
-    /// move, a replica of a busy range would never catch up.
+    /// Only the first snapshot of a learner is a reassignment. Later ones bring what was written meanwhile: at the pace
+    /// of a move, a replica of a busy range would never catch up.
     pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
         let me = self.peers.as_ref().map(Peers::node);
-        fetcher.is_move = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
+        fetcher.is_reassignment = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
         fetcher.committed = snapshot.last_log_id;
         // Raft saves the sender's vote before it installs the snapshot.
         fetcher.leader = saved_vote.map(|saved| vote(saved.term, saved.node, saved.committed));
@@ -147,7 +147,7 @@ impl BulkFetcher for Fetcher {
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>> {
         // The write-ahead log does not see these bytes, so it would not notice that they fill the disk.
         let for_space = self.wal.space().full.then_some(BACKOFF.0);
-        if let Some(delay) = for_space.or_else(|| self.throttle.delay(self.is_move)) {
+        if let Some(delay) = for_space.or_else(|| self.throttle.delay(self.is_reassignment)) {
             self.wait(sleep(delay))?;
             return Ok(None);
         }
@@ -157,7 +157,7 @@ impl BulkFetcher for Fetcher {
         match self.wait(self.fetch_from(node, chunk))? {
             Ok(piece) => {
                 self.failures = 0;
-                self.throttle.count(piece.len(), self.is_move);
+                self.throttle.count(piece.len(), self.is_reassignment);
                 Ok(Some(piece))
             }
             Err(error) => {

@@ -15,11 +15,11 @@ pub(in crate::raft) struct FetchThrottle(Mutex<Fetches>);
 struct Fetches {
     /// The limit on all fetches, in bytes per second.
     rate: Option<u64>,
-    /// The limit on the fetches for new replicas. 0 while moves are paused.
-    move_rate: Option<u64>,
+    /// The limit on the fetches for new replicas. 0 while reassignments are paused.
+    reassignment_rate: Option<u64>,
     /// Bytes that were fetched ahead of each limit.
     debt: f64,
-    move_debt: f64,
+    reassignment_debt: f64,
     /// Bytes per second.
     recent: f64,
     updated: Instant,
@@ -32,7 +32,7 @@ impl Fetches {
             .as_secs_f64();
         let repaid = |debt: f64, rate: Option<u64>| rate.map_or(0.0, |rate| (debt - seconds * rate as f64).max(0.0));
         self.debt = repaid(self.debt, self.rate);
-        self.move_debt = repaid(self.move_debt, self.move_rate);
+        self.reassignment_debt = repaid(self.reassignment_debt, self.reassignment_rate);
         self.recent *= (-seconds / RECENT_SECONDS).exp();
         self
     }
@@ -42,29 +42,29 @@ impl FetchThrottle {
     pub fn new(rate: Option<u64>) -> Self {
         Self(Mutex::new(Fetches {
             rate: rate.map(|rate| rate.max(1)),
-            move_rate: None,
+            reassignment_rate: None,
             debt: 0.0,
-            move_debt: 0.0,
+            reassignment_debt: 0.0,
             recent: 0.0,
             updated: Instant::now(),
         }))
     }
 
-    pub fn set_move_rate(&self, rate: Option<u64>) {
-        self.0.lock().update().move_rate = rate;
+    pub fn set_reassignment_rate(&self, rate: Option<u64>) {
+        self.0.lock().update().reassignment_rate = rate;
     }
 
-    /// Counts fetched bytes. `is_move`: they are for a new replica.
-    pub fn count(&self, bytes: usize, is_move: bool) {
+    /// Counts fetched bytes. `is_reassignment`: they are for a new replica.
+    pub fn count(&self, bytes: usize, is_reassignment: bool) {
         let mut fetches = self.0.lock();
         let (fetches, bytes) = (fetches.update(), bytes as f64);
         fetches.debt += bytes;
-        fetches.move_debt += if is_move { bytes } else { 0.0 };
+        fetches.reassignment_debt += if is_reassignment { bytes } else { 0.0 };
         fetches.recent += bytes / RECENT_SECONDS;
     }
 
     /// How long a fetch must wait before it asks again. `None`: it may begin.
-    pub fn delay(&self, is_move: bool) -> Option<Duration> {
+    pub fn delay(&self, is_reassignment: bool) -> Option<Duration> {
         let mut fetches = self.0.lock();
         let fetches = fetches.update();
         let seconds = |debt: f64, rate: Option<u64>| match rate {
@@ -72,8 +72,11 @@ impl FetchThrottle {
             Some(0) => f64::MAX,
             Some(rate) => debt / rate as f64,
         };
-        let for_move = seconds(fetches.move_debt, fetches.move_rate.filter(|_| is_move));
-        let longest = seconds(fetches.debt, fetches.rate).max(for_move);
+        let for_reassignment = seconds(
+            fetches.reassignment_debt,
+            fetches.reassignment_rate.filter(|_| is_reassignment),
+        );
+        let longest = seconds(fetches.debt, fetches.rate).max(for_reassignment);
         let seconds = longest.min(LONGEST_WAIT.as_secs_f64());
         (seconds > 0.0).then(|| Duration::from_secs_f64(seconds))
     }
@@ -89,11 +92,11 @@ mod tests {
     use super::*;
 
     /// Seconds that it takes to fetch 100 MB.
-    async fn seconds(throttle: &FetchThrottle, is_move: bool) -> u64 {
+    async fn seconds(throttle: &FetchThrottle, is_reassignment: bool) -> u64 {
         let start = Instant::now();
         for _ in 0..100 {
-            throttle.count(1_000_000, is_move);
-            while let Some(delay) = throttle.delay(is_move) {
+            throttle.count(1_000_000, is_reassignment);
+            while let Some(delay) = throttle.delay(is_reassignment) {
                 tokio::time::sleep(delay).await;
             }
         }
@@ -103,7 +106,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_move_rate_limits_only_new_copies() {
         let throttle = FetchThrottle::new(Some(20_000_000));
-        throttle.set_move_rate(Some(5_000_000));
+        throttle.set_reassignment_rate(Some(5_000_000));
         assert_eq!(seconds(&throttle, false).await, 5);
         assert_eq!(seconds(&throttle, true).await, 20);
         assert!((4_500_000..5_500_000).contains(&throttle.recent_rate()));
@@ -112,12 +115,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pause_stops_only_new_copies() {
         let throttle = FetchThrottle::new(None);
-        throttle.set_move_rate(Some(0));
+        throttle.set_reassignment_rate(Some(0));
         assert_eq!(
             (throttle.delay(false), throttle.delay(true)),
             (None, Some(LONGEST_WAIT))
         );
-        throttle.set_move_rate(None);
+        throttle.set_reassignment_rate(None);
         assert_eq!(throttle.delay(true), None);
     }
 }

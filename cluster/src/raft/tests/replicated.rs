@@ -126,7 +126,7 @@ async fn a_follower_further_behind_than_the_log_begins_from_a_snapshot() {
     cluster.agree().await;
 }
 
-/// Regression test: the log was sent instead, and the move rate did not limit that.
+/// Regression test: the log was sent instead, and the reassignment rate did not limit that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_copy_of_a_young_range_begins_from_a_snapshot() {
     let mut cluster = RaftCluster::new(2, HostConfig::default(), None).await;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let mut problems = rack_problems(state, members);
-    if state.moves().is_paused {
+    if state.reassignments().is_paused {
         let what = "moves are paused, so lost replicas are not replaced".to_owned();
         problems.push(Problem::new(WARNING, "store", what, "Run ALTER STORE RESUME MOVES."));
     }

@@ -4,7 +4,7 @@ use super::{Problem, WARNING};
 use cluster::routes::{MemberStatus, Operation};
 use std::time::Duration;
 
-/// Maximum number of operations in the response. One cause can stop the moves of all ranges; those come last.
+/// Maximum number of operations in the response. One cause can stop the reassignments of all ranges; those come last.
 const MAX_OPERATIONS: usize = 10;
 
 const REPLICATION_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the \
@@ -26,7 +26,7 @@ fn problem((operation, time): (&Operation, &Duration)) -> Problem {
         Operation::Drain(name) => ("drain", format!("member {name}"), DRAIN_ADVICE),
         Operation::CatchUp(name) => ("catch-up", format!("member {name}"), REPLICATION_ADVICE),
         Operation::Split(range) => ("split", format!("range {range}"), SPLIT_ADVICE),
-        Operation::Move(range) => ("move", format!("range {range}"), REPLICATION_ADVICE),
+        Operation::Reassignment(range) => ("move", format!("range {range}"), REPLICATION_ADVICE),
     };
     let minutes = time.as_secs() / 60;
     let what = format!("the {noun} of {subject} has made no progress for {minutes} minutes");

@@ -93,7 +93,7 @@ fn a_damaged_data_dir_stays_while_another_disk_is_full() {
 
 #[test]
 #[ignore = "slow"]
-fn a_damaged_data_dir_stays_while_moves_are_paused() {
+fn a_damaged_data_dir_stays_while_reassignments_are_paused() {
     let mut store = Store::with_records(3).stopped(1);
     store.script("ALTER STORE PAUSE MOVES");
     fs::remove_file(store.nodes()[1].data().join("wal.anchor")).expect("the anchor");

@@ -64,7 +64,7 @@ fn fault(r: &mut StdRng, node: usize) -> Fault {
             lasts: r.random_range(4_000..16_000),
         },
         13 => Fault::Replace { node },
-        14 => Fault::PauseMoves {
+        14 => Fault::PauseReassignments {
             lasts: r.random_range(6_000..9_000),
         },
         15 => Fault::Split {

@@ -12,7 +12,7 @@ pub async fn split(endpoints: Endpoints, which: usize) {
         let (view, members) = (broker.catalog().view(), broker.routes().members());
         let rows = view
             .ranges()
-            .filter(|row| row.partitions > 1 && !members.moves.contains_key(&row.id));
+            .filter(|row| row.partitions > 1 && !members.reassignments.contains_key(&row.id));
         let rows: Vec<_> = rows.collect();
         let Some(row) = rows.get(which % rows.len().max(1)) else {
             return false;

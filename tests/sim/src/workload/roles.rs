@@ -2,7 +2,7 @@
 
 use super::declare::propose;
 use crate::endpoints::Endpoints;
-use cluster::catalog::{CatalogCommand, MemberChange, MemberCommand, MoveChange, Roles};
+use cluster::catalog::{CatalogCommand, MemberChange, MemberCommand, ReassignmentChange, Roles};
 
 /// `lasts`: milliseconds without roles.
 pub async fn change_roles(endpoints: Endpoints, node: usize, lasts: u64) {
@@ -18,9 +18,9 @@ pub async fn change_roles(endpoints: Endpoints, node: usize, lasts: u64) {
 }
 
 /// `lasts`: milliseconds without moves.
-pub async fn pause_moves(endpoints: Endpoints, lasts: u64) {
+pub async fn pause_reassignments(endpoints: Endpoints, lasts: u64) {
     for (is_paused, pause) in [(true, lasts), (false, 0)] {
-        let command = MemberCommand::AlterMoves(MoveChange::IsPaused(is_paused));
+        let command = MemberCommand::AlterReassignments(ReassignmentChange::IsPaused(is_paused));
         propose(&endpoints, endpoints.some(), CatalogCommand::Member(command)).await;
         tokio::time::sleep(std::time::Duration::from_millis(pause)).await;
     }

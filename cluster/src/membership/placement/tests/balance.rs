@@ -1,7 +1,7 @@
 //! How topics spread over members and racks.
 
 use super::*;
-use crate::catalog::{MoveChange, TopicSpec};
+use crate::catalog::{ReassignmentChange, TopicSpec};
 use crate::peer::proto::MemberLoad;
 use crate::raft::DiskState;
 use storage::ids::RangeId;
@@ -338,15 +338,15 @@ fn replicas_lie_in_different_racks() {
 }
 
 #[test]
-fn a_pause_holds_back_moves_and_splits() {
+fn a_pause_holds_back_reassignments_and_splits() {
     let mut store = Store::new(24);
     store.add(2..=3).settle();
-    store.apply(MemberCommand::AlterMoves(MoveChange::IsPaused(true)));
+    store.apply(MemberCommand::AlterReassignments(ReassignmentChange::IsPaused(true)));
     let ranges = store.state.ranges().count();
     store.copied = 0;
     store.add(4..=6).settle();
     assert_eq!((store.copied, store.state.ranges().count()), (0, ranges));
-    store.apply(MemberCommand::AlterMoves(MoveChange::IsPaused(false)));
+    store.apply(MemberCommand::AlterReassignments(ReassignmentChange::IsPaused(false)));
     store.settle();
     store.assert_even();
 }

@@ -10,7 +10,7 @@ const TOPIC: &str = "shop.orders.events";
 const ALL: [usize; 3] = [0, 1, 2];
 
 /// Three members, and a connection to the first.
-fn with_slow_moves() -> (Cluster, Wire) {
+fn with_slow_reassignments() -> (Cluster, Wire) {
     let cluster = Cluster::form(3);
     cluster.anywhere(&[0], "ALTER STORE MOVE RATE 1");
     let wire = Wire::connect(cluster.nodes[0].kafka);
@@ -26,7 +26,7 @@ fn define_database(cluster: &Cluster, namespace: &str, clause: &str) {
     );
 }
 
-/// Writes more than one chunk. The first chunk of a move does not wait for the move rate.
+/// Writes more than one chunk. The first chunk of a reassignment does not wait for the reassignment rate.
 fn fill(wire: &mut Wire, topic: &str, partition: i32) {
     let batches = [(partition, large(900_000))];
     for _ in 0..4 {
@@ -36,7 +36,7 @@ fn fill(wire: &mut Wire, topic: &str, partition: i32) {
 
 /// A store where [`TOPIC`] has one replica, and two members have begun to fetch further ones.
 fn with_incomplete_replicas() -> (Cluster, Wire) {
-    let (cluster, mut wire) = with_slow_moves();
+    let (cluster, mut wire) = with_slow_reassignments();
     define_database(&cluster, "shop", "REPLICATION NONE");
     create(&mut wire, "events", 1, &[("min.insync.replicas", "2")]);
     fill(&mut wire, TOPIC, 0);
@@ -76,7 +76,7 @@ fn no_write_is_acknowledged_with_fewer_replicas_than_min_insync_replicas() {
 #[ignore = "slow"]
 fn a_new_topic_avoids_ranges_that_lack_voters() {
     const OLD: &str = "old.orders.events";
-    let (mut cluster, mut wire) = with_slow_moves();
+    let (mut cluster, mut wire) = with_slow_reassignments();
     // The groups of the store keep three replicas, so they get a range of another pool.
     define_database(&cluster, "first", "REPLICATION FACTOR 3");
     define_database(&cluster, "old", "");
@@ -87,7 +87,7 @@ fn a_new_topic_avoids_ranges_that_lack_voters() {
         let partitions = metadata(&mut wire, OLD).partitions;
         partitions.iter().all(|partition| partition.replica_nodes.len() == 1)
     });
-    // The former copies are not deleted yet, and would catch up regardless of the move rate.
+    // The former copies are not deleted yet, and would catch up regardless of the reassignment rate.
     cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
 
     define_database(&cluster, "shop", "");
@@ -103,7 +103,7 @@ fn a_new_topic_avoids_ranges_that_lack_voters() {
 
 #[test]
 #[ignore = "slow"]
-fn a_move_does_not_wait_for_the_records_of_a_dropped_topic() {
+fn a_reassignment_does_not_wait_for_the_records_of_a_dropped_topic() {
     let (cluster, _) = with_incomplete_replicas();
     let is_settled = |reported: &str| reported.matches("state: 'voting'").count() == 3;
     cluster.wait("members catch up", &[0], |reported| !is_settled(reported));
@@ -114,7 +114,7 @@ fn a_move_does_not_wait_for_the_records_of_a_dropped_topic() {
 
 #[test]
 #[ignore = "slow"]
-fn a_cancelled_move_deletes_its_replica_and_can_begin_again() {
+fn a_cancelled_reassignment_deletes_its_replica_and_can_begin_again() {
     let (cluster, mut wire) = with_incomplete_replicas();
     cluster.anywhere(&[0], "ALTER NAMESPACE shop REPLICATION NONE");
     until("the incomplete copies are deleted", || holders(&cluster) == 1);

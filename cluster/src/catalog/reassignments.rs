@@ -1,4 +1,4 @@
-//! The settings of moves: how fast copies go to other members, and when they leave a member that is away.
+//! The settings of reassignments: how fast copies go to other members, and when they leave a member that is away.
 
 use super::error::CatalogError;
 use serde::{Deserialize, Serialize};
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 /// The least time after which copies are replaced. A restart must fit into it.
 const MIN_REPLACE_AFTER_MS: u64 = 10_000;
 
-/// The settings of moves, for the whole store.
+/// The settings of reassignments, for the whole store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MoveSettings {
+pub struct ReassignmentSettings {
     /// No range is split or gets other members, and new replicas fetch no records.
     pub is_paused: bool,
     /// Most bytes per second that each member fetches for its new replicas; `None`: no limit. Default 100 MB.
@@ -18,7 +18,7 @@ pub struct MoveSettings {
     pub replace_after_ms: Option<u64>,
 }
 
-impl Default for MoveSettings {
+impl Default for ReassignmentSettings {
     fn default() -> Self {
         Self {
             is_paused: false,
@@ -28,34 +28,34 @@ impl Default for MoveSettings {
     }
 }
 
-/// A new value for the field of [`MoveSettings`] with the same name.
+/// A new value for the field of [`ReassignmentSettings`] with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
-pub enum MoveChange {
+pub enum ReassignmentChange {
     IsPaused(bool),
     BytesPerSecond(Option<u64>),
     ReplaceAfterMs(Option<u64>),
 }
 
-impl MoveSettings {
+impl ReassignmentSettings {
     /// The limit that applies now, in bytes per second.
     pub(crate) fn rate(&self) -> Option<u64> {
         if self.is_paused { Some(0) } else { self.bytes_per_second }
     }
 
-    pub(super) fn apply(&mut self, change: MoveChange) -> Result<(), CatalogError> {
+    pub(super) fn apply(&mut self, change: ReassignmentChange) -> Result<(), CatalogError> {
         let invalid = |why: &str| Err(CatalogError::InvalidValue(why.to_owned()));
         match change {
-            MoveChange::BytesPerSecond(Some(0)) => {
+            ReassignmentChange::BytesPerSecond(Some(0)) => {
                 return invalid("the move rate must be above 0; to stop moves, use PAUSE MOVES");
             }
-            MoveChange::ReplaceAfterMs(Some(..MIN_REPLACE_AFTER_MS)) => {
+            ReassignmentChange::ReplaceAfterMs(Some(..MIN_REPLACE_AFTER_MS)) => {
                 return invalid("the time after which replicas are replaced must be at least 10s");
             }
-            MoveChange::IsPaused(is_paused) => self.is_paused = is_paused,
-            MoveChange::BytesPerSecond(rate) => self.bytes_per_second = rate,
-            MoveChange::ReplaceAfterMs(ms) => self.replace_after_ms = ms,
+            ReassignmentChange::IsPaused(is_paused) => self.is_paused = is_paused,
+            ReassignmentChange::BytesPerSecond(rate) => self.bytes_per_second = rate,
+            ReassignmentChange::ReplaceAfterMs(ms) => self.replace_after_ms = ms,
         }
         Ok(())
     }
