@@ -165,7 +165,8 @@ fn run(dir: &Path, mib: usize) {
             // Each turn is long against what else may happen in it, and short against the whole.
             let count = ((4 << 10) / kib).clamp(flight, 64).next_multiple_of(flight);
             let turns = ((mib << 10) / (kib * count)).clamp(11, 200);
-            let (mut raw, mut ours) = (Vec::new(), Vec::new());
+            let mut raw = Vec::new();
+            let mut ours = Vec::new();
             for _ in 0..turns {
                 let begin = Instant::now();
                 (0..count / flight).for_each(|_| overwritten.write(&entry, flight));
@@ -176,7 +177,8 @@ fn run(dir: &Path, mib: usize) {
             }
             let bytes = (count * entry.len()) as f64 / 1e6;
             let rate = |times: &mut Vec<Duration>| bytes / percentile(times, 50).as_secs_f64();
-            let (raw, ours) = (rate(&mut raw), rate(&mut ours));
+            let raw = rate(&mut raw);
+            let ours = rate(&mut ours);
             println!("{kib:>4} KiB {flight:>12} {raw:>22.0} {ours:>10.0} {:>7.2}", ours / raw);
         }
     }
@@ -225,7 +227,8 @@ fn small(dir: &Path, appended: &mut Raw, overwritten: &mut Raw, log: &mut Log) {
                 _ => {
                     let spent = runtime.block_on(async {
                         let task = tokio::spawn({
-                            let (range, commands) = (range.clone(), (0..10).map(|_| command()).collect::<Vec<_>>());
+                            let range = range.clone();
+                            let commands = (0..10).map(|_| command()).collect::<Vec<_>>();
                             async move {
                                 let mut spent = Vec::new();
                                 for command in commands {
@@ -249,7 +252,8 @@ fn small(dir: &Path, appended: &mut Raw, overwritten: &mut Raw, log: &mut Log) {
         .into_iter()
         .zip(times)
     {
-        let (p50, p99) = (percentile(&mut times, 50), percentile(&mut times, 99));
+        let p50 = percentile(&mut times, 50);
+        let p99 = percentile(&mut times, 99);
         let ratio = p50.as_secs_f64() / base.as_secs_f64();
         println!("{name:<26} {:>7} {:>9} {ratio:>20.2}", p50.as_micros(), p99.as_micros());
     }

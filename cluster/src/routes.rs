@@ -148,7 +148,9 @@ impl Routes {
 
     /// Adds a range of this node, with its current state, and keeps it up to date. Call within a tokio runtime.
     pub fn follow(&self, range: &Range) {
-        let (routes, id, mut leadership) = (self.clone(), range.id(), range.leadership());
+        let routes = self.clone();
+        let id = range.id();
+        let mut leadership = range.leadership();
         let mut last_led = None;
         let mut update = move |now: Leadership| {
             if now.serves_here && last_led.replace(now.term) != Some(now.term) {

@@ -133,7 +133,8 @@ impl Anchor {
             "an anchor at {:?} goes back to {sequence}, {offset}",
             self.point
         );
-        (self.point.sequence, self.point.offset) = (sequence, offset);
+        self.point.sequence = sequence;
+        self.point.offset = offset;
         self.file.write_all_at(&self.point.encode(), 0)?;
         if self.synced != Some(sequence) {
             // A failed sync must not look like a full disk.
@@ -151,7 +152,8 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_noticed() {
-        let (files, log) = (MemoryFs::new(1), Path::new("/wal"));
+        let files = MemoryFs::new(1);
+        let log = Path::new("/wal");
         let mut anchor = Anchor::create(&files, log, AnchorPoint::first()).unwrap();
         anchor.advance(3, 4096).unwrap();
         for bit in 0..LEN as u64 * 8 {

@@ -197,8 +197,10 @@ impl MetaStore {
     /// # Errors
     /// [`MetaError::Corrupt`] if the file is damaged, missing or outdated.
     pub fn verify(&self) -> Result<(), MetaError> {
-        let (files, path) = (&self.files, &self.path);
-        let (_db, mut anchor) = (self.lock()?, self.anchor.lock());
+        let files = &self.files;
+        let path = &self.path;
+        let _db = self.lock()?;
+        let mut anchor = self.anchor.lock();
         if !fs::exists(&**files, path)? {
             return Err(MetaError::corrupt("it is missing"));
         }

@@ -136,7 +136,8 @@ pub fn has(bug: Bug) -> bool {
 
 /// The command of an entry, with the bugs that change what a state machine gets. `None`: the entry is skipped.
 pub fn tamper(range: RangeId, mut at: EntryPosition, command: Payload) -> Option<(EntryPosition, Payload)> {
-    let (is_declaration, is_append) = (range == SYSTEM_RANGE, command.has_records());
+    let is_declaration = range == SYSTEM_RANGE;
+    let is_append = command.has_records();
     if has(Bug::UnevenStamp) && is_append {
         at.term += rand::random_range(0..2);
     }

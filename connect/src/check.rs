@@ -67,7 +67,8 @@ struct Permissions {
 
 /// Probes all that `connect run` needs. Prints each probe as it ends, then the commands that grant missing permissions.
 pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
-    let (mut denied, mut failed) = (0, 0);
+    let mut denied = 0;
+    let mut failed = 0;
     let mut show = |probe: Probe| {
         println!("{probe}");
         match probe.finding {

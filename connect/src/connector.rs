@@ -102,7 +102,8 @@ async fn start(
     let decoder = Decoder::new(source.key, source.value, registry);
     let run = Run::new(deliver, source.concurrency, terminal)?;
     let dead_letters = dead_letters.transpose()?;
-    let (cluster, group) = (inspect_cluster(config).await?, config.group().to_owned());
+    let cluster = inspect_cluster(config).await?;
+    let group = config.group().to_owned();
     let work = Work::new(decoder, run, dead_letters, EventOrigin { cluster, group });
     tracing::info!("{}", title(config));
     let engine = RunningEngine::start(&config.kafka, source, &deliver.retry, Arc::new(work), observer.clone())?;

@@ -129,7 +129,8 @@ impl DeadLetters {
     /// Writes a record with its original key, value and headers, or a reference if no codec makes it fit. The dead
     /// dead letter is durable when this returns.
     pub async fn write(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
-        let (origin, details) = (self.origin(record), self.details(record, stage, failures));
+        let origin = self.origin(record);
+        let details = self.details(record, stage, failures);
         let whole = OutgoingRecord {
             key: record.key.clone(),
             value: record.value.clone(),

@@ -80,7 +80,9 @@ pub fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Option<Vec<u8>>)> 
         if bindings::rd_kafka_message_headers(message.ptr(), &mut list) != NO_ERROR {
             return found;
         }
-        let (mut name, mut value, mut size) = (std::ptr::null(), std::ptr::null(), 0);
+        let mut name = std::ptr::null();
+        let mut value = std::ptr::null();
+        let mut size = 0;
         while bindings::rd_kafka_header_get_all(list, found.len(), &mut name, &mut value, &mut size) == NO_ERROR {
             let name = CStr::from_ptr(name).to_string_lossy().into_owned();
             let value = (!value.is_null()).then(|| std::slice::from_raw_parts(value.cast(), size).to_vec());

@@ -112,7 +112,8 @@ impl Tokens {
     /// Supplies `client` for as long as it lives. `handle` returns its librdkafka instance. The first call must be made
     /// within an async runtime.
     pub fn supply<C: Send + Sync + 'static>(self: &Arc<Self>, client: &Arc<C>, handle: fn(&C) -> *mut rd_kafka_t) {
-        let (client, extensions) = (Arc::downgrade(client), self.extensions.clone());
+        let client = Arc::downgrade(client);
+        let extensions = self.extensions.clone();
         let subscriber: Subscriber = Box::new(move |token| {
             // SAFETY: the instance lives as long as the client, which is held during the call.
             let set = |client: Arc<C>| unsafe { set_token(handle(&client), token, &extensions) };

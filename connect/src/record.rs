@@ -31,7 +31,8 @@ pub struct Record {
 impl Record {
     /// Copies a record out of librdkafka's buffers, so that those can be reused.
     pub fn copy(topic: &Arc<str>, message: &BorrowedMessage<'_>) -> Self {
-        let (key, value) = (message.key(), message.payload());
+        let key = message.key();
+        let value = message.payload();
         // One allocation for both.
         let mut bytes = Vec::with_capacity(key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len));
         bytes.extend_from_slice(key.unwrap_or_default());

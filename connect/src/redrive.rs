@@ -47,7 +47,9 @@ pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectEr
     }
     needs.joins(group(&config));
 
-    let (kafka, topic, sources) = (config.kafka.clone(), topic.to_owned(), source.topics.clone());
+    let kafka = config.kafka.clone();
+    let topic = topic.to_owned();
+    let sources = source.topics.clone();
     let error = match tokio::task::spawn_blocking(move || copy_back(&config, &topic, &sources, dry_run)).await {
         Ok(Err(ConnectError::Engine(error))) => error,
         Ok(result) => return result,
@@ -63,7 +65,10 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
     let sources = sources.iter().map(|t| Ok((t.as_str(), dead_letters.partitions(t)?)));
     let sources: BTreeMap<&str, i32> = sources.collect::<Result<_, EngineError>>()?;
     let publisher = (!dry_run).then(|| FittingPublisher::new(&config.kafka)).transpose()?;
-    let (mut listed, mut skipped, mut gone, mut interrupted) = (0u64, 0u64, 0u64, false);
+    let mut listed = 0u64;
+    let mut skipped = 0u64;
+    let mut gone = 0u64;
+    let mut interrupted = false;
     let mut copies = Copies::default();
     while !dead_letters.are_read() && copies.failed.is_none() {
         if signal.is_finished() {

@@ -69,7 +69,8 @@ impl<T> Default for Scheduler<T> {
 impl<T> Scheduler<T> {
     /// Adds a partition without records.
     pub fn assign(&mut self, to: Assignment) {
-        let (queues, ready) = (HashMap::new(), VecDeque::new());
+        let queues = HashMap::new();
+        let ready = VecDeque::new();
         self.partitions.insert(to, Partition { queues, ready });
     }
 

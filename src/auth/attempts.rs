@@ -103,7 +103,8 @@ impl Attempts {
 
     /// Counts a wrong password for all members.
     pub async fn record_failure(&self, client: &AuthClient, count: Count, guess: Guess) {
-        let (name, now_ms) = (client.name.to_string(), (self.clock)());
+        let name = client.name.to_string();
+        let now_ms = (self.clock)();
         let command = match count {
             Count::Name => CatalogCommand::CountWrongPassword { guess, name, now_ms },
             Count::Address(address) => CatalogCommand::CountWrongPasswordFrom {
@@ -121,7 +122,8 @@ impl Attempts {
 
     /// Resets the client's count, and makes its address known.
     pub async fn record_success(&self, client: &AuthClient, count: Count) {
-        let (name, now_ms) = (client.name.to_string(), (self.clock)());
+        let name = client.name.to_string();
+        let now_ms = (self.clock)();
         self.unrecorded.lock().forget(&count.key(client));
         let is_first_for_a_while = self.recent.lock().add(client.clone(), now_ms);
         if matches!(count, Count::Name) && self.catalog.view().wrong_passwords(&name).is_some() {

@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn logged_denials_are_rate_limited_and_suppressed_ones_counted() {
-        let (mut bound, start) = (RateLimit::default(), Instant::now());
+        let mut bound = RateLimit::default();
+        let start = Instant::now();
         for _ in 0..MAX_REFUSALS_PER_SECOND {
             assert_eq!(bound.take(start), Some(0));
         }

@@ -134,7 +134,8 @@ fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
 
 /// The user and the number of its password, if that is right. A wrong password takes the same time for all names.
 fn verify_evenly<'v>(view: &'v CatalogState, name: &str, password: &[u8]) -> Result<(&'v User, u64), Guess> {
-    let (mut guess, mut done) = (None, Vec::new());
+    let mut guess = None;
+    let mut done = Vec::new();
     if let Some(user) = view.user(name).filter(|_| password.len() <= MAX_PASSWORD) {
         for (credential, hash) in user.passwords() {
             let Err(wrong) = verify(hash, password) else {
@@ -238,7 +239,8 @@ impl Auth {
         // a password is too long.
         let owned: String = name.chars().take(MAX_NAME + 1).collect();
         let password = copy(&password[..password.len().min(MAX_PASSWORD + 1)]);
-        let (auth, from) = (self.clone(), client.clone());
+        let auth = self.clone();
+        let from = client.clone();
         let check = move || {
             // Other authentications may have failed in the meantime.
             let count = auth.attempts.admit(&from)?;
@@ -270,7 +272,8 @@ impl Auth {
     /// Even that quick check must wait for its turn. Otherwise a client could tell a wrong guess by the missing answer,
     /// and disconnect before it is counted.
     fn check_password(&self, name: &str, password: &[u8]) -> Result<Principal, Option<Guess>> {
-        let (view, now_ms) = (self.catalog.view(), self.now_ms());
+        let view = self.catalog.view();
+        let now_ms = self.now_ms();
         let recent = view
             .user(name)
             .and_then(|user| Some((&**user, self.verified.lock().find(user, password, now_ms)?)));
@@ -326,7 +329,8 @@ impl Auth {
         if password.contains(&0) {
             return Err(HashError::Nul);
         }
-        let (password, here) = (copy(password), AuthClient::new(None, "").charged_to(account));
+        let password = copy(password);
+        let here = AuthClient::new(None, "").charged_to(account);
         let hash = self
             .hasher
             .run(ClientClass::Known, &here, move || password::hash(&password));

@@ -160,7 +160,8 @@ pub(super) mod tests {
     #[tokio::test]
     async fn the_queue_is_bounded_and_a_dropped_client_gets_a_response_at_once() {
         let hasher = hasher(2);
-        let (ada, bob) = (client("ada"), client("bob"));
+        let ada = client("ada");
+        let bob = client("bob");
         let held = occupy(&hasher).await;
         let mut first = pin!(hasher.run(ClientClass::Stranger, &bob, || 1));
         let mut second = pin!(hasher.run(ClientClass::Stranger, &bob, || 2));

@@ -100,7 +100,8 @@ fn argon2((memory, passes, parallelism): Cost) -> Option<Argon2<'static>> {
 
 /// Takes as long as verifying a hash of this cost. Returns what tells the password from others for this name.
 pub(super) fn burn(cost: Cost, name: &str, password: &[u8]) -> Guess {
-    let (salt, mut output) = (ring::digest::digest(&ring::digest::SHA256, name.as_bytes()), [0; 32]);
+    let salt = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    let mut output = [0; 32];
     // The cost is that of a hash that was parsed, so neither step fails.
     let _ = argon2(cost).map(|argon2| argon2.hash_password_into(password, salt.as_ref(), &mut output));
     guess(&output)

@@ -228,7 +228,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connections_that_wait_share_the_rate() {
-        let (buckets, start) = (Mutex::new(Buckets::new()), Instant::now());
+        let buckets = Mutex::new(Buckets::new());
+        let start = Instant::now();
         let connection = async |bytes: usize| {
             for _ in 0..50_000 / bytes {
                 let delay = buckets.lock().charge(limit(1), bytes);

@@ -259,7 +259,8 @@ async fn a_flood_does_not_delay_other_addresses() {
         };
         store.catalog.propose(define).await.unwrap();
     }
-    let (flood, other_address) = (from("10.0.0.1"), from("10.0.0.2"));
+    let flood = from("10.0.0.1");
+    let other_address = from("10.0.0.2");
     // Ada authenticated before from the flood's address.
     store.auth.authenticate("ada", b"right", &flood).await.unwrap();
     let held = store.occupy_hasher().await;

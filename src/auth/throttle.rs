@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_failure_counts_once_while_it_is_being_recorded() {
-        let (mut here, mut there) = (UnrecordedFailures::default(), WrongPasswords::default());
+        let mut here = UnrecordedFailures::default();
+        let mut there = WrongPasswords::default();
         here.add("ada", Guess(1), 5);
         here.add("ada", Guess(2), 5);
         there.add(Guess(1), 5);

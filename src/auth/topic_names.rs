@@ -273,7 +273,8 @@ mod tests {
 
     #[test]
     fn three_names_or_one() {
-        let (full, short) = (TopicNames::default(), TopicNames::new(shop()));
+        let full = TopicNames::default();
+        let short = TopicNames::new(shop());
         assert_eq!(path(&full, "my-shop.eu-1.2026").unwrap(), "my-shop/eu-1/2026");
         assert_eq!(path(&full, "orders"), None);
         assert_eq!(path(&short, "a.b.c").unwrap(), "a/b/c");

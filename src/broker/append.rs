@@ -112,7 +112,8 @@ impl Appender {
         let timer = Timer::new(self.metrics.append_seconds.clone());
         self.clock.confirmed().await;
         let count = batches.len();
-        let (begun, totals) = (Instant::now(), self.totals.clone());
+        let begun = Instant::now();
+        let totals = self.totals.clone();
         let bytes = batches.iter().map(|b| b.bytes.len()).sum();
         let in_flight = InProgress::new(&self.metrics.append_in_flight_bytes, bytes);
         let mut results: Vec<Option<AppendResult>> = vec![None; count];

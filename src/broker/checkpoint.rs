@@ -339,7 +339,9 @@ impl CheckpointRows {
     pub(super) fn into_snapshot(self, version: &DirectoryVersion) -> Bytes {
         let state = self.changes.into_iter().filter(|row| STATE.contains(&row.table));
         let rows = state.filter_map(|row| {
-            let (table, key, value) = (row.table.into(), row.key.into(), row.value?.into());
+            let table = row.table.into();
+            let key = row.key.into();
+            let value = row.value?.into();
             Some(range_snapshot::Row { table, key, value })
         });
         let snapshot = RangeSnapshot {

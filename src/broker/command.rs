@@ -112,8 +112,8 @@ impl RangeCommand {
                 voters,
                 partitions,
             } => {
-                let ((topics, indexes), voters) =
-                    (to_columns(&partitions), voters.into_iter().map(node_bytes).collect());
+                let (topics, indexes) = to_columns(&partitions);
+                let voters = voters.into_iter().map(node_bytes).collect();
                 Kind::SplitOff(proto::SplitOff {
                     child: child.0,
                     voters,
@@ -188,7 +188,8 @@ fn encode_change(change: ReaderChange) -> proto::ReaderChange {
         ReaderChange::DeleteAll => (None, None, ChangeKind::DeleteAll(true)),
         ReaderChange::ChargeTo(account) => (None, None, ChangeKind::ChargeTo(encode_account(account))),
     };
-    let ((topic, index), kind) = (id.map_or((0, 0), |id| (id.topic.0, id.index)), Some(kind));
+    let (topic, index) = id.map_or((0, 0), |id| (id.topic.0, id.index));
+    let kind = Some(kind);
     proto::ReaderChange {
         topic,
         index,
@@ -281,7 +282,9 @@ impl From<BatchVerdict> for proto::BatchVerdict {
                 log_start,
                 repeat,
             } => {
-                (message.base_offset, message.append_ms, message.log_start) = (base_offset.0, append_ms, log_start.0);
+                message.base_offset = base_offset.0;
+                message.append_ms = append_ms;
+                message.log_start = log_start.0;
                 message.id_ms = id_ms;
                 (if repeat { Outcome::Repeat } else { Outcome::Stored }, 0, 0)
             }
@@ -293,14 +296,17 @@ impl From<BatchVerdict> for proto::BatchVerdict {
             BatchVerdict::NotEnoughReplicas => (Outcome::NotEnoughReplicas, 0, 0),
             BatchVerdict::Unreadable => (Outcome::Unreadable, 0, 0),
         };
-        (message.outcome, message.expected, message.got) = (outcome.into(), expected, got);
+        message.outcome = outcome.into();
+        message.expected = expected;
+        message.got = got;
         message
     }
 }
 
 impl From<proto::BatchVerdict> for BatchVerdict {
     fn from(message: proto::BatchVerdict) -> Self {
-        let (expected, got) = (message.expected, message.got);
+        let expected = message.expected;
+        let got = message.got;
         match message.outcome() {
             outcome @ (Outcome::Stored | Outcome::Repeat) => Self::Stored {
                 base_offset: Offset(message.base_offset),

@@ -275,7 +275,8 @@ impl OffsetTable {
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
         for (database, readers) in &mut self.databases {
             readers.retain(|name, reader| {
-                let (before, committed_offsets) = (charge(name, reader), reader.committed_offsets.len());
+                let before = charge(name, reader);
+                let committed_offsets = reader.committed_offsets.len();
                 reader.committed_offsets.retain(|partition, _| partition.topic != topic);
                 if reader.committed_offsets.len() != committed_offsets {
                     self.changed.insert((*database, name.clone()));
@@ -431,7 +432,8 @@ mod tests {
 
     #[test]
     fn the_user_who_makes_a_reader_grow_pays_for_it() {
-        let (mut committed_offsets, first) = (OffsetTable::default(), Account::default());
+        let mut committed_offsets = OffsetTable::default();
+        let first = Account::default();
         let mut payer_after = |change, account| {
             committed_offsets.change(
                 DATABASE,

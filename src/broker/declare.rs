@@ -105,7 +105,8 @@ impl Declarations {
     /// New partitions should have leaders at once, so they avoid the members that are down or full. They should
     /// have all their replicas at once, so they avoid the ranges that still wait for voters.
     fn with_avoided(&self, command: CatalogCommand) -> CatalogCommand {
-        let (live, view) = ((self.live)(), self.catalog.view());
+        let live = (self.live)();
+        let view = self.catalog.view();
         let holders = view
             .members()
             .filter(|member| member.holds_data())
@@ -161,7 +162,8 @@ impl Declarations {
         let DeclarationTarget { index, topics } = declared;
         let known = async {
             self.catalog.wait_applied(index).await;
-            let (mut leaders, mut versions) = (self.routes.changed(), self.catalog.changed());
+            let mut leaders = self.routes.changed();
+            let mut versions = self.catalog.changed();
             loop {
                 leaders.borrow_and_update();
                 versions.borrow_and_update();
@@ -180,7 +182,8 @@ impl Declarations {
     /// Whether each partition of the topics has a known leader. If that is this node, it must be ready to answer.
     /// Dropped topics are skipped.
     fn all_led(&self, topics: &[TopicId]) -> bool {
-        let (table, state) = (self.routes.table(), self.catalog.view());
+        let table = self.routes.table();
+        let state = self.catalog.view();
         let topics = topics.iter().filter_map(|id| state.topic_by_id(*id));
         let mut ranges = topics.flat_map(|topic| topic.partitions.iter());
         ranges.all(|range| {

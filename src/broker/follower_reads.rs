@@ -129,7 +129,8 @@ impl FollowerReads {
         if leader == self.ranges.node {
             return self.commits(&query).await;
         }
-        let (sent, expiry) = (Instant::now(), self.forward.leases().expiry(leader));
+        let sent = Instant::now();
+        let expiry = self.forward.leases().expiry(leader);
         match self
             .forward
             .request(leader, Request::Commits(query), RESPONSE_TIMEOUT)
@@ -182,7 +183,8 @@ impl FollowerReads {
 
     /// Whether the replica and the catalog get as far as those of the leader `within` this time.
     async fn apply(&self, replica: &LocalRange, commit: &RangeCommit, within: Duration) -> bool {
-        let (term, index) = (commit.term, commit.index);
+        let term = commit.term;
+        let index = commit.index;
         let applied = async {
             if !replica.range.apply_up_to(LogId { term, index }).await {
                 return false;

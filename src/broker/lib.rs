@@ -359,11 +359,9 @@ pub struct Broker {
 impl Broker {
     /// Starts the broker and its background tasks, within a tokio runtime. Ranges are added later.
     pub fn start(parts: BrokerParts) -> Arc<Self> {
-        let (catalog, metrics, stop) = (
-            &parts.catalog,
-            Arc::<BrokerMetrics>::default(),
-            CancellationToken::new(),
-        );
+        let catalog = &parts.catalog;
+        let metrics = Arc::<BrokerMetrics>::default();
+        let stop = CancellationToken::new();
         let machines = MachineParts {
             logs: parts.logs.clone(),
             meta: parts.meta.clone(),

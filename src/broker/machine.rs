@@ -300,7 +300,8 @@ impl Machine for PartitionMachine {
                 max_bytes,
                 ..
             }) => {
-                let (dropped, mut committed_offsets) = (self.view.dropped.lock(), self.view.committed_offsets.lock());
+                let dropped = self.view.dropped.lock();
+                let mut committed_offsets = self.view.committed_offsets.lock();
                 let is_dropped = |topic| dropped.contains(&topic) || self.view.is_closed(topic);
                 response.committed_offsets =
                     Some(committed_offsets.change(database, &reader, changes, max_bytes, is_dropped));

@@ -124,7 +124,8 @@ impl Ranges {
 
     /// The term in which this node leads a partition; `None` if it does not.
     pub fn led_term(&self, topic: &Topic, index: u32) -> Option<u64> {
-        let (id, replicas) = (PartitionId { topic: topic.id, index }, self.replicas.load());
+        let id = PartitionId { topic: topic.id, index };
+        let replicas = self.replicas.load();
         let term_in = |range: RangeId| {
             let replica = replicas.get(&range)?;
             let now = replica.leadership();
@@ -143,7 +144,8 @@ impl Ranges {
 
     /// A range's leader and this node's replica, if that is in sync with it.
     pub(super) fn followed_range(&self, range: RangeId) -> Option<(NodeId, Arc<LocalRange>)> {
-        let (replica, table) = (self.get(range)?, self.routes.table());
+        let replica = self.get(range)?;
+        let table = self.routes.table();
         let leader = table.range(range).filter(|leader| leader.node != self.node)?;
         let is_current = replica.leadership().term == leader.epoch && table.members().is_in_sync(range, self.node);
         (is_current && !replica.view.is_installing.load(Acquire) && !replica.lags()).then_some((leader.node, replica))
@@ -179,7 +181,8 @@ impl Ranges {
 
     /// The range's leader. Waits briefly until there is one, unless this node has no majority.
     pub async fn leader(&self, range: RangeId) -> Result<LeaderLocation, ProposeError> {
-        let (mut added, mut changed) = (self.added.subscribe(), self.routes.changed());
+        let mut added = self.added.subscribe();
+        let mut changed = self.routes.changed();
         let settled = async {
             loop {
                 added.borrow_and_update();

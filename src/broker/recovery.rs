@@ -49,9 +49,11 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn only_the_child_of_a_recovered_range_continues_alone() {
-        let (files, me) = (Arc::new(MemoryFs::new(1)), NodeId(1));
+        let files = Arc::new(MemoryFs::new(1));
+        let me = NodeId(1);
         let host = RangeHost::open(files.clone(), Path::new("/wal"), me, HostConfig::default());
-        let (host, meta) = (host.await.unwrap(), MetaStore::open(files, Path::new("/meta")).unwrap());
+        let host = host.await.unwrap();
+        let meta = MetaStore::open(files, Path::new("/meta")).unwrap();
         let marker = child_marker(1, [me, NodeId(2)].into());
         recover_child(&meta, RangeId(5)).unwrap();
         for (child, voters) in [(RangeId(5), vec![me]), (RangeId(6), vec![me, NodeId(2)])] {

@@ -172,7 +172,8 @@ impl RemoteReader {
         if self.is_silent(node) {
             return Err(ForwardError::NotSent(format!("node {node} is silent")));
         }
-        let (count, within) = (requested.parts.len(), requested.wait.saturating_add(FETCH_GRACE));
+        let count = requested.parts.len();
+        let within = requested.wait.saturating_add(FETCH_GRACE);
         let fetch = RecordFetch {
             session: session.map(RemoteSession::encode),
             ..requested.into()

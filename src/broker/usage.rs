@@ -43,7 +43,8 @@ impl UsageMeter {
     }
 
     pub fn measure(&self, view: &RangeView) -> RangeUsage {
-        let ((usage, window), logs) = (&mut *self.measured.lock(), view.logs.lock());
+        let (usage, window) = &mut *self.measured.lock();
+        let logs = view.logs.lock();
         let now = view.leadership.get().map(|(_, leadership)| *leadership.borrow());
         let tenure = (
             now.filter(|now| now.serves_here).map(|now| now.term),
@@ -59,7 +60,8 @@ impl UsageMeter {
                     .map(|(id, log)| total(log).saturating_sub(*totals.get(id).unwrap_or(&0)));
                 sum_and_max(bytes.map(|bytes| bytes / begun.elapsed().as_secs()))
             });
-            (usage.traffic, usage.largest_traffic) = (rates.map(|(sum, _)| sum), rates.map_or(0, |(_, max)| max));
+            usage.traffic = rates.map(|(sum, _)| sum);
+            usage.largest_traffic = rates.map_or(0, |(_, max)| max);
             let totals = logs
                 .iter()
                 .map(|(id, log)| (*id, total(log)))

@@ -48,7 +48,8 @@ impl Config {
     fn resolve_conflicts(mut self, typed: impl Fn(&str) -> bool) -> Result<Self, (ErrorKind, String)> {
         let any = |flags: &[&str]| flags.iter().any(|flag| typed(flag));
         let conflict = |message: &str| Err((ErrorKind::ArgumentConflict, message.to_owned()));
-        let (is_client, listens) = (typed("at"), any(&PORTS));
+        let is_client = typed("at");
+        let listens = any(&PORTS);
         if is_client && listens {
             return conflict(
                 "--at connects to a running node, but --serve, --kafka, --resp and --cluster-address start one: use \

@@ -282,7 +282,9 @@ mod tests {
     #[test]
     fn one_goes_beyond_the_budget_and_the_next_waits() {
         let memory = BytePool::new(100);
-        let (mut a, mut b, mut c) = (BytePermit::default(), BytePermit::default(), BytePermit::default());
+        let mut a = BytePermit::default();
+        let mut b = BytePermit::default();
+        let mut c = BytePermit::default();
         memory.grow(&mut a, 60).now_or_never().unwrap();
         memory.grow(&mut b, 60).now_or_never().unwrap();
         assert_eq!(memory.used(), 60);

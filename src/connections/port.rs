@@ -105,7 +105,8 @@ impl Port {
     /// The same for several listeners, which share the limits.
     pub fn open_all(sockets: Vec<(ListenSocket, Acceptor)>, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
         let registry = Arc::new(ConnectionRegistry::new(limits));
-        let (connections, closing) = (TaskTracker::new(), CancellationToken::new());
+        let connections = TaskTracker::new();
+        let closing = CancellationToken::new();
         let address = sockets.first().and_then(|(socket, _)| socket.local_addr());
         let listeners = join_all(sockets.into_iter().enumerate().map(|(index, (socket, acceptor))| {
             let listener = Listener {

@@ -179,7 +179,8 @@ mod tests {
 
     fn pool_and_quotas() -> (Arc<ResponsePool>, ResponseQuota, ResponseQuota) {
         let pool = Arc::new(ResponsePool::new(16 * MIB));
-        let (greedy, other) = (pool.quota(QuotaHolder::Tenant(1)), pool.quota(QuotaHolder::Tenant(2)));
+        let greedy = pool.quota(QuotaHolder::Tenant(1));
+        let other = pool.quota(QuotaHolder::Tenant(2));
         (pool, greedy, other)
     }
 

@@ -70,7 +70,8 @@ impl ResponseReservation {
     pub async fn reserve(&self, more: usize) -> Result<(), NoMemory> {
         match (self.try_reserve(more), self.quota.get()) {
             (Err(NoMemory::Busy), Some(quota)) if self.shared_bytes() == 0 => {
-                let (mut permit, bytes) = (ResponsePermit::default(), self.bytes() + more);
+                let mut permit = ResponsePermit::default();
+                let bytes = self.bytes() + more;
                 Box::pin(quota.grow(&mut permit, bytes, bytes)).await;
                 self.reserved.lock().permit = permit;
                 self.try_reserve(more)
@@ -82,7 +83,8 @@ impl ResponseReservation {
     /// Reserves `more` bytes if they are free now.
     pub fn try_reserve(&self, more: usize) -> Result<(), NoMemory> {
         let mut reserved = self.reserved.lock();
-        let (bytes, reserved_bytes) = (reserved.bytes.saturating_add(more), reserved.permit.bytes());
+        let bytes = reserved.bytes.saturating_add(more);
+        let reserved_bytes = reserved.permit.bytes();
         if bytes > MAX_RESPONSE_MEMORY {
             return Err(NoMemory::TooLarge);
         }

@@ -32,7 +32,8 @@ impl SharedLimit {
 
     /// Takes `amount` for a user's account. Returns `None` if that exceeds its share.
     pub fn try_take(&self, account: Account, amount: usize) -> Option<SharePermit> {
-        let (account, amount) = (account.for_transient(), amount as u64);
+        let account = account.for_transient();
+        let amount = amount as u64;
         let mut charges = self.charges.lock();
         if amount > charges.transient_capacity(account, self.limit)? {
             return None;

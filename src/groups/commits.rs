@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn offset_fetch_waits_for_earlier_commits_only() {
         let commits = PendingCommits::default();
-        let (billing, other) = (Arc::from("billing"), Arc::from("other"));
+        let billing = Arc::from("billing");
+        let other = Arc::from("other");
         let settled = || commits.settled(SHOP, &billing);
         assert!(settled().now_or_never().is_some());
         let first = commits.begin(SHOP, &billing);

@@ -108,7 +108,8 @@ fn number(rest: &mut &[u8]) -> Option<i32> {
 
 /// The number of topics, and the bytes after it.
 fn head(mut bytes: &[u8]) -> Option<(i32, &[u8])> {
-    let (version, count) = (bytes.try_get_i16().ok()?, number(&mut bytes)?);
+    let version = bytes.try_get_i16().ok()?;
+    let count = number(&mut bytes)?;
     (version >= 0 && count <= MAX_TOPICS as i32).then_some((count, bytes))
 }
 

@@ -206,7 +206,9 @@ impl Coordinator {
             stop: CancellationToken::new(),
         });
         groups.serve_members();
-        let (me, clock, timers) = (groups.me.clone(), groups.clock, groups.timers.clone());
+        let me = groups.me.clone();
+        let clock = groups.clock;
+        let timers = groups.timers.clone();
         let mut routes = groups.broker.routes().changed();
         groups.spawn("group-timers", async move {
             loop {
@@ -308,8 +310,10 @@ impl Coordinator {
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
     ) -> Option<(R, Durable)> {
         let live = groups.by_key.get_mut(key)?;
-        let ((account, bytes), members) = (live.charge(key), live.group.size());
-        let (payer, now) = (payer.unwrap_or(account), self.clock.now());
+        let (account, bytes) = live.charge(key);
+        let members = live.group.size();
+        let payer = payer.unwrap_or(account);
+        let now = self.clock.now();
         groups.charges.remove((account, bytes));
         let capacity = groups.charges.remaining_capacity(payer, self.config.max_bytes as u64);
         live.group.set_free_bytes(capacity.saturating_sub(bytes) as usize);
@@ -319,7 +323,8 @@ impl Coordinator {
             live.account = payer;
         }
         if let (Some(write), Some(writer)) = (live.group.take_write(), &live.writer) {
-            let (generation, size) = (write.metadata.generation, live.group.size());
+            let generation = write.metadata.generation;
+            let size = live.group.size();
             tracing::debug!(group = %key.1, state = ?live.group.state(), generation, size, "group changed");
             writer.push(GroupWrite {
                 account: live.account,
@@ -359,7 +364,9 @@ impl Coordinator {
 
     /// Resolves a group's subscriptions on another thread.
     fn resolve(&self, key: &GroupKey, account: Account, job: ResolveJob) {
-        let (me, key, resolvers) = (self.me.clone(), key.clone(), self.resolvers.clone());
+        let me = self.me.clone();
+        let key = key.clone();
+        let resolvers = self.resolvers.clone();
         self.spawn("group-subscriptions", async move {
             // The semaphores are never closed.
             let _permit = resolvers[account.tenant() as usize % RESOLVERS].acquire().await;

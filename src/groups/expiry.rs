@@ -31,7 +31,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let Some(catalog) = coordinator.upgrade().map(|groups| groups.broker.catalog().clone()) else {
         return;
     };
-    let (mut checked, mut interval) = (catalog.view(), CHECK_INTERVAL);
+    let mut checked = catalog.view();
+    let mut interval = CHECK_INTERVAL;
     let mut expired = Instant::now();
     loop {
         let changed =
@@ -117,7 +118,8 @@ impl Coordinator {
         let (Some(_), Some(me)) = (self.placement.storage(*group_scope), self.me.upgrade()) else {
             return;
         };
-        let (group_scope, group) = (*group_scope, group.clone());
+        let group_scope = *group_scope;
+        let group = group.clone();
         tasks::spawn("group-deletion", async move {
             let has_no_offsets = |stored: &ConsumerOffsets| stored.committed_offsets.is_empty();
             if let Err(error) = me.delete_stored(&group, group_scope, term, has_no_offsets).await {

@@ -172,7 +172,8 @@ impl Coordinator {
     }
 
     async fn snapshot(&self, address: &GroupAddress) -> Result<Option<GroupSnapshot>, GroupError> {
-        let (topics, group_scope) = (self.topics(), address.group_scope);
+        let topics = self.topics();
+        let group_scope = address.group_scope;
         self.coordinated_now(group_scope).await?;
         let taken = self.step(address, None, |live, _| live.group.snapshot(&topics));
         Ok(match taken.await? {
@@ -195,7 +196,8 @@ impl Coordinator {
         }
         if let Some(database) = self.placement.storage(group_scope) {
             self.drop_queues(group_scope, &address.group, |_| true).await?;
-            let (name, changes) = (reader_name(&address.group), vec![ReaderChange::DeleteAll]);
+            let name = reader_name(&address.group);
+            let changes = vec![ReaderChange::DeleteAll];
             self.broker
                 .committed_offsets
                 .change_in(term, database, &name, changes)
@@ -220,7 +222,8 @@ impl Coordinator {
         let database = address.group_scope.storage_id();
         let term = self.coordinated(address.group_scope).await?;
         let changes = partitions.into_iter().map(ReaderChange::Delete).collect();
-        let (committed_offsets, reader) = (&self.broker.committed_offsets, reader_name(&address.group));
+        let committed_offsets = &self.broker.committed_offsets;
+        let reader = reader_name(&address.group);
         Ok(committed_offsets.change_in(term, database, &reader, changes).await?)
     }
 }

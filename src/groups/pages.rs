@@ -61,7 +61,8 @@ impl GroupPages<'_> {
     }
 
     async fn remote_page(&self, node: NodeId) -> Result<GroupPage, GroupError> {
-        let (forward, request) = (self.groups.broker.forward(), Request::Groups(self.query.clone()));
+        let forward = self.groups.broker.forward();
+        let request = Request::Groups(self.query.clone());
         let response = forward.request(node, request, RESPONSE_TIMEOUT).await;
         if let Ok(Part::Groups(page)) = response {
             return Ok(page);
@@ -97,7 +98,8 @@ impl Coordinator {
         let listed = self
             .list(decode_scope(query.within), after, query.group.as_deref())
             .await?;
-        let (mut groups, mut entries) = (Vec::new(), 0);
+        let mut groups = Vec::new();
+        let mut entries = 0;
         for row in &listed {
             if entries >= PAGE_OFFSETS {
                 break;
@@ -125,7 +127,8 @@ impl Coordinator {
         let commits: Vec<Commit> = stored.unwrap_or_default();
 
         let snapshot = {
-            let (view, mut groups) = (self.topics(), self.groups.lock());
+            let view = self.topics();
+            let mut groups = self.groups.lock();
             let key = (row.group_scope, row.group.clone());
             self.run(&mut groups, &key, None, |live, _| live.group.snapshot(&view))
         };

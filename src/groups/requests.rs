@@ -13,7 +13,9 @@ impl Coordinator {
         let id = join.member_id.clone();
         let response = self.try_join(address, join).await;
         let response = response.unwrap_or_else(|refusal| JoinResult::refused(refusal, id));
-        let (group, member, refusal) = (&address.group, &response.member_id, response.error);
+        let group = &address.group;
+        let member = &response.member_id;
+        let refusal = response.error;
         tracing::debug!(%group, %member, ?refusal, "answering JoinGroup");
         response
     }
@@ -95,7 +97,8 @@ impl Coordinator {
         address: &GroupAddress,
         request: &ConsumerHeartbeat,
     ) -> Result<HeartbeatResult, GroupError> {
-        let (topics, arrived) = (self.topics(), self.clock.now());
+        let topics = self.topics();
+        let arrived = self.clock.now();
         check_size(address, request)?;
         let settings = self
             .broker

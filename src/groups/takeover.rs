@@ -32,7 +32,8 @@ pub(super) struct Confirmation {
 /// that have died must expire, too.
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let Some(groups) = coordinator.upgrade() else { return };
-    let (mut routes, mut catalog) = (groups.broker.routes().changed(), groups.broker.catalog().changed());
+    let mut routes = groups.broker.routes().changed();
+    let mut catalog = groups.broker.catalog().changed();
     let unloaded = groups.unloaded.clone();
     drop(groups);
     let mut loaded = BTreeMap::new();

@@ -73,7 +73,8 @@ impl RecordDecoder {
 
     /// For each part, `{json, schema}` or `{error}`. The JSON is text, so that its numbers keep their digits.
     async fn decode_all(&self, topic: &str, parts: Vec<Encoded>, deadline: Instant) -> Vec<Value> {
-        let (mut responses, mut bytes) = (Vec::new(), 0);
+        let mut responses = Vec::new();
+        let mut bytes = 0;
         for encoded in parts {
             let decoded = async {
                 let part = if encoded.is_key { Part::Key } else { Part::Value };
@@ -148,7 +149,8 @@ async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) ->
         .reserve(3 * MAX_JSON_BYTES)
         .await
         .map_err(|error| response::refusal(Code::Unavailable, &error.to_string()))?;
-    let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIMEOUT);
+    let runtime = Handle::current();
+    let deadline = Instant::now() + DECODE_TIMEOUT;
     let permit = decoder.permit.clone().acquire_owned().await;
     // Decoding takes too long for an async worker.
     let decoded = storage::threads::blocking(move || {

@@ -148,8 +148,10 @@ async fn read_body(
         )
     };
     let deadline = time::Instant::now() + BODY_TIMEOUT;
-    let (mut part, mut permit) = (BytePermit::default(), BytePermit::default());
-    let (mut script, mut capacity) = (BytesMut::new(), SMALL_BODY_BYTES);
+    let mut part = BytePermit::default();
+    let mut permit = BytePermit::default();
+    let mut script = BytesMut::new();
+    let mut capacity = SMALL_BODY_BYTES;
     loop {
         client.activity.frame_progress();
         let late = |_| invalid(StatusCode::REQUEST_TIMEOUT, "the script did not arrive in time");

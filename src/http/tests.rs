@@ -90,7 +90,8 @@ async fn start_with(limits: PortLimits) -> Running {
         caller: parking_lot::Mutex::default(),
     });
     let store = broker::testing::store::Store::new().await;
-    let (host, catalog) = (store.host, store.broker.catalog().clone());
+    let host = store.host;
+    let catalog = store.broker.catalog().clone();
     let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
     let (ready, watched) = watch::channel(true);
     let is_ready: ReadinessCheck = Arc::new(move |_| {
@@ -511,10 +512,8 @@ async fn console_files_are_embedded_and_sent_under_a_strict_policy() {
     let mut count = 0;
     for entry in std::fs::read_dir(directory).unwrap() {
         let entry = entry.unwrap();
-        let (name, content) = (
-            entry.file_name().into_string().unwrap(),
-            std::fs::read(entry.path()).unwrap(),
-        );
+        let name = entry.file_name().into_string().unwrap();
+        let content = std::fs::read(entry.path()).unwrap();
         let path = format!("/console/{name}");
         let (head, body) = fetch(node.address, &path, "").await;
         assert!(head.starts_with("http/1.1 200"), "{name} is missing in FILES: {head}");

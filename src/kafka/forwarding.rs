@@ -231,7 +231,8 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
         id: UserId(user.id),
         credential: user.credential,
     });
-    let (remote, local) = (request.remote.parse().ok()?, request.local.parse().ok()?);
+    let remote = request.remote.parse().ok()?;
+    let local = request.local.parse().ok()?;
     let subject = user.map_or(Subject::Anonymous, Subject::User);
     let call = KafkaCall {
         peer: Arc::new(KafkaPeer::new(remote, local, None)),

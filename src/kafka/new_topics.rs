@@ -56,7 +56,8 @@ pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, 
 
 /// Creates those of the topics that are missing, if the node and the caller's permissions allow it.
 pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicName>) -> NotCreated {
-    let (state, config) = (call.view(), &call.shared.config);
+    let state = call.view();
+    let config = &call.shared.config;
     let access = Access::new(call, &state);
     let is_missing = |name: &str| access.topic(Action::Describe, name) == Err(ResponseError::UnknownTopicOrPartition);
     names.retain(|name| !INTERNAL_TOPICS.contains(&name.as_str()) && is_missing(name));
@@ -67,7 +68,9 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         return NotCreated::new();
     };
     let too_many = format!("its database has {max} topics or more: drop some, or raise --kafka-auto-create-limit");
-    let (mut not_created, mut created, mut commands) = (NotCreated::new(), Vec::new(), Vec::new());
+    let mut not_created = NotCreated::new();
+    let mut created = Vec::new();
+    let mut commands = Vec::new();
     let mut counts = HashMap::new();
     for name in names {
         let path = access.parse(name).ok();

@@ -83,7 +83,8 @@ impl<'a> LeaderLookup<'a> {
     pub(crate) fn replicas(&mut self, range: RangeId) -> ReplicaIds {
         let shown = self.of(range).map(|(broker, _)| broker);
         let leader = self.table.range(range).map(|leader| leader.node);
-        let (members, row) = (self.table.members(), self.state.range(range));
+        let members = self.table.members();
+        let row = self.state.range(range);
         let voters = row.into_iter().flat_map(|row| members.replicas(range, &row.voters));
         let voters = voters.filter_map(|node| Some((node, self.state.member(node)?.broker.0)));
         let is_in_sync = |node| members.is_in_sync(range, node);

@@ -22,7 +22,8 @@ pub(super) fn parse(token: &[u8]) -> Result<Plain<'_>, &'static str> {
         return Err(FORM);
     };
     let text = |part| std::str::from_utf8(part).map_err(|_| FORM);
-    let (as_whom, name) = (text(as_whom)?, text(name)?);
+    let as_whom = text(as_whom)?;
+    let name = text(name)?;
     text(password)?;
     if name.is_empty() {
         return Err(NO_NAME);

@@ -194,7 +194,8 @@ mod tests {
     fn header_versions_are_the_codecs() {
         for api in TABLE {
             for version in api.decoded_from..=api.max {
-                let (key, at) = (api.key, format!("{:?} v{version}", api.key));
+                let key = api.key;
+                let at = format!("{:?} v{version}", api.key);
                 assert_eq!(api.request_header(version), key.request_header_version(version), "{at}");
                 assert_eq!(
                     api.response_header(version),

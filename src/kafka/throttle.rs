@@ -33,7 +33,8 @@ impl KafkaCall {
     /// The connection must close. Every client then sends its unanswered requests again, in their order.
     pub fn charge_arrival(&mut self, bytes: usize) -> Result<(), AboveQuota> {
         if self.api.key == ApiKey::Produce && self.shared.is_authenticated(&self.peer) {
-            let (quotas, subject) = (&self.shared.auth.quotas, self.peer.authentication.subject());
+            let quotas = &self.shared.auth.quotas;
+            let subject = self.peer.authentication.subject();
             let client = self.quota_client(&subject);
             quotas.admit(client, QuotaKind::Write)?;
             self.throttle = quotas.charge(client, QuotaKind::Write, bytes);
@@ -44,7 +45,8 @@ impl KafkaCall {
     /// Waits briefly if the read quota is in debt. Returns the most bytes of records for the response: those of one
     /// second, or `None` while the debt lasts.
     pub async fn fetch_quota(&self) -> Option<usize> {
-        let (quotas, client) = (&self.shared.auth.quotas, self.quota_client(&self.subject));
+        let quotas = &self.shared.auth.quotas;
+        let client = self.quota_client(&self.subject);
         let Some(rate) = quotas.rate(client, QuotaKind::Read) else {
             return Some(usize::MAX);
         };

@@ -93,7 +93,8 @@ pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, replication: Opt
     if waits_for_enough(settings, replicas) {
         return Ok(());
     }
-    let (requested, majority) = (settings.min_in_sync.unwrap_or_default(), majority(replicas));
+    let requested = settings.min_in_sync.unwrap_or_default();
+    let majority = majority(replicas);
     Err(invalid(format!(
         "invalid value {requested} for configuration {MIN_IN_SYNC}: writes to this topic wait for {majority} of its {replicas} \
          replicas, so set {majority} or less"

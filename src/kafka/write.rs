@@ -147,7 +147,9 @@ async fn send<S: ResponseSink>(
                 n
             }
             None => {
-                let (file, at, want) = (file.clone(), position, len.min(COPY_BYTES));
+                let file = file.clone();
+                let at = position;
+                let want = len.min(COPY_BYTES);
                 let read = move || {
                     let mut buffer = vec![0; want];
                     file.read_exact_at(&mut buffer, at).map(|()| buffer)
@@ -174,7 +176,8 @@ mod tests {
 
     /// Pieces of all types and sizes, and the bytes they stand for.
     fn mixed(file: &Arc<dyn File>, content: &[u8]) -> (Vec<Piece>, Vec<u8>) {
-        let (mut all, mut expected) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut expected = Vec::new();
         for (n, (position, len)) in [(0, 1), (5, 0), (7, 3_000_000), (1 << 20, 100_000)]
             .into_iter()
             .enumerate()

@@ -242,7 +242,8 @@ impl<'a> CompactionPass<'a> {
 
     /// The segments to rewrite, and the end of their dirty part. `None` if only tombstones are removed.
     fn plan(&self) -> (Vec<Candidate>, Option<Offset>) {
-        let (log, rules) = (self.log, self.rules);
+        let log = self.log;
+        let rules = self.rules;
         let mut segments = log.state.lock().candidates(rules);
         if let Some(young) = segments.iter().position(|segment| self.is_young(segment)) {
             segments.truncate(young);
@@ -271,7 +272,8 @@ impl<'a> CompactionPass<'a> {
 
     /// Fills the table from the compacted end to `to`, or until it is full.
     fn read_keys(&mut self, to: Offset) -> RewriteResult<()> {
-        let (mut keys, mut end) = (KeyTable::default(), to);
+        let mut keys = KeyTable::default();
+        let mut end = to;
         self.each_batch(self.end..to, |_, batch| {
             let reader = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
             let mut reader = reader.map_err(io::Error::other)?;
@@ -285,13 +287,15 @@ impl<'a> CompactionPass<'a> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        (self.keys, self.end) = (keys, end);
+        self.keys = keys;
+        self.end = end;
         Ok(())
     }
 
     /// How many of the first segments become one. At least 1.
     fn mergeable(&self, segments: &[Candidate]) -> usize {
-        let (log, first) = (self.log, &segments[0]);
+        let log = self.log;
+        let first = &segments[0];
         let limit = self.rules.merge_bytes.unwrap_or(u64::MAX);
         let is_near = |segment: &Candidate, ms: u64| {
             let period = ms.clamp(1, i64::MAX as u64) as i64;

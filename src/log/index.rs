@@ -13,15 +13,19 @@ pub(super) fn search(
     count: u64,
     before: impl Fn(&IndexEntry) -> bool,
 ) -> io::Result<(Option<IndexEntry>, Option<IndexEntry>)> {
-    let (mut low, mut high) = (0, count);
-    let (mut below, mut above) = (None, None);
+    let mut low = 0;
+    let mut high = count;
+    let mut below = None;
+    let mut above = None;
     while low < high {
         let middle = low + (high - low) / 2;
         let found = entry(files, id, middle)?;
         if before(&found) {
-            (low, below) = (middle + 1, Some(found));
+            low = middle + 1;
+            below = Some(found);
         } else {
-            (high, above) = (middle, Some(found));
+            high = middle;
+            above = Some(found);
         }
     }
     Ok((below, above))

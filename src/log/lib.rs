@@ -115,7 +115,8 @@ impl StampedBatch {
     fn set_leader_epoch(&mut self, epoch: i32) {
         let mut head = self.head.to_vec();
         head[12..16].copy_from_slice(&epoch.to_be_bytes());
-        (self.head, self.leader_epoch) = (head.into(), epoch);
+        self.head = head.into();
+        self.leader_epoch = epoch;
     }
 
     /// A whole batch that was read from a log.

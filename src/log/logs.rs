@@ -191,7 +191,9 @@ impl Logs {
 
     /// The sum of what clients wrote to and read from these partitions since the start of the node.
     pub fn traffic(&self, partitions: impl Iterator<Item = PartitionId>) -> ClientTraffic {
-        let (sum, logs, moved) = (ClientTraffic::default(), self.partitions.read(), self.moved.lock());
+        let sum = ClientTraffic::default();
+        let logs = self.partitions.read();
+        let moved = self.moved.lock();
         for id in partitions {
             let present = logs.get(&id).map(|log| &log.traffic);
             present

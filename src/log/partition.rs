@@ -321,7 +321,8 @@ impl PartitionLog {
     /// active segment can expire by time, if its newest batch is old enough, but not by size.
     pub fn retention_point(&self, now_ms: i64, retain_ms: Option<u64>, retain_bytes: Option<u64>) -> Offset {
         let segments = self.segments();
-        let (mut point, mut size) = (self.log_start(), segments.iter().map(|(.., len)| len).sum::<u64>());
+        let mut point = self.log_start();
+        let mut size = segments.iter().map(|(.., len)| len).sum::<u64>();
         for (n, &(id, end, len)) in segments.iter().enumerate() {
             let large = n + 1 < segments.len() && retain_bytes.is_some_and(|bytes| size - len >= bytes);
             if !large && !retain_ms.is_some_and(|age| self.is_segment_older(id, now_ms, age)) {

@@ -161,7 +161,8 @@ impl PartitionLog {
             if batch.last < view.at {
                 continue;
             }
-            (left, end) = (left.saturating_sub(batch.size), batch.last + 1);
+            left = left.saturating_sub(batch.size);
+            end = batch.last + 1;
             if batch.last >= first {
                 extents.extend(batch.reference.map(|reference| reference.extent));
             }

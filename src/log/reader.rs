@@ -196,7 +196,9 @@ impl PartitionLog {
         let start = self.seek(view);
         let mut scanner = BatchScanner::new(&*file, start, view.end);
         scanner.read_ahead_to(view.reach(start.0, limit.max_bytes.saturating_sub(slice.bytes)));
-        let (mut added, mut end, mut prefetched) = (0, 0, start.1);
+        let mut added = 0;
+        let mut end = 0;
+        let mut prefetched = start.1;
         let stop = loop {
             // The next header may lie far behind the bytes that are known to be in memory.
             if slice.bytes > 0 && slice.bytes >= limit.max_bytes {
@@ -225,7 +227,8 @@ impl PartitionLog {
                 }
             }
             slice.next = batch.last + 1;
-            (added, end) = (added + 1, batch.end());
+            added = added + 1;
+            end = batch.end();
         };
         if added > 0 {
             let cursor = Cursor {

@@ -77,7 +77,8 @@ impl Listing {
         checkpoint: LogCheckpoint,
         index_interval: u32,
     ) -> io::Result<PartitionLogState> {
-        let (log_start, log_end) = (checkpoint.log_start, checkpoint.log_end);
+        let log_start = checkpoint.log_start;
+        let log_end = checkpoint.log_end;
         if log_start > log_end || checkpoint.segment.is_some_and(|s| s >= log_end) {
             return Err(malformed(format!("invalid checkpoint of partition {partition}")));
         }
@@ -190,7 +191,8 @@ fn remove_replaced(
     let mut found = Vec::from_iter(found);
     // A segment then comes before all that it replaces.
     found.sort_by_key(|(id, _)| (id.base, Reverse(id.rewrite)));
-    let (mut kept, mut replaced_to) = (Vec::new(), Offset::MIN);
+    let mut kept = Vec::new();
+    let mut replaced_to = Offset::MIN;
     let mut found = found.into_iter().peekable();
     while let Some((id, lens)) = found.next() {
         if let Some(rewrite) = id.rewrite.filter(|_| lens.segment.is_some() && id.base >= replaced_to) {

@@ -80,7 +80,8 @@ impl PartitionLog {
     fn plan_relocation(&self, last: Offset, max_bytes: u64) -> Option<Range<Offset>> {
         let needed = self.first_needed_extent();
         let state = &mut *self.state.lock();
-        let (mut first, last) = (state.segment_of(needed)?, state.segment_of(last)?);
+        let mut first = state.segment_of(needed)?;
+        let last = state.segment_of(last)?;
         if first > last || needed >= state.log_end {
             return None;
         }

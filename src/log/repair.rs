@@ -146,7 +146,8 @@ impl Repair {
     /// Takes no own batches from now on. The earlier segments must have been replaced like this. Returns the offset
     /// after the segment.
     pub fn distrust_own(&mut self) -> Offset {
-        (self.takes_own, self.replaces_earlier) = (false, true);
+        self.takes_own = false;
+        self.replaces_earlier = true;
         self.rest.end
     }
 
@@ -156,7 +157,8 @@ impl Repair {
     /// # Errors
     /// `InvalidData` if the chunk adds nothing or does not fit; otherwise I/O errors of the new files.
     pub fn add_chunk(&mut self, chunk: Bytes) -> RewriteResult<()> {
-        let (from, (log_start, batches)) = (self.rest.start, decode_chunk(chunk)?);
+        let from = self.rest.start;
+        let (log_start, batches) = decode_chunk(chunk)?;
         if log_start > from {
             return Err(malformed(format!("the other replica begins at offset {log_start}")).into());
         }
@@ -166,7 +168,9 @@ impl Repair {
             // The log start may lie within a batch.
             let continues = batch.base_offset <= self.rest.start && self.rest.contains(&batch.last_offset);
             if !continues || batch.base_offset < self.draft.next() {
-                let (base, last, rest) = (batch.base_offset, batch.last_offset, &self.rest);
+                let base = batch.base_offset;
+                let last = batch.last_offset;
+                let rest = &self.rest;
                 return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")).into());
             }
             // No checksum covers the epoch, and a directory that does not open has no checkpoint to compare it with.
@@ -211,7 +215,8 @@ impl Repair {
         if !batch.rest.is_empty() {
             self.draft.push(batch)?;
         }
-        (self.rest.start, self.append_ms) = (batch.last_offset + 1, batch.append_ms);
+        self.rest.start = batch.last_offset + 1;
+        self.append_ms = batch.append_ms;
         Ok(())
     }
 
@@ -224,7 +229,8 @@ impl Repair {
     /// If the draft lacks offsets.
     pub fn commit(self) -> RewriteResult<()> {
         assert!(self.rest.is_empty(), "a repair lacks the offsets {:?}", self.rest);
-        let (log, end) = (&self.log, self.rest.end);
+        let log = &self.log;
+        let end = self.rest.end;
         if self.old.is_none() {
             let mut state = log.state.lock();
             if state.log_start >= end {

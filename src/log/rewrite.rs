@@ -109,7 +109,8 @@ impl SegmentDraft {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let (file, index) = (self.open(FileKind::Draft)?, self.open(FileKind::Index)?);
+        let file = self.open(FileKind::Draft)?;
+        let index = self.open(FileKind::Index)?;
         let segment = &mut self.segment;
         file.write_all_at(&self.buffer, segment.written)?;
         // A sync of many dirty pages would delay the syncs of the write-ahead log.
@@ -164,7 +165,8 @@ impl SegmentDraft {
             return None;
         }
         let old: Vec<Segment> = state.segments.drain(from..to).collect();
-        let (before, after) = (old.iter().map(Segment::data_len).sum::<u64>(), self.segment.data_len());
+        let before = old.iter().map(Segment::data_len).sum::<u64>();
+        let after = self.segment.data_len();
         state.segments.insert(from, std::mem::take(&mut self.segment));
         state.size = state.size - before + after;
         state.rewrites += 1;
@@ -185,7 +187,8 @@ impl SegmentDraft {
 
 impl Drop for SegmentDraft {
     fn drop(&mut self) {
-        let (log, id) = (&self.log, self.segment.id());
+        let log = &self.log;
+        let id = self.segment.id();
         for kind in [FileKind::Draft, FileKind::Index]
             .into_iter()
             .filter(|_| !self.committed)

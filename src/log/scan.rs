@@ -91,7 +91,8 @@ impl<'a> BatchScanner<'a> {
 
     /// Returns the next batch, or `None` at the end.
     pub fn next(&mut self) -> Result<Option<BatchLocation>, Damage> {
-        let ((position, expected), end) = (self.at, self.end);
+        let (position, expected) = self.at;
+        let end = self.end;
         let damage = |why: String| Damage { position, why };
         if position >= end.0 {
             return if expected == end.1 {
@@ -143,13 +144,15 @@ impl<'a> BatchScanner<'a> {
     pub fn verify(&mut self, batch: &BatchLocation) -> Result<(), Damage> {
         // The next batches will probably be verified, too.
         self.ahead = CHECK_WINDOW;
-        let (position, len) = (batch.position, batch.len as usize);
+        let position = batch.position;
+        let len = batch.len as usize;
         check_crc(&self.read(position, len)?[..len]).map_err(|why| Damage { position, why })
     }
 
     /// Copies a batch that [`Self::next`] returned into memory. Not for references.
     pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, Damage> {
-        let (position, len) = (batch.position, batch.len as usize);
+        let position = batch.position;
+        let len = batch.len as usize;
         Ok(Bytes::copy_from_slice(&self.read(position, len)?[..len]))
     }
 

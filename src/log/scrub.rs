@@ -53,7 +53,8 @@ impl PartitionLog {
         let is_intact = |offset| offset >= end || self.is_readable(offset);
         let mut step = 1;
         while !is_intact(damaged + step) {
-            (damaged, step) = (damaged + step, step * 2);
+            damaged = damaged + step;
+            step = step * 2;
         }
         let mut intact = end.min(damaged + step);
         while intact - damaged > 1 {

@@ -24,7 +24,8 @@ pub(super) struct TombstoneExpiry {
 impl PartitionLogState {
     /// The first offset that is not compacted, or that may have a tombstone which has not expired.
     fn expired_end(&self) -> Offset {
-        let (from, compacted_end) = (self.expiry.end.max(self.log_start), self.compacted_end());
+        let from = self.expiry.end.max(self.log_start);
+        let compacted_end = self.compacted_end();
         let mut later = self.segments.iter().skip(self.segment_of(from).unwrap_or(0));
         let marked = later.find(|segment| segment.marks.tombstone.is_some());
         marked.map_or(compacted_end, |segment| segment.base.max(from).min(compacted_end))
@@ -59,11 +60,13 @@ impl PartitionLog {
                 return Err(RewriteError::Interrupted);
             }
             throttle(slice.bytes)?;
-            let (mut end, mut due_ms) = (slice.next, 0);
+            let mut end = slice.next;
+            let mut due_ms = 0;
             for batch in split_batches(slice.load()?) {
                 let (header, _) = batch.map_err(io::Error::other)?;
                 if let Some(horizon_ms) = header.delete_horizon().filter(|horizon_ms| *horizon_ms > now_ms) {
-                    (end, due_ms) = (header.base_offset, horizon_ms);
+                    end = header.base_offset;
+                    due_ms = horizon_ms;
                     break;
                 }
             }

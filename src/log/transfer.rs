@@ -92,7 +92,9 @@ impl PartitionLog {
                 read => break read.map_err(io::Error::other)?.unwrap_or_default(),
             }
         };
-        let (mut batches, mut times, mut at) = (Vec::new(), AppendTimes::new(self), from.max(log_start));
+        let mut batches = Vec::new();
+        let mut times = AppendTimes::new(self);
+        let mut at = from.max(log_start);
         for batch in split_batches(slice.load()?) {
             let (header, batch) = batch.map_err(malformed)?;
             // The tail may have fillers. They may begin and end at offsets where no batch of the receiver does.
@@ -134,8 +136,10 @@ impl PartitionLog {
             self.skip_to(first);
         }
         for batch in batches {
-            let (batch, log_end) = (batch?, self.log_end());
-            let (base, next) = (batch.base_offset, batch.last_offset + 1);
+            let batch = batch?;
+            let log_end = self.log_end();
+            let base = batch.base_offset;
+            let next = batch.last_offset + 1;
             if base != log_end || next > to {
                 return Err(malformed(format!(
                     "offsets {base}..{next}, expected {log_end} to {to} at most"

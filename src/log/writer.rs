@@ -176,7 +176,9 @@ impl PartitionLogState {
 
     /// The first batches of the tail, as many as fit in one write.
     fn next_run(&self, segment: Offset, position: u64) -> Option<WriteJob> {
-        let (mut parts, mut bytes, mut next) = (Vec::new(), 0, segment);
+        let mut parts = Vec::new();
+        let mut bytes = 0;
+        let mut next = segment;
         for tail in self.tail.iter().take_while(|tail| tail.segment == segment) {
             let batch = &tail.batch;
             if !parts.is_empty() && (parts.len() + 2 > RUN_SLICES || bytes + batch.file_len() > RUN_BYTES) {

@@ -404,13 +404,12 @@ mod tests {
 
     /// Every metric, with a value.
     fn all() -> String {
-        let (node, kafka, resp, http) = (
-            NodeMetrics::default(),
-            KafkaMetrics::default(),
-            RespMetrics::default(),
-            HttpMetrics::default(),
-        );
-        let (topics, groups) = (TopicMetrics::default(), GroupMetrics::default());
+        let node = NodeMetrics::default();
+        let kafka = KafkaMetrics::default();
+        let resp = RespMetrics::default();
+        let http = HttpMetrics::default();
+        let topics = TopicMetrics::default();
+        let groups = GroupMetrics::default();
         node.build_info.get_or_create(&[("version", "1")]).set(1);
         node.memory_used_bytes.get_or_create(&[("budget", "requests")]).set(1);
         node.memory_limit_bytes.get_or_create(&[("budget", "requests")]).set(2);
@@ -467,7 +466,8 @@ mod tests {
 
     #[test]
     fn every_metric_has_a_help_text_and_is_documented() {
-        let (text, docs) = (all(), include_str!("../../docs/operate/operations.md"));
+        let text = all();
+        let docs = include_str!("../../docs/operate/operations.md");
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let mut count = 0;
         for (name, kind) in types.filter_map(|line| line.split_once(' ')) {

@@ -269,7 +269,8 @@ mod tests {
 
     #[test]
     fn a_replaced_node_accepts_its_configured_id_and_keeps_the_new_one() {
-        let (dir, configured) = (tempfile::tempdir().unwrap(), Some(NodeId(7)));
+        let dir = tempfile::tempdir().unwrap();
+        let configured = Some(NodeId(7));
         identify(&Disk, dir.path(), configured).unwrap();
         replace_node_id(&Disk, dir.path(), NodeId(8), configured).unwrap();
         assert_eq!(identify(&Disk, dir.path(), configured).unwrap(), NodeId(8));

@@ -12,10 +12,8 @@ pub fn raise() -> io::Result<u64> {
     let mut limit = getrlimit(Resource::Nofile);
     // macOS reports no hard limit, but may refuse more than its `OPEN_MAX`.
     let system = if cfg!(target_os = "macos") { 10_240 } else { u64::MAX };
-    let (now, highest) = (
-        limit.current.unwrap_or(u64::MAX),
-        limit.maximum.unwrap_or(system).min(system),
-    );
+    let now = limit.current.unwrap_or(u64::MAX);
+    let highest = limit.maximum.unwrap_or(system).min(system);
     if now < highest {
         limit.current = Some(highest);
         setrlimit(Resource::Nofile, limit)?;

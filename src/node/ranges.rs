@@ -83,7 +83,8 @@ pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, 
 }
 
 async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, membership: Option<Membership>) {
-    let (mut changed, mut passed) = (broker.catalog().changed(), broker.hosting.splits_passed());
+    let mut changed = broker.catalog().changed();
+    let mut passed = broker.hosting.splits_passed();
     let mut leaving = MovedRanges::default();
     let mut removals = storage::clock::ticks(REMOVAL_INTERVAL);
     // Both may have changed since the node's first start of its ranges.

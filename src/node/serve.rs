@@ -187,10 +187,8 @@ impl ClientPorts {
         let kafka_addresses = kafka.iter().map(TcpSocket::local_addr).collect::<Result<_, _>>()?;
         let resp_address = resp.as_ref().map(TcpSocket::local_addr).transpose()?;
         let shared = settings::ports(config);
-        let (acceptor, limits) = (
-            acceptor(tls.as_ref(), Some("http/1.1"))?,
-            settings::http(config, &shared),
-        );
+        let acceptor = acceptor(tls.as_ref(), Some("http/1.1"))?;
+        let limits = settings::http(config, &shared);
         let http = http.map(|listener| http_api::Server::start(listener, acceptor, limits, reason.clone()));
         Ok(Self {
             tls,
@@ -207,7 +205,9 @@ impl ClientPorts {
     /// Starts the protocol servers, and sets `ready`. A changed certificate is read again as long as `self` exists.
     fn serve(&mut self, config: &Config, node: &Node, ready: &watch::Sender<bool>) -> anyhow::Result<Vec<Port>> {
         let tls = self.tls.as_ref();
-        let (broker, engine, auth) = (&node.broker, &node.engine, &node.auth);
+        let broker = &node.broker;
+        let engine = &node.engine;
+        let auth = &node.auth;
         let mut collectors = vec![node.collector(&self.shared.budget)];
         let mut ports = Vec::new();
         if !self.kafka.is_empty() {
@@ -295,7 +295,8 @@ impl LocalStore {
     /// The response of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
     /// the other members can do without it: consumers can continue, and so can requests that free space.
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
-        let (broker, host) = (self.broker.clone(), self.host.clone());
+        let broker = self.broker.clone();
+        let host = self.host.clone();
         let membership = self.links.as_ref().map(|links| links.membership.clone());
         let tenures = self.tenures.clone();
         let check = move |wanted| {

@@ -92,7 +92,8 @@ pub fn groups(config: &Config) -> GroupConfig {
 
 /// The settings of the web console.
 pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
-    let (listen, flags) = (&config.listen, &config.registry);
+    let listen = &config.listen;
+    let flags = &config.registry;
     let registry = flags.registry.clone().map(|url| RegistryConfig {
         url,
         auth: flags.registry_auth_file.clone().map(|file| Secret::File { file }),
@@ -132,7 +133,8 @@ pub fn kafka_flags(config: &Config) -> Option<String> {
 
 pub fn kafka(config: &Config, node: &Node, shared: &PortLimits) -> KafkaConfig {
     let cluster_id = node.broker.catalog().view().store().unwrap_or_default();
-    let (flags, limits) = (&config.kafka, &config.limits);
+    let flags = &config.kafka;
+    let limits = &config.limits;
     KafkaConfig {
         names: names(config),
         auto_create_limit: flags.kafka_auto_create.then_some(flags.kafka_auto_create_limit),
@@ -154,7 +156,8 @@ pub fn kafka(config: &Config, node: &Node, shared: &PortLimits) -> KafkaConfig {
 }
 
 pub fn resp(config: &Config, shared: &PortLimits) -> RespConfig {
-    let (limits, defaults) = (&config.limits, RespConfig::default());
+    let limits = &config.limits;
+    let defaults = RespConfig::default();
     RespConfig {
         names: names(config).with_full_names(),
         auto_create_limit: config

@@ -244,7 +244,8 @@ impl Engine {
 
     /// Adds the load of this node, and access to the other members of the store if it can have some.
     pub fn with_members(mut self, members: Option<Membership>, load: LoadSource) -> Self {
-        (self.members.membership, self.members.load) = (members, Some(load));
+        self.members.membership = members;
+        self.members.load = Some(load);
         self
     }
 

@@ -123,7 +123,8 @@ fn text(script: &[u8]) -> Result<&str, Error> {
 /// and BEGIN groups. A script that can't become valid is complete, too.
 pub fn is_complete(script: &str) -> bool {
     let mut lexer = Lexer::new(script);
-    let (mut at_start, mut in_group) = (true, false);
+    let mut at_start = true;
+    let mut in_group = false;
     loop {
         match lexer.next() {
             Ok((Token::End, _)) => return at_start && !in_group,

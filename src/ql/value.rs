@@ -204,7 +204,8 @@ const UNITS: [(&str, u64); 8] = [
 
 /// Parses `(digits unit)+` with the units in any order; `None` if it is invalid or exceeds `u64::MAX` nanoseconds.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut total) = (text, 0u64);
+    let mut rest = text;
+    let mut total = 0u64;
     loop {
         let (count, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
         let (unit, tail) = tail.split_at(tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len()));

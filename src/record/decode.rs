@@ -91,7 +91,8 @@ impl<'a> RecordReader<'a> {
     /// No header, an unknown codec, or an invalid payload.
     pub fn new(batch: &'a [u8], max_decompressed: u64) -> Result<Self, BatchDecodeError> {
         let header = BatchHeader::parse(batch)?;
-        let (plain, offset) = (&batch[HEADER_LEN..], header.base_offset);
+        let plain = &batch[HEADER_LEN..];
+        let offset = header.base_offset;
         let fault = |fault| BatchDecodeError::Record { offset, fault };
         Ok(Self {
             header,
@@ -115,7 +116,8 @@ impl<'a> RecordReader<'a> {
         }
         let index = self.read;
         self.read += 1;
-        let (header, offset) = (self.header, self.header.base_offset.saturating_add(index.into()));
+        let header = self.header;
+        let offset = self.header.base_offset.saturating_add(index.into());
         let fault = |fault| BatchDecodeError::Record { offset, fault };
         let record = match &mut self.decompressor {
             None => next_record(&mut self.plain, &header, index),

@@ -93,7 +93,8 @@ impl<'a> Decompressor<'a> {
     }
 
     fn refill(&mut self) -> Result<(), RecordFault> {
-        (self.at, self.end) = (0, 0);
+        self.at = 0;
+        self.end = 0;
         let budget = self.cap - self.produced;
         let got = match &mut self.codec {
             Codec::Gzip(gzip) => {

@@ -111,7 +111,8 @@ pub fn filter_batch(
         max_timestamp: i64::MIN,
         ..original
     };
-    let (mut has_tombstone, mut horizon_fits) = (false, true);
+    let mut has_tombstone = false;
+    let mut horizon_fits = true;
     each_kept(&mut |record| {
         plain.record_count += 1;
         plain.max_timestamp = plain.max_timestamp.max(record.timestamp);

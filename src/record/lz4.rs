@@ -80,7 +80,8 @@ impl<'a> Lz4Frame<'a> {
             self.end()?;
             return Ok(0);
         }
-        let (stored, len) = (head >> 31 == 1, (head & 0x7fff_ffff) as usize);
+        let stored = head >> 31 == 1;
+        let len = (head & 0x7fff_ffff) as usize;
         if len == 0 || len > self.max_block || len > self.rest.len() {
             return Err(RecordFault::payload("an lz4 block of a wrong size"));
         }

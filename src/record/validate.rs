@@ -181,7 +181,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         return Err(RecordBatchError::SeveralBatches);
     }
     let compression = check_header(&header, header.offset_count())?;
-    let (mut without_key, mut min_timestamp) = (Vec::new(), i64::MAX);
+    let mut without_key = Vec::new();
+    let mut min_timestamp = i64::MAX;
     let mut note = |index, RecordSummary { timestamp, has_key }| {
         if timestamp != NO_TIMESTAMP {
             min_timestamp = min_timestamp.min(timestamp);
@@ -194,7 +195,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         walk(batch, &header, limits.max_decompressed_bytes, HeaderKeys::Utf8, note)
             .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?
     } else {
-        let (timestamp, has_key) = (header.base_timestamp, true);
+        let timestamp = header.base_timestamp;
+        let has_key = true;
         note(0, RecordSummary { timestamp, has_key });
         header.max_timestamp
     };

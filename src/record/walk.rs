@@ -95,7 +95,8 @@ fn check_record(
     if keys == HeaderKeys::Utf8 && !record.headers.all(|header| std::str::from_utf8(header.key).is_ok()) {
         return Err(RecordFault::HeaderKey);
     }
-    let (timestamp, has_key) = (record.timestamp, record.key.is_some());
+    let timestamp = record.timestamp;
+    let has_key = record.key.is_some();
     Ok(RecordSummary { timestamp, has_key })
 }
 

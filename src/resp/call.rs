@@ -186,7 +186,8 @@ impl RespCall<'_> {
 
     /// Waits until memory is reserved for `bytes` of this command's reply, and for the replies before it within EXEC.
     pub async fn reserve(&self, bytes: usize) {
-        let (total, limit) = (self.bytes_before() + bytes, self.shared.config.reply_bytes);
+        let total = self.bytes_before() + bytes;
+        let limit = self.shared.config.reply_bytes;
         self.peer.reservation().grow_to(total, limit).await;
     }
 

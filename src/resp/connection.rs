@@ -247,7 +247,8 @@ impl RespConnection<'_> {
 
     /// Starts a command, and completes it if the next one must wait for it.
     async fn handle(&mut self, request: Request) -> io::Result<()> {
-        let (shared, peer) = (self.shared, self.peer);
+        let shared = self.shared;
+        let peer = self.peer;
         let start = CommandStart {
             number: request.number,
             since: Instant::now(),
@@ -388,13 +389,16 @@ impl RespConnection<'_> {
             // Send the earlier responses before blocking.
             self.flush().await?;
         }
-        let (stream, buffer, peer) = (&mut self.stream, &mut self.buffer, self.peer);
+        let stream = &mut self.stream;
+        let buffer = &mut self.buffer;
+        let peer = self.peer;
         let running = pin!(dispatch::execute(peer, &mut self.session, request));
         let mut running = running.map(|reply| reply.unwrap_or_else(Reply::Refused));
         if duration == CommandDuration::Short {
             return Ok(Some(self.activity.watching_disconnect(running).await));
         }
-        let (origin, may_block) = (Origin::current(), duration == CommandDuration::MayBlock);
+        let origin = Origin::current();
+        let may_block = duration == CommandDuration::MayBlock;
         tokio::select! {
             biased;
             reply = &mut running => return Ok(Some(reply)),
@@ -411,7 +415,8 @@ impl RespConnection<'_> {
 
     /// Awaits `doing` and keeps answering pending XADDs: `doing` may wait for the memory that they hold.
     async fn while_replying<F: Future>(&mut self, doing: F) -> io::Result<F::Output> {
-        let (activity, doing) = (self.activity.clone(), pin!(doing));
+        let activity = self.activity.clone();
+        let doing = pin!(doing);
         let mut doing = pin!(activity.watching_disconnect(doing));
         loop {
             let reply = tokio::select! {

@@ -83,7 +83,8 @@ impl Request {
 
     /// The context for the handler, if the client may send the command now and its number of arguments is right.
     pub(crate) fn admit<'c>(&self, peer: &'c RespPeer) -> Result<RespCall<'c>, RespError> {
-        let (shared, command) = (&*peer.shared, &self.command);
+        let shared = &*peer.shared;
+        let command = &self.command;
         // First of all, as an anonymous client must learn nothing.
         if !self.row.is_some_and(|row| row.kind.is_allowed_before_authentication()) {
             auth::permissions_of(&shared.view(), &peer.subject())?;

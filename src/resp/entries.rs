@@ -86,7 +86,8 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
         (Some(Fields(fields)), _) => {
             for (name, value) in fields {
                 let value = text(value);
-                let (own_name, own_value) = (bytes.name(name), bytes.value(name, &value));
+                let own_name = bytes.name(name);
+                let own_value = bytes.value(name, &value);
                 bulk(out, own_name.as_deref().unwrap_or(name.as_bytes()));
                 bulk(out, own_value.as_deref().unwrap_or(value.as_bytes()));
             }

@@ -71,7 +71,8 @@ impl StreamPartition {
 fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, usize), BatchDecodeError> {
     for batch in run.batches.iter().rev() {
         let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
-        let (mut records, mut held) = (reader()?, 0);
+        let mut records = reader()?;
+        let mut held = 0;
         while records.next()?.is_some_and(|record| record.offset < end) {
             held += 1;
         }

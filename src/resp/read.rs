@@ -80,7 +80,8 @@ pub(crate) async fn xrange(call: &RespCall<'_>, command: &Command) -> Result<Rep
     };
     let topic = call.topic(Action::Read, part(1))?;
     let stream = topic.map(|topic| StreamPartition::new(&key, topic)).transpose()?;
-    let (min_id, end_id) = (id::parse_start(start)?, id::parse_end(end)?);
+    let min_id = id::parse_start(start)?;
+    let end_id = id::parse_end(end)?;
     let Some(stream) = stream else {
         return Ok(Reply::Array(Vec::new()));
     };
@@ -145,7 +146,8 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
     let topic = call.topic(Action::Read, raw)?.ok_or(NameError::Unknown)?;
     let stream = StreamPartition::new(&Key::parse(raw), topic)?;
     let (last_id, now) = stream.id_before(call, Offset::MAX).await?;
-    let (start, end) = (now.log_start, now.high_watermark);
+    let start = now.log_start;
+    let end = now.high_watermark;
     let one = EntryRange {
         from: start,
         to: end,

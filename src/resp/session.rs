@@ -28,7 +28,8 @@ pub(crate) async fn auth(call: &RespCall<'_>, command: &Command) -> Result<Reply
 }
 
 async fn authenticate(call: &RespCall<'_>, user: &[u8], password: &[u8]) -> Result<(), RespError> {
-    let (shared, peer) = (call.shared, call.peer);
+    let shared = call.shared;
+    let peer = call.peer;
     if shared.is_open() {
         // The store has no users, so credentials are ignored.
         return Ok(());
@@ -67,7 +68,8 @@ pub(crate) async fn hello(
             None => return Err(RespError::invalid("Protocol version is not an integer or out of range")),
         },
     };
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     let mut arguments = command.from(2);
     // Don't repeat the option: it may be part of a password.
     let syntax = || RespError::invalid("syntax error in HELLO");

@@ -145,7 +145,8 @@ async fn blocked_reads_wake_for_appends_on_any_member() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
     let server = open(&trio, RespConfig::default()).await;
-    let (mut reader, mut writer) = (Client::new(&server).await, Client::new(&server).await);
+    let mut reader = Client::new(&server).await;
+    let mut writer = Client::new(&server).await;
     for member in 1..=3 {
         let index = trio.partition_of(&topic, member);
         let broker = &trio.get(member).broker;

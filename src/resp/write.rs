@@ -36,7 +36,8 @@ pub(crate) struct PreparedEntry {
 /// XADD key [NOMKSTREAM] [trim] * field value ..: appends a message, as CREATE does. `None`:
 /// NOMKSTREAM, and the topic does not exist.
 pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<PreparedEntry>, RespError> {
-    let (call, command) = (request.admit(peer)?, &request.command);
+    let call = request.admit(peer)?;
+    let command = &request.command;
     let catalog = call.shared.broker.catalog();
     let version = catalog.view().version();
     let prepared = prepare(&call, command).await;

@@ -62,7 +62,8 @@ impl<'c> XreadArguments<'c> {
 
     /// Parses XREAD [COUNT n] [BLOCK ms] STREAMS key .. id .., or XREADGROUP with GROUP and NOACK besides.
     pub(crate) fn parse(command: &'c Command) -> Result<Self, RespError> {
-        let (mut max_entries, mut block) = (0, None);
+        let mut max_entries = 0;
+        let mut block = None;
         let is_of_group = command.name().eq_ignore_ascii_case(b"xreadgroup");
         let mut group = None;
         let mut is_noack = false;
@@ -179,7 +180,8 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
 
 /// Whether the confirmed end of a stream lies beyond its cursor.
 async fn has_more(call: &RespCall<'_>, cursors: &[StreamCursor<'_>]) -> Result<bool, RespError> {
-    let (mut queries, mut nexts) = (Vec::new(), Vec::new());
+    let mut queries = Vec::new();
+    let mut nexts = Vec::new();
     for (stream, next) in cursors.iter().filter_map(|cursor| cursor.at.as_ref()) {
         queries.push(PartitionQuery::new(&stream.topic, stream.index, OffsetQuery::Offsets));
         nexts.push(*next);

@@ -9,7 +9,8 @@ impl Shell {
     pub(super) fn questions(&self, script: &str) -> Vec<String> {
         let parameters = ql::parse_parameters((*self.parameters).clone());
         let statements = parameters.and_then(|parameters| ql::parse(script, &parameters));
-        let (mut selection, mut questions) = (self.selected.prefix(), Vec::new());
+        let mut selection = self.selected.prefix();
+        let mut questions = Vec::new();
         for located in statements.unwrap_or_default() {
             match located.statement {
                 statement @ Statement::Use { .. } => selection += &format!("{statement}; "),

@@ -77,7 +77,8 @@ impl Completer for Assistant {
             let commands = command::names().filter(|name| name.starts_with(typed));
             return Ok((0, commands.map(|name| pair(name.to_owned(), " ")).collect()));
         }
-        let (mut found, script) = (Vec::new(), self.script(&line[..start]));
+        let mut found = Vec::new();
+        let script = self.script(&line[..start]);
         for next in self.expected(&line[..start]) {
             if next.starts_with('<') {
                 let names = self.names.of(next, typed, namespace(&script)).into_iter();
@@ -132,7 +133,8 @@ impl Hinter for Assistant {
 
 impl Highlighter for Assistant {
     fn highlight<'l>(&self, line: &'l str, _pos: usize) -> Cow<'l, str> {
-        let (mut out, mut end) = (String::with_capacity(line.len() * 2), 0);
+        let mut out = String::with_capacity(line.len() * 2);
+        let mut end = 0;
         for word in source_words(line) {
             let text = word.text(line);
             let color = match word.kind {

@@ -76,7 +76,8 @@ impl Shell {
             return Formation::Unknown;
         };
         let mut others = members.iter().filter_map(|(_, at)| {
-            let (host, port) = (at.rsplit_once(':')?.0, remote.address().rsplit_once(':')?.1);
+            let host = at.rsplit_once(':')?.0;
+            let port = remote.address().rsplit_once(':')?.1;
             Some(format!("{host}:{port}")).filter(|other| other != remote.address())
         });
         let first = remote.formation(remote.address(), members);

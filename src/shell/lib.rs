@@ -205,7 +205,9 @@ impl Shell {
         match &self.interrupts {
             None => self.store.execute(accept, script, &self.parameters),
             Some(interrupts) => {
-                let (store, parameters, script) = (self.store.clone(), self.parameters.clone(), script.to_owned());
+                let store = self.store.clone();
+                let parameters = self.parameters.clone();
+                let script = script.to_owned();
                 let response = interrupts.run(move || store.execute(accept, &script, &parameters));
                 response.unwrap_or(Err(StoreError::Interrupted))
             }

@@ -59,7 +59,8 @@ impl Names {
                 within(format!("{namespace}."), self.list(&script, "databases"), ".")
             }
             [namespace, database, _] => {
-                let (namespace, database) = (Identifier(namespace), Identifier(database));
+                let namespace = Identifier(namespace);
+                let database = Identifier(database);
                 let script = format!("USE NAMESPACE {namespace} DATABASE {database}; INFO FOR DATABASE");
                 within(format!("{namespace}.{database}."), self.list(&script, "topics"), "")
             }
@@ -77,7 +78,8 @@ impl Names {
 
     /// The response to an `INFO` statement. `NONE` after an error, such as a missing right.
     fn ask(&self, script: &str) -> Value {
-        let (store, script) = (self.store.clone(), format!("{}{script}", self.selected.prefix()));
+        let store = self.store.clone();
+        let script = format!("{}{script}", self.selected.prefix());
         let response = run_within(COMPLETION_TIMEOUT, move || {
             store.execute(TEXT, &script, &BTreeMap::new())
         });

@@ -44,8 +44,10 @@ fn lines(script: &str, what: &str, span: Range<usize>) -> Option<String> {
     let before: String = before.chars().skip(skipped).collect();
     let marked: String = marked.chars().take(CONTEXT_CHARS).collect();
     let after: String = after.chars().take(CONTEXT_CHARS).collect();
-    let (before, marked) = (harmless(&before), harmless(&marked));
-    let (blanks, marks) = (" ".repeat(width(&before)), "^".repeat(width(&marked).max(1)));
+    let before = harmless(&before);
+    let marked = harmless(&marked);
+    let blanks = " ".repeat(width(&before));
+    let marks = "^".repeat(width(&marked).max(1));
     Some(format!("  {before}{marked}{}\n  {blanks}{marks}", harmless(&after)))
 }
 

@@ -56,7 +56,8 @@ impl JsonResponse {
     /// `None` if this is no response to a script.
     pub(super) fn from_json(response: &str) -> Option<Self> {
         let response = json_tree::parse(response).ok()?;
-        let (mut text, mut next) = (String::new(), None);
+        let mut text = String::new();
+        let mut next = None;
         for result in response.get("results")?.as_array()? {
             if let Some(value) = result.get("value") {
                 text += &format!("{}\n", typed(value, &Json::Null)?);

@@ -51,7 +51,8 @@ impl Shell {
 
     fn screen(&self, health: &Value, node: &Value) -> Health {
         let members: Vec<Row> = node.field("members").items().iter().map(member).collect();
-        let (state, problems) = (text(health, "state"), health.field("problems").items());
+        let state = text(health, "state");
+        let problems = health.field("problems").items();
         let (status, state) = match state.as_str() {
             "ok" => (0, "all is well"),
             "degraded" => (1, "something needs attention"),
@@ -155,12 +156,14 @@ fn bytes(load: &Value, name: &str) -> Option<String> {
     let Value::Int(bytes) = load.field(name) else {
         return None;
     };
-    let (mut number, mut unit) = (*bytes as f64, "B");
+    let mut number = *bytes as f64;
+    let mut unit = "B";
     for larger in ["kB", "MB", "GB", "TB", "PB"] {
         if number < 1000.0 {
             break;
         }
-        (number, unit) = (number / 1000.0, larger);
+        number = number / 1000.0;
+        unit = larger;
     }
     // Three significant digits.
     let scale = match number {
@@ -173,7 +176,8 @@ fn bytes(load: &Value, name: &str) -> Option<String> {
 
 /// A time in its two largest units, such as `3d 4h`.
 fn age(seconds: u64) -> String {
-    let (minutes, hours) = (seconds / 60, seconds / 3_600);
+    let minutes = seconds / 60;
+    let hours = seconds / 3_600;
     match hours {
         0 => format!("{minutes}m {}s", seconds % 60),
         1..24 => format!("{hours}h {}m", minutes % 60),

@@ -26,7 +26,8 @@ pub(super) struct Layout {
 impl Layout {
     /// A response for a reader.
     pub(super) fn show(self, response: &str) -> String {
-        let (mut out, mut messages) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut messages = Vec::new();
         for part in parts(response) {
             if !matches!(part, Part::Message(_)) {
                 self.flush(&mut out, &mut messages);

@@ -32,7 +32,8 @@ impl Scripts for Fake {
                     Err(ErrorKind::InvalidValue(format!("{} is not a topic", name.plain())).at(located.span))
                 }
                 Statement::Use { namespace, .. } if namespace.is_some() && namespace == *self.dropped.lock() => {
-                    let (kind, name) = (ObjectKind::Namespace, namespace.unwrap_or_default());
+                    let kind = ObjectKind::Namespace;
+                    let name = namespace.unwrap_or_default();
                     Err(ErrorKind::Unknown { kind, name }.at(located.span))
                 }
                 _ => Ok(Outcome::Done),
@@ -102,7 +103,8 @@ fn remote(address: &str) -> ScriptTarget {
 }
 
 fn run(shell: &mut Shell, script: &str) -> (ShellOutcome, String, String) {
-    let (mut out, mut errors) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut errors = Vec::new();
     let ending = shell.once(script, &mut out, &mut errors);
     (
         ending,
@@ -113,7 +115,9 @@ fn run(shell: &mut Shell, script: &str) -> (ShellOutcome, String, String) {
 
 #[test]
 fn a_local_store_and_a_node_respond_alike() {
-    let (runtime, fake, stop) = (runtime(), Arc::default(), CancellationToken::new());
+    let runtime = runtime();
+    let fake = Arc::default();
+    let stop = CancellationToken::new();
     for store in stores(&runtime, &fake, &stop) {
         let mut shell = Shell::new(store, [("g".to_owned(), "'a b'".to_owned())]);
         let (ending, out, _) = run(&mut shell, "INFO FOR GROUP $g; USE NAMESPACE n; INFO FOR NODE");
@@ -135,7 +139,9 @@ fn a_local_store_and_a_node_respond_alike() {
 
 #[test]
 fn the_selection_of_use_lasts_until_its_target_is_dropped() {
-    let (runtime, fake, stop) = (runtime(), Arc::<Fake>::default(), CancellationToken::new());
+    let runtime = runtime();
+    let fake = Arc::<Fake>::default();
+    let stop = CancellationToken::new();
     let [local, _] = stores(&runtime, &fake, &stop);
     let mut shell = Shell::new(local, []);
     for (script, sent_next) in [
@@ -164,7 +170,9 @@ fn the_selection_of_use_lasts_until_its_target_is_dropped() {
 
 #[test]
 fn a_selection_that_another_client_dropped_fails_one_script_only() {
-    let (runtime, fake, stop) = (runtime(), Arc::<Fake>::default(), CancellationToken::new());
+    let runtime = runtime();
+    let fake = Arc::<Fake>::default();
+    let stop = CancellationToken::new();
     for store in stores(&runtime, &fake, &stop) {
         *fake.dropped.lock() = None;
         let mut shell = Shell::new(store, []);
@@ -197,7 +205,9 @@ fn an_address_without_a_node_is_unusable() {
 
 #[test]
 fn a_wrong_parameter_is_named() {
-    let (runtime, fake, stop) = (runtime(), Arc::default(), CancellationToken::new());
+    let runtime = runtime();
+    let fake = Arc::default();
+    let stop = CancellationToken::new();
     for store in stores(&runtime, &fake, &stop) {
         let mut shell = Shell::new(store, [("n".to_owned(), "3 4".to_owned())]);
         let (ending, _, errors) = run(&mut shell, "INFO FOR NODE");

@@ -66,7 +66,8 @@ pub(super) trait FromFiles: Sized + Send + Sync + 'static {
 
 impl FromFiles for CertifiedKey {
     fn parse(paths: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError> {
-        let (certificate, key) = (paths[0].clone(), paths[1].clone());
+        let certificate = paths[0].clone();
+        let key = paths[1].clone();
         let chain = chain(&certificate, &contents[0])?;
         let der = PrivateKeyDer::from_pem_slice(&contents[1]).map_err(|_| CertificateError::NoKey(key.clone()))?;
         Self::from_der(chain, der, &super::provider()).map_err(|error| match error {
@@ -122,7 +123,8 @@ pub(super) enum Reload {
 
 impl<T: FromFiles> Certificates<T> {
     pub(super) fn open(paths: &[&Path]) -> Result<Self, CertificateError> {
-        let (paths, hasher) = (Vec::from_iter(paths.iter().map(PathBuf::from)), RandomState::new());
+        let paths = Vec::from_iter(paths.iter().map(PathBuf::from));
+        let hasher = RandomState::new();
         let (active, contents) = read(&paths, &hasher);
         let contents = contents?;
         Ok(Self {
@@ -148,7 +150,8 @@ impl<T: FromFiles> Certificates<T> {
         }
         match contents.and_then(|contents| self.install(&contents)) {
             Ok(()) => {
-                (seen.active, seen.reported) = (hash, None);
+                seen.active = hash;
+                seen.reported = None;
                 tracing::info!(certificate = %self.paths[0].display(), "a new certificate is in use");
                 Reload::Replaced
             }

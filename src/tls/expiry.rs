@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn the_first_certificate_that_is_needed_decides() {
-        let (early, late) = (expiring_in(2030), expiring_in(2060));
+        let early = expiring_in(2030);
+        let late = expiring_in(2060);
         let both = [early.clone(), late.clone()].concat();
         let expiry = |chain: &[u8], ca: &[u8]| Expiry::of(&[chain.to_vec(), Vec::new(), ca.to_vec()]).seconds();
         assert_eq!(expiry(&both, &late), 1_893_456_000);

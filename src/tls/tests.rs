@@ -113,7 +113,8 @@ async fn plain_text_clients_are_recognised() {
 #[tokio::test]
 async fn a_changed_pair_is_taken_and_a_broken_one_is_not() {
     let dir = issued(&["a", "b"]);
-    let (pem, key) = (dir.path().join("n.pem"), dir.path().join("n.key"));
+    let pem = dir.path().join("n.pem");
+    let key = dir.path().join("n.key");
     let copy = |from: &str, what: &PathBuf| {
         let from = dir.path().join(from).with_extension(what.extension().unwrap());
         fs::copy(from, what).unwrap();
@@ -153,10 +154,12 @@ async fn a_changed_pair_is_taken_and_a_broken_one_is_not() {
 #[tokio::test]
 async fn half_written_files_are_not_reported() {
     let dir = issued(&["a", "b"]);
-    let (pem, key) = (dir.path().join("a.pem"), dir.path().join("a.key"));
+    let pem = dir.path().join("a.pem");
+    let key = dir.path().join("a.key");
     let tls = NodeCertificate::open(&pem, &key).unwrap();
     tls._watching.abort();
-    let (whole, other) = (fs::read(&pem).unwrap(), fs::read(dir.path().join("b.pem")).unwrap());
+    let whole = fs::read(&pem).unwrap();
+    let other = fs::read(dir.path().join("b.pem")).unwrap();
     for half in 0..3 {
         fs::write(&pem, &whole[..half * 40]).unwrap();
         assert_eq!(tls.certificates.reload(), Reload::Suspect, "another look is due");
@@ -190,7 +193,8 @@ async fn a_pair_that_does_not_match_is_refused_at_the_start() {
 fn a_ca_that_is_there_is_used_again_and_keys_are_private() {
     let dir = issued(&["a"]);
     let read = |name: &str| fs::read(dir.path().join(name)).unwrap();
-    let (ca, first) = (read("ca.pem"), read("a.pem"));
+    let ca = read("ca.pem");
+    let first = read("a.pem");
     let written = issue::issue(dir.path(), &["a".to_owned(), "10.0.0.7".to_owned()], &[], true).unwrap();
     assert_eq!(written.len(), 4);
     assert_eq!(read("ca.pem"), ca);
@@ -206,7 +210,8 @@ fn a_ca_that_is_there_is_used_again_and_keys_are_private() {
 fn existing_keys_are_kept_without_renew() {
     let dir = issued(&["a"]);
     let read = |name: &str| fs::read(dir.path().join(name)).unwrap();
-    let (key, certificate) = (read("a.key"), read("a.pem"));
+    let key = read("a.key");
+    let certificate = read("a.pem");
     let both = ["b".to_owned(), "a".to_owned()];
     let refused = issue::issue(dir.path(), &both, &[], false).unwrap_err();
     assert!(matches!(refused, issue::IssueError::Exists(_)), "{refused}");
@@ -229,7 +234,8 @@ fn wrong_names_and_foreign_cas_are_refused() {
             "{name:?}"
         );
     }
-    let (one, other) = (issued(&[]), issued(&[]));
+    let one = issued(&[]);
+    let other = issued(&[]);
     fs::copy(one.path().join("ca.key"), other.path().join("ca.key")).unwrap();
     let refused = issue::issue(other.path(), &["a".to_owned()], &[], false).unwrap_err();
     assert!(matches!(refused, issue::IssueError::Foreign { .. }), "{refused}");

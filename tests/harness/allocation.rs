@@ -48,7 +48,8 @@ unsafe impl GlobalAlloc for Counting {
 
 /// The peak of heap memory that `work` allocated on this thread, in bytes.
 pub fn peak(work: impl FnOnce()) -> usize {
-    let (before, outer) = (HELD.get(), PEAK.get());
+    let before = HELD.get();
+    let outer = PEAK.get();
     PEAK.set(before);
     work();
     let inner = PEAK.get();

@@ -67,7 +67,8 @@ impl Firewall {
     fn begin_generation(&mut self) {
         self.generation += 256;
         let rule = |number| {
-            let (group, mark) = (Self::group(number), self.generation + number + 1);
+            let group = Self::group(number);
+            let mark = self.generation + number + 1;
             format!("; add rule ip test marks ct state new meta skgid {group} ct mark set {mark}")
         };
         nft(&format!(

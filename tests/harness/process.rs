@@ -76,7 +76,8 @@ impl Process {
     /// Starts a node with TLS. Its certificate is from the test's own CA.
     pub fn start_tls(arguments: &[&str]) -> Self {
         let certificates = Certificates::make();
-        let (certificate, key) = (certificates.path("node.pem"), certificates.path("node.key"));
+        let certificate = certificates.path("node.pem");
+        let key = certificates.path("node.key");
         let mut all = vec!["--tls-cert", &certificate, "--tls-key", &key];
         all.extend(arguments);
         Self::new(&all, &[], None, Some(certificates.clone()))

@@ -117,7 +117,9 @@ fn a_script_runs_every_ignored_test() {
 
 #[test]
 fn a_script_tests_every_package_that_has_tests() {
-    let (workspace, it, long) = (read("Cargo.toml"), read("tests/it/Cargo.toml"), read(".ci/long"));
+    let workspace = read("Cargo.toml");
+    let it = read("tests/it/Cargo.toml");
+    let long = read(".ci/long");
     let defaults = workspace
         .split("default-members = [")
         .nth(1)

@@ -118,7 +118,8 @@ fn is_test(name: &str) -> bool {
 /// All source files below `root`, without `lib.rs`, `main.rs` and tests.
 fn sources(root: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(root);
-    let (mut directories, mut found) = (vec![root.clone()], Vec::new());
+    let mut directories = vec![root.clone()];
+    let mut found = Vec::new();
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(&directory).expect("a folder") {
             let path = entry.expect("an entry").path();
@@ -194,7 +195,8 @@ fn assert_layers(table: Table, directory: &str) {
 #[test]
 fn only_node_creates_modules_and_only_fs_opens_store_files() {
     for source in sources("src") {
-        let (layer, path) = (source.layer(), source.path.display());
+        let layer = source.layer();
+        let path = source.path.display();
         let makes = MAKERS.iter().find(|maker| source.text.contains(**maker));
         assert!(layer == "node" || makes.is_none(), "{path}: {makes:?}");
         if !FILES.iter().any(|(has, _)| *has == layer) {

@@ -129,7 +129,8 @@ impl Charges {
 
     /// `part_of` gives the share of a holder from what the others leave.
     fn share_and_usage(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
-        let (mut share, mut used) = (limit, self.total);
+        let mut share = limit;
+        let mut used = self.total;
         for holder in account.path() {
             let own = self.used_by(holder);
             share = part_of(share.saturating_sub(used - own));
@@ -205,7 +206,8 @@ mod tests {
 
     #[test]
     fn each_account_gets_half_of_what_the_others_leave() {
-        let (mut charges, groups) = (Charges::default(), Account::default());
+        let mut charges = Charges::default();
+        let groups = Account::default();
         assert_eq!(fill(&mut charges, groups), LIMIT / 2);
         assert_eq!(fill(&mut charges, groups.for_readers()), LIMIT / 4);
         charges.remove((groups, LIMIT / 2));

@@ -44,7 +44,8 @@ impl Catalog {
         if !self.lags() && matches!(timeout(BARRIER_TIMEOUT, self.join_round().changed()).await, Ok(Ok(()))) {
             return Ok(());
         }
-        let (range, leader) = (SYSTEM_RANGE, None);
+        let range = SYSTEM_RANGE;
+        let leader = None;
         Err(ProposeError::NotLeader { range, leader }.into())
     }
 

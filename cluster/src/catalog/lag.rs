@@ -48,7 +48,8 @@ impl CatalogState {
 impl Catalog {
     /// Takes a report of the catalog's leader.
     pub fn hear(&self, leader: CatalogProgress) {
-        let (lag, own) = (&self.shared.lag, self.view().version());
+        let lag = &self.shared.lag;
+        let own = self.view().version();
         lag.permissions_version.fetch_max(leader.permissions_version, Relaxed);
         let mut awaited = lag.awaited.lock();
         if awaited.is_none_or(|(version, _)| version <= own) {

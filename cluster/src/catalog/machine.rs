@@ -147,7 +147,8 @@ impl Machine for CatalogMachine {
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
         // `apply` must not do this: the checks of a start also apply entries that are not committed.
         self.meta.version().require(self.state.store_version());
-        let (meta, stop) = (self.meta.clone(), self.shared.stop.clone());
+        let meta = self.meta.clone();
+        let stop = self.shared.stop.clone();
         let state = (self.stored != Some(self.state.version())).then(|| self.state.clone());
         self.stored = Some(self.state.version());
         Box::new(move || {

@@ -77,7 +77,8 @@ impl CatalogState {
                 row.revision += 1;
             }
             UserChange::Password(hash) => {
-                (row.hash, row.old_hash) = (hash, None);
+                row.hash = hash;
+                row.old_hash = None;
                 row.credential += 1;
                 row.revision += 1;
                 self.authentication_history.forget(&user.name);
@@ -114,7 +115,8 @@ impl CatalogState {
 
     pub(super) fn grant(&mut self, user: &UserRef, grant: Grant) -> Result<(), CatalogError> {
         grant.check()?;
-        let (scope, kind) = (self.change_user(user)?.scope, grant.resource.kind);
+        let scope = self.change_user(user)?.scope;
+        let kind = grant.resource.kind;
         if kind == ResourceKind::Topic && !grant.resource.overlaps(&self.name_prefix(scope)) {
             return Err(CatalogError::OutsideScope {
                 name: user.name.clone(),

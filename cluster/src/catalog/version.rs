@@ -35,7 +35,8 @@ impl CatalogState {
         if self.is_version_held {
             return None;
         }
-        let (mut to, mut members) = (u32::MAX, Vec::new());
+        let mut to = u32::MAX;
+        let mut members = Vec::new();
         for member in self.members() {
             let node = member.node?;
             match supported(node) {

@@ -60,7 +60,9 @@ impl ForwardStream {
     pub fn start(open: OpenForwardStream, leader: NodeId, peers: Peers, routes: Routes, leases: &Leases) -> Self {
         let (commands, waiting) = mpsc::unbounded_channel();
         let capacity = Arc::new(Semaphore::new(STREAM_BYTES));
-        let (range, expiry, grace) = (RangeId(open.range), leases.expiry(leader), leases.duration() / 2);
+        let range = RangeId(open.range);
+        let expiry = leases.expiry(leader);
+        let grace = leases.duration() / 2;
         let given_up = async move {
             tokio::select! {
                 () = expiry.cancelled() => "the leader is silent",
@@ -150,7 +152,8 @@ async fn run(
     if let Err(error) = &end
         && in_flight.len() + waiting.len() > 0
     {
-        let (sent, waiting) = (in_flight.len(), waiting.len());
+        let sent = in_flight.len();
+        let waiting = waiting.len();
         tracing::info!(%range, %leader, sent, waiting, %error, "a forwarding stream ended with unanswered commands");
     }
     let refused = || ProposeError::NotLeader { range, leader: None };

@@ -94,7 +94,8 @@ impl ForwardRpc for Service {
     }
 
     async fn renew(&self, request: Request<Streaming<RenewRequest>>) -> Result<Response<Self::RenewStream>, Status> {
-        let (from, leases) = (caller(&request)?, self.0.leases());
+        let from = caller(&request)?;
+        let leases = self.0.leases();
         let replies = request
             .into_inner()
             .map(move |renewal| Ok(leases.grant(from, renewal?)));
@@ -174,7 +175,8 @@ async fn propose(
         let _guard = session.propose_lock.lock().await;
         // The caller may know of an election before its winner takes commands.
         if let Some(range) = forward.inner.parts.host.range(id) {
-            let (mut leadership, me) = (range.leadership(), forward.inner.parts.node);
+            let mut leadership = range.leadership();
+            let me = forward.inner.parts.node;
             let settled = leadership.wait_for(|now| now.serves_here || now.leader.is_some_and(|leader| leader != me));
             let _ = timeout(forward.inner.leases.duration(), settled).await;
         }

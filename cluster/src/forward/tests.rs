@@ -136,7 +136,8 @@ async fn no_command_overtakes_another_while_leaders_change() {
         fates.insert(n, ended.expect("every command is answered").unwrap());
     }
     // Once a later command is applied everywhere, all earlier ones have arrived.
-    let (one, long) = (forward(&cluster, 1), soon() + Duration::from_secs(60));
+    let one = forward(&cluster, 1);
+    let long = soon() + Duration::from_secs(60);
     one.propose(RANGE, command(7 << 32, 0), long).await.unwrap();
     until("all hold all", || {
         (1..=3).all(|id| numbers(cluster.history(id)).contains(&(7 << 32)))
@@ -265,7 +266,8 @@ async fn a_later_stream_ends_the_previous_one() {
     until("member 2 has a lease", || leases.ticket(NodeId(1)).is_some()).await;
     let ticket = || leases.ticket(NodeId(1)).unwrap();
     let stream = |number| {
-        let (range, run) = (RANGE.0, Bytes::from_static(b"one run"));
+        let range = RANGE.0;
+        let run = Bytes::from_static(b"one run");
         ForwardStream::start(
             OpenForwardStream { range, run, number },
             NodeId(1),
@@ -408,7 +410,8 @@ const LONG: Duration = Duration::from_secs(100);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_serves_requests_of_other_members() {
     let cluster = RaftCluster::formed(3, still(), None).await;
-    let (one, two) = (forward(&cluster, 1), forward(&cluster, 2));
+    let one = forward(&cluster, 1);
+    let two = forward(&cluster, 2);
     let closed = ask(&two, kafka(b"hello"), LONG).await;
     assert!(matches!(closed, Err(ForwardError::NotSent(_))), "{closed:?}");
     let stopped = Arc::new(watch::Sender::new(false));
@@ -442,7 +445,8 @@ async fn a_handler_serves_requests_of_other_members() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_requests_are_not_executed() {
     let cluster = RaftCluster::formed(3, still(), None).await;
-    let (one, two) = (forward(&cluster, 1), forward(&cluster, 2));
+    let one = forward(&cluster, 1);
+    let two = forward(&cluster, 2);
     echo(&one, &Arc::new(watch::Sender::new(false)));
     let response = two.request(NodeId(1), kafka(b"hello"), LONG).await.unwrap();
     assert_eq!(response, Part::Kafka(Bytes::from_static(b"hello")));

@@ -58,7 +58,8 @@ impl GrantedLeases {
                 }
             }
             _ => {
-                let (id, expires) = (new_id(), now + validity);
+                let id = new_id();
+                let expires = now + validity;
                 leases.insert(holder, GrantedLease { id, expires, renewal });
             }
         }
@@ -92,19 +93,22 @@ impl GrantedLeases {
 
     /// The holders of expired leases.
     pub fn expired(&self) -> BTreeSet<NodeId> {
-        let (leases, now) = (self.leases.read(), Instant::now());
+        let leases = self.leases.read();
+        let now = Instant::now();
         let expired = leases.iter().filter(|(_, lease)| lease.expires <= now);
         expired.map(|(holder, _)| *holder).collect()
     }
 
     pub fn next_expiry(&self) -> Option<Instant> {
-        let (leases, now) = (self.leases.read(), Instant::now());
+        let leases = self.leases.read();
+        let now = Instant::now();
         leases.values().map(|lease| lease.expires).filter(|at| *at > now).min()
     }
 
     /// A valid lease stays, because its holder may be a new member that this node's catalog does not show yet.
     pub fn forget_expired_unless(&self, is_member: impl Fn(NodeId) -> bool) {
-        let (mut leases, now) = (self.leases.write(), Instant::now());
+        let mut leases = self.leases.write();
+        let now = Instant::now();
         leases.retain(|holder, lease| is_member(*holder) || now < lease.expires);
     }
 }

@@ -131,7 +131,8 @@ impl TenureKeeper {
 
     /// The expiry never moves back, so a new voter has time for its first response.
     fn extend_from(&self, renewed: Instant) {
-        let (tenure, lease) = (self.tenures.current(), self.lease);
+        let tenure = self.tenures.current();
+        let lease = self.lease;
         let mut limit = tenure.0.limit.write();
         let expires = renewed + lease;
         if limit.is_none_or(|limit| (Instant::now()..expires).contains(&limit.expires)) {
@@ -144,7 +145,8 @@ impl TenureKeeper {
             return;
         }
         let last = self.tenures.0.swap(Arc::default());
-        let (expires, lease) = (Instant::now(), self.lease);
+        let expires = Instant::now();
+        let lease = self.lease;
         self.extend_from(expires);
         *last.limit.write() = Some(TenureLimit { expires, lease });
         last.ended.cancel();

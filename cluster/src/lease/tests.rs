@@ -79,7 +79,8 @@ async fn a_delayed_renewal_does_not_keep_a_ticket_beyond_its_fence() {
     let pair = Pair::new();
     let client = pair.connect();
     let ticket = pair.ticket(&client).unwrap();
-    let (id, delayed) = (ticket.id(), pair.lease.next_request(pair.sender.run));
+    let id = ticket.id();
+    let delayed = pair.lease.next_request(pair.sender.run);
     drop(ticket);
     advance(LEASE).await;
     pair.receiver.grant(SENDER, delayed);
@@ -144,7 +145,8 @@ async fn at_a_ready_member_only_a_disconnect_after_a_long_wait_revokes_tickets()
 #[tokio::test(start_paused = true)]
 async fn a_disconnect_after_a_failed_health_check_makes_requests_late() {
     let pair = Pair::new();
-    let (first, second) = (pair.connect(), pair.connect());
+    let first = pair.connect();
+    let second = pair.connect();
     pair.tenures.note_not_ready();
     first.note_disconnect(Duration::ZERO);
     assert!(first.is_late());

@@ -199,7 +199,9 @@ impl Adoptions {
             if member.node.is_some_and(|node| node == me || is_there(node)) || !known.busy.insert(member.broker) {
                 continue;
             }
-            let (this, member, store) = (self.clone(), member.clone(), store.clone());
+            let this = self.clone();
+            let member = member.clone();
+            let store = store.clone();
             tasks::spawn("adoption", async move {
                 let join_error = this.meet(&member, former.is_some(), &at, id, &store).await.err();
                 this.note(member.broker, &at, join_error);

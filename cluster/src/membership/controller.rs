@@ -74,7 +74,8 @@ impl Controller {
 /// The desired members of the system range. Every node that may have the catalog holds a replica, and some of the
 /// coordinating members vote. `known`: nodes that were contacted and belong to this store.
 pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &ClusterView) -> Goal {
-    let (mut goal, mut candidates) = (Goal::default(), Vec::new());
+    let mut goal = Goal::default();
+    let mut candidates = Vec::new();
     for member in state.members() {
         let Some(node) = member.node else { continue };
         // A leaving member keeps its replica until it holds no other range: it may lead one, and learns from the

@@ -22,7 +22,8 @@ pub(super) async fn run(identity: &Identity, peers: &Peers) -> Infallible {
 }
 
 async fn search(identity: &Identity, peers: &Peers) {
-    let (used, live) = (identity.addresses().borrow().clone(), identity.gossip.seen().live);
+    let used = identity.addresses().borrow().clone();
+    let live = identity.gossip.seen().live;
     let (heard, silent): (Vec<_>, Vec<_>) = used.iter().partition(|(node, _)| live.contains(node));
     if silent.is_empty() {
         return;

@@ -128,7 +128,8 @@ impl Identity {
     }
 
     async fn follow_catalog(&self, catalog: &Catalog, peers: &Peers) {
-        let (mut changed, mut moved) = (catalog.changed(), self.moved.subscribe());
+        let mut changed = catalog.changed();
+        let mut moved = self.moved.subscribe();
         let mut found = BTreeMap::new();
         let mut pause = Duration::ZERO;
         loop {

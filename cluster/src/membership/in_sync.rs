@@ -82,7 +82,8 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
     if !catalog.is_caught_up() {
         return Err(NotInSync::Behind(SYSTEM_RANGE));
     }
-    let (wanted, heard) = (state.replicas_wanted(), seen.heard());
+    let wanted = state.replicas_wanted();
+    let heard = seen.heard();
     let has_disk = |node: &NodeId| !state.is_excluded(*node);
     let is_in_use = |row: &RangeRow| !row.lost && !row.is_empty() && !state.awaits_split(row);
     for row in state.ranges().filter(|row| is_in_use(row)) {

@@ -53,7 +53,8 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
     let wanted = state.replicas_wanted();
     let lags = |node| seen.replicas(node).map(|replica| replica.lag_entries).max();
     let held = |member: &Member| {
-        let (reports, node) = (state.ranges().filter_map(|row| seen.range(row.id)), member.node);
+        let reports = state.ranges().filter_map(|row| seen.range(row.id));
+        let node = member.node;
         reports.filter(move |report| report.voters().any(|voter| Some(voter) == node))
     };
     let led = |member: &Member| {
@@ -75,7 +76,9 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
     let mut all: Vec<Overview> = state.members().map(overview).collect();
     if let [lone] = &mut all[..] {
         let ranges = || state.ranges().filter(|row| row.voters.contains(&me));
-        (lone.replicas, lone.leading, lone.bytes) = (ranges().count(), ranges().count() + 1, None);
+        lone.replicas = ranges().count();
+        lone.leading = ranges().count() + 1;
+        lone.bytes = None;
         lone.led_partitions = ranges().map(|row| u64::from(row.partitions)).sum();
     }
     all

@@ -33,7 +33,8 @@ const SPLITS_TRIED: usize = 2;
 pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let mut required = Layout::new(state, seen);
     required.fill_replicas(seen);
-    let (mut layout, mut split) = (required.clone(), None);
+    let mut layout = required.clone();
+    let mut split = None;
     if may_balance(state, seen) && required.knows_bytes {
         layout = balanced(required.clone());
         if let Some((range, partitions)) = best_split(seen, &layout, &required) {

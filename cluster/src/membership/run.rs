@@ -311,7 +311,8 @@ impl Membership {
     async fn next_round(&self, store: &StoreHandles, tick: &mut Interval, cadence: &mut Cadence) {
         loop {
             tick.tick().await;
-            let (state, live) = (store.catalog.view(), self.live());
+            let state = store.catalog.view();
+            let live = self.live();
             let all_run = state.members().all(|m| m.node.is_none_or(|node| live.contains(&node)));
             if !all_run || store.host.disk_state() != DiskState::Healthy {
                 cadence.note_change();
@@ -400,7 +401,8 @@ impl Membership {
         work.hold_downs
             .observe(&seen, me, preferred.chain([(SYSTEM_RANGE, None)]));
         for range in store.host.running_ranges() {
-            let (id, voters) = (range.id(), range.voters());
+            let id = range.id();
+            let voters = range.voters();
             range.set_isolated(is_isolated(&seen, me, &voters));
             range.set_shortage(
                 disks::shortage(&seen, id).or_else(|| disks::shortage_without_leader(&seen, id, &voters)),
@@ -486,7 +488,8 @@ fn report_of(
     led: &BTreeMap<RangeId, RangeProgress>,
     committed: &mut CommitHistory,
 ) -> StatusReport {
-    let (mut digests, mut copied) = (Vec::new(), BTreeMap::new());
+    let mut digests = Vec::new();
+    let mut copied = BTreeMap::new();
     let mut damaged_ranges = BTreeSet::new();
     let usage = |range| store.host.bulk(range).map(|bulk| bulk.usage()).unwrap_or_default();
     for range in store.host.running_ranges() {

@@ -44,7 +44,8 @@ impl Gossip for Membership {
     ) -> Result<Response<Self::WatchStatusStream>, Status> {
         let caller = request.extensions().get::<CallingNode>().copied();
         let CallingNode(caller) = caller.ok_or_else(|| Status::internal("the caller is unknown"))?;
-        let (mut reports, node_status) = (self.inner.status_report.subscribe(), self.inner.identity.node_status());
+        let mut reports = self.inner.status_report.subscribe();
+        let node_status = self.inner.identity.node_status();
         reports.mark_changed();
         let reports = stream::try_unfold((reports, node_status), move |(mut reports, node_status)| async move {
             if reports.changed().await.is_err() {

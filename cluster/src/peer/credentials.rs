@@ -40,7 +40,8 @@ impl PeerCredentials {
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(invalid)
         };
-        let (chain, mut roots) = (parse(certificate)?, RootCertStore::empty());
+        let chain = parse(certificate)?;
+        let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(parse(ca)?);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());

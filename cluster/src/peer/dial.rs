@@ -281,7 +281,8 @@ impl Peers {
 
     /// The connection to a peer. It is opened on first use and reopened after it broke.
     fn kept_connection(&self, node: NodeId, class: Class) -> Result<Connection, PeerError> {
-        let (inner, address) = (&*self.inner, self.address(node)?);
+        let inner = &*self.inner;
+        let address = self.address(node)?;
         let credentials = inner.transport.credentials();
         let is_current =
             |kept: &KeptConnection| kept.credentials.as_ref().map(Arc::as_ptr) == credentials.as_ref().map(Arc::as_ptr);

@@ -98,7 +98,8 @@ impl LinkTable {
         let Some(detour) = self.links.get(&to).and_then(|link| link.detour.as_ref()) else {
             return self.direct_route(to, class);
         };
-        let (path, ended) = (detour.path.clone(), detour.calls.clone());
+        let path = detour.path.clone();
+        let ended = detour.calls.clone();
         let class = self.direct_route(path[0], class)?.class;
         Some(CallRoute { path, class, ended })
     }

@@ -125,7 +125,8 @@ impl PeerServer {
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let (router, shutdown) = (server.add_routes(self.routes), stop.clone().cancelled_owned());
+        let router = server.add_routes(self.routes);
+        let shutdown = stop.clone().cancelled_owned();
         let served = match transport {
             Transport::Tls(credentials) => {
                 let incoming = encrypted(incoming, credentials.clone());
@@ -145,7 +146,8 @@ impl PeerServer {
                 } => {}
             }
         });
-        let (stop, task) = (stop.drop_guard(), AbortOnDropHandle::new(task));
+        let stop = stop.drop_guard();
+        let task = AbortOnDropHandle::new(task);
         Serving { stop, task }
     }
 }

@@ -111,7 +111,8 @@ async fn a_call_meant_for_another_node_is_refused() {
 
 #[tokio::test]
 async fn another_ca_and_plain_text_are_refused() {
-    let (ours, theirs) = (CertificateAuthority::new(), CertificateAuthority::new());
+    let ours = CertificateAuthority::new();
+    let theirs = CertificateAuthority::new();
     let one = node(1, ours.credentials(), None).await;
     for stranger in [theirs.credentials(), Transport::Plain] {
         let two = node(2, stranger, None).await;

@@ -244,7 +244,8 @@ mod tests {
     #[test]
     fn joint_voters_are_those_of_both_configurations() {
         let nodes = |nodes: &[u128]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-        let (two, three) = (nodes(&[1, 2]), nodes(&[1, 2, 3]));
+        let two = nodes(&[1, 2]);
+        let three = nodes(&[1, 2, 3]);
         for change in [[two.clone(), three.clone()], [three.clone(), two.clone()]] {
             assert_eq!(voters(&change), (two.clone(), change.last().cloned()));
         }

@@ -18,9 +18,11 @@ const SILENT_INTERVALS: u32 = 2;
 
 /// Runs until the range stops. `origin` is the same for all ranges of the node.
 pub(super) async fn run(raft: Raft, state: Arc<ReplicaState>, origin: Instant, interval: Duration) {
-    let (mut server, mut ticks) = (raft.server_metrics(), interval_at(origin, interval));
+    let mut server = raft.server_metrics();
+    let mut ticks = interval_at(origin, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (mut silent, mut has_timer) = (SILENT_INTERVALS, true);
+    let mut silent = SILENT_INTERVALS;
+    let mut has_timer = true;
     loop {
         let (leads, has_peers) = {
             let now = server.borrow_and_update();

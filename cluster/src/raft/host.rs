@@ -138,13 +138,15 @@ impl RangeHost {
         peers: Option<Peers>,
     ) -> Result<Self, HostError> {
         let raft = Arc::new(config.raft()?);
-        let (dir, sizes) = (dir.to_path_buf(), config.wal.clone());
+        let dir = dir.to_path_buf();
+        let sizes = config.wal.clone();
         let wal = storage::threads::blocking(move || Wal::open(files, &dir, sizes))
             .await
             .map_err(io::Error::other)??;
         let fatal = watch::Sender::new(None);
         let mut watcher = JoinSet::new();
-        let (mut failed, reported) = (wal.fatal(), fatal.clone());
+        let mut failed = wal.fatal();
+        let reported = fatal.clone();
         tasks::spawn_in(&mut watcher, "wal-watch", async move {
             if let Ok(error) = failed.wait_for(Option::is_some).await
                 && let Some(error) = &*error
@@ -296,7 +298,8 @@ impl RangeHost {
         ));
         let bulk = machine.bulk();
         let estimator = machine.space_estimator();
-        let (throttle, wal) = (inner.fetch_throttle.clone(), inner.log.wal.clone());
+        let throttle = inner.fetch_throttle.clone();
+        let wal = inner.log.wal.clone();
         let fetcher = Fetcher::new(
             id,
             inner.peers.clone(),

@@ -15,7 +15,8 @@ use storage::planted::{self, Bug};
 pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<ReplicaState>) {
     let raft = range.raft();
     let me = *raft.node_id();
-    let (mut server, mut data) = (raft.server_metrics(), raft.data_metrics());
+    let mut server = raft.server_metrics();
+    let mut data = raft.data_metrics();
     loop {
         let metrics = server.borrow_and_update().clone();
         let (leader, term) = leader(&metrics);

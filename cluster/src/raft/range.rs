@@ -183,7 +183,8 @@ impl Range {
             let is_replaced = now.serves_here && now.term < term && leader != *self.raft().node_id();
             if is_replaced {
                 self.inner.replaced_in.store(term, Relaxed);
-                let (leader, serves_here) = (Some(leader), false);
+                let leader = Some(leader);
+                let serves_here = false;
                 *now = Leadership {
                     leader,
                     term,
@@ -202,7 +203,8 @@ impl Range {
     /// Sets whether a majority of the voters may go on without this node. It would never hear of their leader, and
     /// serve old data for ever. So it resigns, and stands for no election meanwhile. Call it regularly.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
-        let (raft, me) = (self.raft(), *self.raft().node_id());
+        let raft = self.raft();
+        let me = *self.raft().node_id();
         raft.runtime_config().elect(!is_isolated);
         if !is_isolated {
             return;

@@ -188,8 +188,11 @@ impl StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin,
     {
-        let (mut responses, mut run, mut bytes) = (Vec::new(), 0, 0);
-        let (mut deadline, mut commit_is_synced) = (None, false);
+        let mut responses = Vec::new();
+        let mut run = 0;
+        let mut bytes = 0;
+        let mut deadline = None;
+        let mut commit_is_synced = false;
         while let Some(item) = entries.next().await {
             let (mut entry, responder) = item?;
             if requester == Requester::Raft {
@@ -218,7 +221,8 @@ impl StateMachine {
             run += 1;
             if run >= MAX_RUN_ENTRIES {
                 self.finish(bytes, &mut responses)?;
-                (run, bytes) = (0, 0);
+                run = 0;
+                bytes = 0;
             }
         }
         self.finish(bytes, &mut responses)
@@ -340,7 +344,8 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
-        let (marker, size) = (encode_marker(meta), snapshot.len());
+        let marker = encode_marker(meta);
+        let size = snapshot.len();
         let state = self.state.clone();
         let mut durable = state.durable.lock().await;
         let fetch = self.fetcher.of(meta, self.group.state().vote, durable.is_none());
@@ -451,9 +456,11 @@ mod tests {
 
     /// Whether the log knows after a crash that the last command is committed.
     async fn commit_survives(command: &'static str, sends_snapshot: bool) -> bool {
-        let (files, dir) = (Arc::new(MemoryFs::new(1)), Path::new("/wal"));
+        let files = Arc::new(MemoryFs::new(1));
+        let dir = Path::new("/wal");
         let host = RangeHost::open(files.clone(), dir, NodeId(1), HostConfig::default());
-        let (host, machine) = (host.await.unwrap(), MachineHistory::default().machine());
+        let host = host.await.unwrap();
+        let machine = MachineHistory::default().machine();
         let range = host.start(RangeId(1), machine, Start::Bootstrap).await.unwrap();
         range.propose(Payload::head(command)).await.unwrap();
         if sends_snapshot {

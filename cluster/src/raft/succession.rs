@@ -42,7 +42,8 @@ impl ElectionOrder {
     /// it is not among `voters`: its promotion may be on the way. Raft lets only voters stand.
     fn of(range: RangeId, voters: impl Iterator<Item = NodeId>, ended: NodeId, me: NodeId) -> Self {
         let candidates: BTreeSet<NodeId> = voters.filter(|voter| *voter != ended).chain([me]).collect();
-        let (at, count) = (candidates.range(..me).count() as u32, candidates.len() as u32);
+        let at = candidates.range(..me).count() as u32;
+        let count = candidates.len() as u32;
         Self {
             place: (at + range.0 % count) % count,
             count,
@@ -106,7 +107,8 @@ impl RangeHost {
     pub(super) async fn campaign(&self, range: &Range, order: ElectionOrder) -> Result<(), Fatal<Types>> {
         let metrics = range.raft().server_metrics();
         let vote = || metrics.borrow_watched().vote;
-        let (start, first) = (Instant::now(), vote());
+        let start = Instant::now();
+        let first = vote();
         let turns = async {
             let mut seen = first;
             for turn in order.turns() {
@@ -265,7 +267,8 @@ mod tests {
         let cluster = slow_cluster().await;
         let (_, term) = cluster.led().await;
         cluster.around(3, Way::Cut);
-        let (host, range) = (cluster.host(1), cluster.range(1));
+        let host = cluster.host(1);
+        let range = cluster.range(1);
         let elect_again = async {
             until("the transfer has begun", || range.transfer_end().is_some()).await;
             assert!(elect_above(range.raft(), term + 1).await.unwrap());

@@ -75,7 +75,8 @@ async fn propose(range: &Range, numbers: std::ops::Range<usize>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn work_on_a_whole_state_stops_no_other_task() {
-    let (host, history) = (open(&MemoryFs::new(1), small()).await, MachineHistory::default());
+    let host = open(&MemoryFs::new(1), small()).await;
+    let history = MachineHistory::default();
     let range = host
         .start(RangeId(1), history.machine(), Start::Bootstrap)
         .await
@@ -369,7 +370,8 @@ async fn entries_behind_a_snapshot_are_applied() {
     let host = open(&MemoryFs::new(12), small()).await;
     host.start(RangeId(1), history.machine(), Start::Join).await.unwrap();
     let raft = host.range(RangeId(1)).unwrap().raft().clone();
-    let (leader, me) = (NodeId(1), NodeId(7));
+    let leader = NodeId(1);
+    let me = NodeId(7);
     let vote = Vote::new_committed(3, leader);
     let id = |index| to_raft(wal::LogId { term: 3, index });
     let members = openraft::Membership::new_with_defaults(vec![[leader, me].into()], [leader, me]);

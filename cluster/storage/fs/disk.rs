@@ -264,7 +264,8 @@ impl File for DiskFile {
     #[cfg(target_os = "linux")]
     fn is_cached(&self, offset: u64, len: u64) -> bool {
         use rustix::io::{Errno, ReadWriteFlags, preadv2};
-        let (last, byte) = (offset.saturating_add(len.max(1)) - 1, &mut [0]);
+        let last = offset.saturating_add(len.max(1)) - 1;
+        let byte = &mut [0];
         // On any other error the file system can't tell.
         preadv2(
             &self.file,

@@ -137,7 +137,8 @@ impl FileSystem for Overlay {
 
     fn volume_space(&self, _dir: &Path) -> io::Result<VolumeSpace> {
         // Changes take no space, so a full disk must not stop them.
-        let (free, size) = (u64::MAX, u64::MAX);
+        let free = u64::MAX;
+        let size = u64::MAX;
         Ok(VolumeSpace { free, size })
     }
 }
@@ -212,7 +213,8 @@ impl File for OverlayFile {
         if let Some(page) = changes.pages.get_mut(&number) {
             page[at..].fill(0);
         }
-        (changes.len, changes.origin_len) = (len, changes.origin_len.min(len));
+        changes.len = len;
+        changes.origin_len = changes.origin_len.min(len);
         Ok(())
     }
 
@@ -238,13 +240,17 @@ mod tests {
     fn changes_are_visible_above_and_never_reach_the_files_below() {
         let mut random = StdRng::seed_from_u64(1);
         let original: Vec<u8> = (0..5 * PAGE).map(|_| random.random()).collect();
-        let (base, old, new) = (MemoryFs::new(1), Path::new("/old"), Path::new("/new"));
+        let base = MemoryFs::new(1);
+        let old = Path::new("/old");
+        let new = Path::new("/new");
         fs::replace(&base, old, &original).unwrap();
         for _ in 0..20 {
-            let (overlay, mut expected) = (Overlay::new(Arc::new(base.clone())), original.clone());
+            let overlay = Overlay::new(Arc::new(base.clone()));
+            let mut expected = original.clone();
             overlay.rename(old, new).unwrap();
             for _ in 0..10 {
-                let (file, at) = (overlay.open(new).unwrap(), random.random_range(0..7 * PAGE));
+                let file = overlay.open(new).unwrap();
+                let at = random.random_range(0..7 * PAGE);
                 if random.random_ratio(1, 4) {
                     file.set_len(at as u64).unwrap();
                     expected.resize(at, 0);

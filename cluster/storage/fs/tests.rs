@@ -104,7 +104,9 @@ fn memory_keeps_the_contract_with_short_writes() {
 
 #[test]
 fn a_crash_keeps_what_was_synced_and_may_tear_the_rest() {
-    let (mut lost, mut torn, mut nameless) = (0, 0, 0);
+    let mut lost = 0;
+    let mut torn = 0;
+    let mut nameless = 0;
     for seed in 0..64 {
         let fs = MemoryFs::new(seed);
         let path = Path::new("/file");
@@ -170,7 +172,8 @@ fn a_volume_sync_keeps_files_and_names() {
 fn a_killed_process_loses_handles_and_locks_but_no_data() {
     let memory = MemoryFs::new(1);
     let fs: &dyn FileSystem = &memory;
-    let (path, lock) = (PathBuf::from("/one"), PathBuf::from("/lock"));
+    let path = PathBuf::from("/one");
+    let lock = PathBuf::from("/lock");
     let held = fs.lock(&lock).unwrap();
     let file = fs.create(&path).unwrap();
     file.write_all_at(b"unsynced", 0).unwrap();
@@ -187,7 +190,8 @@ fn a_killed_process_loses_handles_and_locks_but_no_data() {
 #[test]
 fn threads_of_a_crashed_process_cannot_touch_the_files_of_the_next() {
     let memory = MemoryFs::new(1);
-    let (path, ended) = (Path::new("/one"), memory.for_process());
+    let path = Path::new("/one");
+    let ended = memory.for_process();
     memory.crash();
     let next = memory.for_process();
     next.create(path).unwrap();

@@ -72,7 +72,8 @@ mod tests {
 
     /// The state and the time after writes of so many milliseconds and bytes.
     fn after(writes: &[(u64, u64)]) -> (Timing, Instant) {
-        let (mut timing, mut now) = (Timing::default(), Instant::now());
+        let mut timing = Timing::default();
+        let mut now = Instant::now();
         for (millis, bytes) in writes {
             timing.begun = Some(now);
             now += Duration::from_millis(*millis);

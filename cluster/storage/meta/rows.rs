@@ -99,7 +99,8 @@ impl Summary {
             return Err(MetaError::corrupt("it or its anchor belongs to another node"));
         }
         if summary.writes < anchor.sequence {
-            let (found, made) = (summary.writes, anchor.sequence);
+            let found = summary.writes;
+            let made = anchor.sequence;
             return Err(MetaError::corrupt(format!(
                 "it is outdated: it has {found} of {made} writes"
             )));
@@ -111,7 +112,8 @@ impl Summary {
 /// Verifies every row, and that none is missing. Returns the summary.
 pub(super) fn verify_all(db: &Database) -> Result<Option<Summary>, MetaError> {
     let read = db.begin_read()?;
-    let (mut totals, mut summary) = (Totals::default(), None);
+    let mut totals = Totals::default();
+    let mut summary = None;
     for table in read.list_tables()? {
         for row in read.open_table(definition(table.name()))?.iter()? {
             let (key, stored) = row?;

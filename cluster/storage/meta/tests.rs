@@ -157,12 +157,14 @@ fn written() -> (MemoryFs, Vec<u8>) {
 #[test]
 fn a_flipped_bit_is_harmless_or_refused_and_the_file_stays() {
     let (intact, _) = written();
-    let (bytes, anchor) = (content(&intact), Path::new("/meta.anchor"));
+    let bytes = content(&intact);
+    let anchor = Path::new("/meta.anchor");
     // All of redb's header, and some of the pages in use.
     let places = (0..320).chain((320..bytes.len()).filter(|at| bytes[*at] != 0).step_by(331));
     let mut refused = 0;
     for at in places {
-        let (files, mut damaged) = (MemoryFs::new(1), bytes.clone());
+        let files = MemoryFs::new(1);
+        let mut damaged = bytes.clone();
         damaged[at] ^= 1 << (at % 8);
         fs::replace(&files, Path::new(FILE), &damaged).unwrap();
         fs::replace(&files, anchor, &fs::read(&intact, anchor, 32).unwrap()).unwrap();
@@ -214,7 +216,8 @@ fn a_write_does_not_make_a_damaged_row_valid() {
 
 #[test]
 fn an_open_store_notices_that_its_file_is_outdated() {
-    let (files, path) = (MemoryFs::new(1), Path::new("/meta"));
+    let files = MemoryFs::new(1);
+    let path = Path::new("/meta");
     let store = open(&files).unwrap();
     let earlier = fs::read(&files, path, u64::MAX).unwrap();
     store.write(vec![Change::put("a", [1], [2])]).unwrap();

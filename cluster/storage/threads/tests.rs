@@ -27,10 +27,13 @@ fn threads_that_wait_for_each_other_run_on_one_thread_in_simulated_time() {
         let order = Arc::new(Mutex::new(Vec::new()));
         let seen = order.clone();
         runtime().block_on(async move {
-            let (signal, ready) = (Arc::new(WakeSignal::default()), Arc::new(Mutex::new(false)));
+            let signal = Arc::new(WakeSignal::default());
+            let ready = Arc::new(Mutex::new(false));
             let here = std::thread::current().id();
             let waits = {
-                let (signal, ready, seen) = (signal.clone(), ready.clone(), seen.clone());
+                let signal = signal.clone();
+                let ready = ready.clone();
+                let seen = seen.clone();
                 spawn("waits", move || {
                     assert_eq!(std::thread::current().id(), here);
                     let mut ready = ready.lock();
@@ -68,7 +71,8 @@ fn a_thread_that_is_dropped_while_it_waits_drops_what_it_has() {
     let left = simulated({
         let has = has.clone();
         move || {
-            let (runtime, kept) = (runtime(), has.clone());
+            let runtime = runtime();
+            let kept = has.clone();
             runtime.block_on(async move {
                 spawn("waits", move || {
                     sleep(Duration::from_secs(3600));

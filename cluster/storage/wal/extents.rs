@@ -141,7 +141,8 @@ impl Extents {
         let mut state = std::mem::take(&mut *extents.state.lock());
         // This replaces a second file of the same segment in the log's directory, which may be incomplete.
         for (seq, sum) in entries.iter().filter_map(|entry| sums::parse_data_name(&entry.name)) {
-            let (wal_name, handle) = (None, None);
+            let wal_name = None;
+            let handle = None;
             state.files.insert(seq, ExtentFile { wal_name, sum, handle });
         }
         extents.read_lists(&mut state)?;
@@ -259,7 +260,8 @@ impl Extents {
         if unlisted.is_empty() && !self.state.lock().sums_changed {
             return Ok(());
         }
-        let (mut sums, mut lists) = (self.state.lock().sums(), Vec::new());
+        let mut sums = self.state.lock().sums();
+        let mut lists = Vec::new();
         for (seq, claims) in &unlisted {
             let sum = sums.entry(*seq).or_default().get_or_insert_default();
             lists.push(list::append(&*self.fs, &self.list_path(*seq), *seq, sum, claims)?);

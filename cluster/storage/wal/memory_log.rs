@@ -161,7 +161,9 @@ impl MemoryLog {
         limit: usize,
         segments: &Segments,
     ) -> Result<(Vec<StoredEntry>, Vec<Entry>), WalError> {
-        let (mut stored, mut cached, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut stored = Vec::new();
+        let mut cached = Vec::new();
+        let mut bytes = 0;
         for record in self.records_from(from).take_while(|record| record.id.index < to) {
             // An entry that was not written yet is always cached.
             match record.id.index.checked_sub(self.first_cached()) {

@@ -52,7 +52,8 @@ pub(super) fn read_bodies(segments: &Segments, group: RangeId, entries: &[Stored
     };
     let mut bodies = Vec::with_capacity(entries.len());
     for run in entries.chunk_by(is_near) {
-        let (first, last) = (&run[0], &run[run.len() - 1]);
+        let first = &run[0];
+        let last = &run[run.len() - 1];
         let mut bytes = BytesMut::zeroed((end(last) - begin(first)) as usize);
         let note_damage = |error: &io::Error| segments.note_damage(first.record.seq, error);
         let read = first.segment.file.read_exact_at(&mut bytes, begin(first));

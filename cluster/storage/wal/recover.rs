@@ -156,7 +156,8 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
 /// The directories can't be read.
 pub fn salvage_extents(files: Arc<dyn FileSystem>, dir: &Path) -> io::Result<Extents> {
     let open = |name: String| {
-        let (file, mut page) = (files.open(&dir.join(&name)).ok()?, [0; PAGE as usize]);
+        let file = files.open(&dir.join(&name)).ok()?;
+        let mut page = [0; PAGE as usize];
         file.read_exact_at(&mut page, 0).ok()?;
         Some((SegmentHeader::decode(&page)?.seq, WalSegment::new(file, name)))
     };
@@ -168,12 +169,15 @@ pub fn salvage_extents(files: Arc<dyn FileSystem>, dir: &Path) -> io::Result<Ext
 
 /// Opens all segments. Returns those with a header, and the others.
 fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Vec<Arc<WalSegment>>), OpenError> {
-    let (mut used, mut spare, mut headless) = (UsedSegments::new(), Vec::new(), Vec::new());
+    let mut used = UsedSegments::new();
+    let mut spare = Vec::new();
+    let mut headless = Vec::new();
     for entry in files.list(dir)? {
         if entry.is_dir || segment::name_number(&entry.name).is_none() {
             continue;
         }
-        let (file, name) = (files.open(&dir.join(&entry.name))?, entry.name);
+        let file = files.open(&dir.join(&entry.name))?;
+        let name = entry.name;
         let mut page = [0; PAGE as usize];
         let header = match file.read_exact_at(&mut page, 0) {
             Ok(()) => SegmentHeader::decode(&page),
@@ -189,7 +193,8 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
             continue;
         };
         if let Some((_, other)) = used.insert(header.seq, (header, segment)) {
-            let (name, seq) = (&other.name, header.seq);
+            let name = &other.name;
+            let seq = header.seq;
             return Err(OpenError::Corrupt(format!(
                 "{name} and another file both claim to be segment {seq}"
             )));
@@ -223,7 +228,8 @@ fn read_segment(
 ) -> Result<WalTail, OpenError> {
     let bytes = segment.read_all()?;
     let SegmentHeader { seq, mut chain, salt } = header;
-    let (mut synced, mut end) = (0, PAGE as usize);
+    let mut synced = 0;
+    let mut end = PAGE as usize;
     while let Some((at, head, body)) = next_record(&bytes, end, SegmentHeader { seq, chain, salt }) {
         let id = RangeId(head.group);
         if head.kind == RecordKind::GroupDeleted {

@@ -83,7 +83,8 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
         .and_then(|page| SegmentHeader::decode(page));
     let mut header = header.filter(|header| header.seq == seq).ok_or_else(|| damaged(0))?;
     // `bytes` begin at `start` in the file, always at a page boundary. The verified records end at `end` in `bytes`.
-    let (mut start, mut end) = (0, PAGE as usize);
+    let mut start = 0;
+    let mut end = PAGE as usize;
     loop {
         while let Some((at, record, _)) = next_record(&bytes, end, header) {
             header.chain = record.crc;
@@ -95,7 +96,8 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
         }
         let verified = end - end % PAGE as usize;
         bytes.drain(..verified);
-        (start, end) = (start + verified, end - verified);
+        start = start + verified;
+        end = end - verified;
         let kept = bytes.len();
         bytes.resize(kept + (durable - read).min(READ_BYTES.max(kept)), 0);
         file.read_exact_at(&mut bytes[kept..], read as u64)?;

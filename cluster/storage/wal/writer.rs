@@ -165,7 +165,9 @@ impl Writer {
 
     /// Adds the records of a job.
     fn add(&mut self, job: Job) -> io::Result<()> {
-        let (id, log, state) = (job.group, job.log, job.state);
+        let id = job.group;
+        let log = job.log;
+        let state = job.state;
         match job.operation {
             LogOperation::Append(entries) => {
                 for entry in &entries {
@@ -217,7 +219,8 @@ impl Writer {
 
     /// Writes the gathered pages, followed by bytes of a large part. Together they are whole pages.
     fn write_pages(&mut self, large: &[u8]) -> io::Result<()> {
-        let (from, to) = (self.pages_at, self.end() + large.len() as u64);
+        let from = self.pages_at;
+        let to = self.end() + large.len() as u64;
         assert!(
             from >= self.batch_begin(),
             "a write at {from} would change durable bytes"
@@ -228,7 +231,9 @@ impl Writer {
         );
         let begin = Instant::now();
         self.retry_while_full(|writer| {
-            let (file, pages, at) = (&writer.tail.segment.file, &writer.pages, writer.pages_at);
+            let file = &writer.tail.segment.file;
+            let pages = &writer.pages;
+            let at = writer.pages_at;
             match writer.large_bytes {
                 0 => file.write_pages_at(pages, at),
                 _ => file.write_all_vectored_at(&mut [IoSlice::new(pages), IoSlice::new(large)], at),
@@ -242,7 +247,8 @@ impl Writer {
 
     /// Makes the batch durable and completes its jobs.
     fn flush(&mut self) -> io::Result<()> {
-        let (begin, end) = (self.batch_begin(), self.end());
+        let begin = self.batch_begin();
+        let end = self.end();
         if end > begin {
             planted_ack_before_sync(&mut self.done);
             self.shared.timer.begin();
@@ -254,7 +260,8 @@ impl Writer {
             self.tail.segment.set_durable(self.tail.synced, self.tail.chain);
             self.retry_while_full(|writer| writer.anchor.advance(writer.tail.seq, writer.tail.synced))?;
             self.shared.timer.end(end - begin);
-            let (write_time, sync_time) = (std::mem::take(&mut self.write_time), sync_begin.elapsed());
+            let write_time = std::mem::take(&mut self.write_time);
+            let sync_time = sync_begin.elapsed();
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;

@@ -104,7 +104,9 @@ fn utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
 /// Refuses JSON that is nested so deeply that readers would fail on it. Parsing without building a tree does not
 /// notice.
 pub fn check_depth(json: &[u8]) -> Result<(), String> {
-    let (mut depth, mut in_text, mut escaped) = (0usize, false, false);
+    let mut depth = 0usize;
+    let mut in_text = false;
+    let mut escaped = false;
     for byte in json {
         match byte {
             _ if escaped => escaped = false,

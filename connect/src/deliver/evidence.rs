@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn only_a_delivery_that_began_after_the_failure_shows_that_the_run_works() {
-        let (mut evidence, start) = (Evidence::default(), Instant::now());
+        let mut evidence = Evidence::default();
+        let start = Instant::now();
         let mark = evidence.fail(start + SECOND);
         evidence.accept(start, None);
         assert!(!evidence.has_worked_since(&mark));
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn a_failure_during_an_outage_is_not_the_fault_of_the_record() {
-        let (mut evidence, start) = (Evidence::default(), Instant::now());
+        let mut evidence = Evidence::default();
+        let start = Instant::now();
         let before = evidence.fail(start);
         evidence.accept(start + SECOND, None);
         let during = evidence.fail(start + SECOND * 2);
@@ -106,8 +108,10 @@ mod tests {
 
     #[test]
     fn a_run_that_fails_on_many_good_records_does_not_count_as_working() {
-        let (mut evidence, start) = (Evidence::default(), Instant::now());
-        let (mark, other) = (evidence.fail(start), evidence.fail(start));
+        let mut evidence = Evidence::default();
+        let start = Instant::now();
+        let mark = evidence.fail(start);
+        let other = evidence.fail(start);
         evidence.accept(start + SECOND, Some(&other));
         for _ in 0..=DIRECT_PER_RECOVERED {
             assert!(!evidence.has_worked_since(&mark));

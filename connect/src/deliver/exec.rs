@@ -107,7 +107,8 @@ impl ExecRun {
     async fn send(&self, event: &Event) -> Result<Verdict, Interrupted> {
         let start = || {
             let (sender, receiver) = mpsc::channel(1);
-            let (command, terminal) = (self.command.clone(), self.terminal.clone());
+            let command = self.command.clone();
+            let terminal = self.terminal.clone();
             (
                 sender,
                 tokio::spawn(supervise(command, self.timeout, terminal, receiver)),
@@ -256,7 +257,8 @@ fn take(line: &str, waiting: &Mutex<PendingEvents>) {
 /// Prints what the command says to people. Any bytes are taken, so that no message can harm the command.
 async fn forward(messages: impl AsyncRead + Unpin, mut print: impl FnMut(&str)) {
     let _guard = ExitOnPanic("the reader of the command's messages");
-    let (mut messages, mut line) = (BufReader::new(messages), Vec::new());
+    let mut messages = BufReader::new(messages);
+    let mut line = Vec::new();
     let limit = MAX_MESSAGE_BYTES as u64;
     while let Ok(1..) = (&mut messages).take(limit).read_until(b'\n', &mut line).await {
         print(String::from_utf8_lossy(&line).trim_end());

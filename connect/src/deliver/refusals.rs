@@ -71,7 +71,9 @@ mod tests {
 
     #[test]
     fn only_different_records_in_a_row_blame_the_run() {
-        let (mut refusals, mut marks, now) = (Refusals::new(2), [None; 3], Instant::now());
+        let mut refusals = Refusals::new(2);
+        let mut marks = [None; 3];
+        let now = Instant::now();
         let mut refuse = |refusals: &mut Refusals, record: usize| refusals.refuse(&mut marks[record], "400", now);
         assert_eq!(refuse(&mut refusals, 0), Blame::Undecided);
         assert_eq!(refuse(&mut refusals, 0), Blame::Undecided);
@@ -86,7 +88,9 @@ mod tests {
 
     #[test]
     fn a_second_outage_blames_no_record_of_the_first() {
-        let (mut refusals, mut mark, now) = (Refusals::new(2), None, Instant::now());
+        let mut refusals = Refusals::new(2);
+        let mut mark = None;
+        let now = Instant::now();
         refusals.refuse(&mut mark, "400", now);
         refusals.accept();
         refusals.refuse(&mut None, "400", now);

@@ -103,7 +103,8 @@ impl Dispatcher {
 
     /// Starts steps as long as there are records, room, and a run that answers.
     pub fn dispatch(&mut self) {
-        let (now, concurrency) = (Instant::now(), self.environment.source.concurrency);
+        let now = Instant::now();
+        let concurrency = self.environment.source.concurrency;
         self.scheduler.wake(now);
         while self.in_flight.len() < concurrency && self.scheduler.is_ready() && self.breaker.admit(now) {
             let Some(item) = probes::take(&mut self.scheduler, &self.breaker) else {
@@ -133,7 +134,9 @@ impl Dispatcher {
             item.was_overtaken = self.evidence.has_accepted_since(mark);
             item.is_suspect = self.evidence.has_worked_since(mark);
         }
-        let (work, signals, queue) = (self.work.clone(), self.environment.signals.clone(), item.queue);
+        let work = self.work.clone();
+        let signals = self.environment.signals.clone();
+        let queue = item.queue;
         let task = self.runtime.spawn(async move {
             // A defect that one record lays bare must not stop the others.
             let step = AssertUnwindSafe(work.step(&mut item)).catch_unwind().await;
@@ -299,7 +302,8 @@ impl Dispatcher {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }
         if item.is_suspect && !is_outage {
-            let (ledger, offset) = (&mut partition.ledger, item.record.offset);
+            let ledger = &mut partition.ledger;
+            let offset = item.record.offset;
             // The first failure counts only now that the second confirms it.
             if ledger.attempts(offset) == 0 {
                 ledger.fail(offset);

@@ -99,7 +99,9 @@ impl Partitions {
         commit: &TopicPartitionListElem<'_>,
         dispatcher: &mut Dispatcher,
     ) -> Result<i64, EngineError> {
-        let (topic, number, order) = (commit.topic(), commit.partition(), self.environment.source.order);
+        let topic = commit.topic();
+        let number = commit.partition();
+        let order = self.environment.source.order;
         let mut ledger = match group::offset(commit.offset()) {
             Some(offset) => Ledger::restore(offset, order, commit.metadata()).unwrap_or_else(|e| {
                 tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
@@ -138,7 +140,8 @@ impl Partitions {
 
     /// Adds a partition under a new assignment, and begins to read it.
     fn own(&mut self, mut partition: Partition, dispatcher: &mut Dispatcher) {
-        let (assignment, signals) = (Assignment(self.next_assignment), self.environment.signals.clone());
+        let assignment = Assignment(self.next_assignment);
+        let signals = self.environment.signals.clone();
         self.next_assignment += 1;
         (partition.queue).set_nonempty_callback(move || drop(signals.send(Signal::Readable(assignment))));
         self.owned.insert(assignment, partition);
@@ -180,7 +183,8 @@ impl Partitions {
         reserve: &mut usize,
         dispatcher: &mut Dispatcher,
     ) -> Result<(), EngineError> {
-        let (read_limit, observer) = (self.read_limit(dispatcher), &self.environment.observer);
+        let read_limit = self.read_limit(dispatcher);
+        let observer = &self.environment.observer;
         let Some(partition) = self.owned.get_mut(&assignment) else {
             self.readable.remove(&assignment);
             return Ok(());
@@ -197,7 +201,9 @@ impl Partitions {
             let record = match partition.queue.poll(Duration::ZERO) {
                 Some(Ok(message)) => Record::copy(&partition.topic, &message),
                 Some(Err(e)) if e.rdkafka_error_code() == Some(RDKafkaErrorCode::BadMessage) => {
-                    let (topic, number, next) = (&partition.topic, partition.number, partition.ledger.next());
+                    let topic = &partition.topic;
+                    let number = partition.number;
+                    let next = partition.ledger.next();
                     observer.cluster_trouble(&format!("{topic} {number}: the records at offset {next} are damaged"));
                     self.readable.remove(&assignment);
                     // librdkafka would go on within the damaged batch, and take what it finds there for offsets.
@@ -219,7 +225,8 @@ impl Partitions {
                 }
             };
             partition.absent = false;
-            let (key, time) = (record.key.as_deref(), record.timestamp.unwrap_or(0));
+            let key = record.key.as_deref();
+            let time = record.timestamp.unwrap_or(0);
             if partition.ledger.repeats(record.offset, time, record.size()) {
                 continue;
             }
@@ -291,10 +298,14 @@ impl Partitions {
         let Some(mut partition) = self.forget(assignment, dispatcher) else {
             return Ok(());
         };
-        let (topic, number, next) = (&partition.topic, partition.number, partition.ledger.next());
+        let topic = &partition.topic;
+        let number = partition.number;
+        let next = partition.ledger.next();
         tracing::warn!("{topic} {number}: the log does not continue at offset {next}; continuing from {from}");
         let sought = seek(&self.consumer, &partition, from);
-        (partition.ledger, partition.bytes, partition.committed) = (partition.ledger.restarted_at(from), 0, None);
+        partition.ledger = partition.ledger.restarted_at(from);
+        partition.bytes = 0;
+        partition.committed = None;
         partition.failed_keys.clear();
         self.own(partition, dispatcher);
         sought
@@ -333,7 +344,8 @@ impl Partitions {
 
 /// Has the next record come from `offset`.
 fn seek(consumer: &ConnectorConsumer, partition: &Partition, offset: i64) -> Result<(), EngineError> {
-    let (topic, number) = (&partition.topic, partition.number);
+    let topic = &partition.topic;
+    let number = partition.number;
     let sought = consumer.seek(topic, number, Offset::Offset(offset), Duration::ZERO);
     sought.map_err(|e| EngineError::Client(format!("{topic} {number}: offset {offset}: {e}")))
 }

@@ -42,7 +42,8 @@ impl Starts {
             open = TopicPartitionList::new();
             for partition in found.elements() {
                 partition.error()?;
-                let (topic, number) = (partition.topic(), partition.partition());
+                let topic = partition.topic();
+                let number = partition.partition();
                 match group::offset(partition.offset()) {
                     Some(offset) => drop(starts.0.insert((topic.to_owned(), number), offset)),
                     None => open.add_partition_offset(topic, number, Offset::End)?,

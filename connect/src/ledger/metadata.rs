@@ -50,7 +50,9 @@ pub(super) struct Head {
 
 /// If a head does not fit, the position ends there. Records beyond it would be delivered again.
 pub(super) fn encode(frontier: i64, order: Order, position: &Position) -> String {
-    let (mut heads, mut from, mut end) = (Vec::new(), frontier, position.end);
+    let mut heads = Vec::new();
+    let mut from = frontier;
+    let mut end = position.end;
     for head in &position.heads {
         let before = heads.len();
         let hash = match head.key {
@@ -95,7 +97,8 @@ pub(super) fn decode(frontier: i64, order: Order, text: &str) -> Result<Position
 
 fn parse(frontier: i64, order: Order, mut body: &[u8]) -> Option<Position> {
     let end = frontier.checked_add_unsigned(get(&mut body)?)?;
-    let (mut heads, mut offset) = (BTreeSet::new(), frontier);
+    let mut heads = BTreeSet::new();
+    let mut offset = frontier;
     while !body.is_empty() {
         offset = offset
             .checked_add_unsigned(get(&mut body)?)

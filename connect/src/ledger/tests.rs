@@ -143,7 +143,8 @@ proptest! {
         mut log in prop::collection::btree_map(0..150_i64, prop::option::weighted(0.8, "[a-e]"), 0..100),
         steps in steps(),
     ) {
-        let (mut finished, mut attempts) = (BTreeSet::new(), HashMap::new());
+        let mut finished = BTreeSet::new();
+        let mut attempts = HashMap::new();
         let mut open = BTreeMap::<OrderingKey, BTreeSet<i64>>::new();
         let mut ledger = Ledger::new(0, order);
         for step in steps {

@@ -32,7 +32,8 @@ impl TopicTag {
         let (rest, digits) = metadata.rsplit_once('@')?;
         let hash = |digits| u32::from_str_radix(digits, 16).ok();
         let (cluster, topic) = digits.split_at_checked(8).filter(|(_, topic)| topic.len() == 8)?;
-        let (cluster, topic) = (hash(cluster)?, hash(topic)?);
+        let cluster = hash(cluster)?;
+        let topic = hash(topic)?;
         Some((rest, Self { cluster, topic }))
     }
 }

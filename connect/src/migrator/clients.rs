@@ -30,7 +30,8 @@ pub(super) fn live_groups(groups: &[KafkaGroup], is_migrating: impl Fn(&str) -> 
             } else {
                 "Stop them for the cut-over, or delete these offsets with kafka-consumer-groups.sh --delete-offsets"
             };
-            let (id, members) = (&group.id, listed(&group.members));
+            let id = &group.id;
+            let members = listed(&group.members);
             (!topics.is_empty())
                 .then(|| format!("group {id}: it reads {topics}, and has members in Kafka ({members}). {cure}"))
         });

@@ -174,7 +174,8 @@ impl SpanFetcher {
     }
 
     fn start(&self, index: usize, span: &Span<'_>) -> ActiveSpan {
-        let (topic, partition) = (self.topics[span.topic].0, span.partition as i32);
+        let topic = self.topics[span.topic].0;
+        let partition = span.partition as i32;
         // SAFETY: the reader owns the topic and the queue.
         let status = unsafe { rd_kafka_consume_start_queue(topic, partition, span.from, self.queue.0) };
         assert_eq!(status, 0, "librdkafka refuses {span:?}");
@@ -189,7 +190,8 @@ impl SpanFetcher {
     /// Waits for a message. If none comes, the error names the `oldest` active span.
     fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage, StepError> {
         let received = || self.consumer.context().0.load(Ordering::Relaxed);
-        let (mut since, mut before) = (Instant::now(), received());
+        let mut since = Instant::now();
+        let mut before = received();
         loop {
             if self.polled.get().elapsed() >= Duration::from_millis(100) {
                 while self.consumer.poll(Duration::ZERO).is_some() {}
@@ -200,7 +202,8 @@ impl SpanFetcher {
             }
             // A long run of aborted records yields no message.
             if received() > before + STALL_BYTES {
-                (since, before) = (Instant::now(), received());
+                since = Instant::now();
+                before = received();
             }
             if since.elapsed() >= STALL_TIME {
                 return Err(StepError::Failed(format!(

@@ -81,7 +81,8 @@ mod tests {
             value,
             ..Fingerprint::default()
         };
-        let (mut next, mut found) = (Some(0), Vec::new());
+        let mut next = Some(0);
+        let mut found = Vec::new();
         while let Some(first) = next {
             let mut table = KeyTable::new(first, 8);
             for offset in 0..100 {

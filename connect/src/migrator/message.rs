@@ -26,7 +26,8 @@ impl FetchedMessage {
     /// The record of a message that is no error. `None` if its headers cannot be parsed.
     pub fn record(&self) -> Option<CopiedRecord<'_>> {
         let fields = self.fields();
-        let (mut list, mut clock) = (null_mut(), RD_KAFKA_TIMESTAMP_NOT_AVAILABLE);
+        let mut list = null_mut();
+        let mut clock = RD_KAFKA_TIMESTAMP_NOT_AVAILABLE;
         // SAFETY: the message owns all these bytes, and the record borrows the message.
         unsafe {
             let timestamp = rd_kafka_message_timestamp(self.0.0, &raw mut clock);
@@ -57,7 +58,9 @@ impl FetchedMessage {
 /// `list` lives for `'a`.
 unsafe fn headers<'a>(list: *const rd_kafka_headers_t) -> Vec<HeaderView<'a>> {
     let mut found = Vec::new();
-    let (mut name, mut value, mut size) = (null(), null(), 0);
+    let mut name = null();
+    let mut value = null();
+    let mut size = 0;
     // SAFETY: a name may contain NUL, and no function returns its length. In `rd_kafka_header_t` of the statically
     // linked librdkafka, the length lies two words before the name. The test below fails if that changes.
     unsafe {

@@ -84,7 +84,8 @@ impl Migrator {
 
     /// Kafka deletes only whole segments, so it may have records that the store's retention deletes at once.
     pub(super) fn warn_of_expired(&self, survey: &Survey, reader: &SpanReader) -> Result<(), StepError> {
-        let (mut spans, mut limits_ms) = (Vec::new(), Vec::new());
+        let mut spans = Vec::new();
+        let mut limits_ms = Vec::new();
         for topic in survey.pending().filter(|topic| topic.has_policy("delete")) {
             let name = &topic.kafka.name;
             if topic.number("retention.bytes") >= Some(0) {

@@ -169,7 +169,8 @@ impl Migrator {
                 "its last round is older than delete.retention.ms, so a tombstone may be missing"
             } else {
                 for (missing, bounds) in topic.missing().zip(&kafka.partitions) {
-                    let (from, to) = (bounds.start, missing.from);
+                    let from = bounds.start;
+                    let to = missing.from;
                     copied.extend((from < to).then_some((copy.id, Span { from, to, ..missing })));
                 }
                 continue;
@@ -182,7 +183,8 @@ impl Migrator {
         let (spans, mut expected): (Vec<_>, Vec<_>) =
             Handle::current().block_on(reads.buffered(READS_AT_ONCE).try_collect())?;
         reader.read(&spans, |index, event| {
-            let (span, last) = (spans[index], expected[index].take());
+            let span = spans[index];
+            let last = expected[index].take();
             let is_intact = match event {
                 SpanEvent::Record(record) => last == Some(Fingerprint::of(&record)),
                 SpanEvent::Complete => last.is_none() || survey.topics[span.topic].is_compacted(),

@@ -80,7 +80,8 @@ impl SurveyedTopic {
             return Some("it was deleted and created again in Kafka".into());
         }
         if self.high_watermarks.len() != earlier.len() {
-            let (before, now) = (earlier.len(), self.high_watermarks.len());
+            let before = earlier.len();
+            let now = self.high_watermarks.len();
             return Some(format!("its partitions in Kafka went from {before} to {now}"));
         }
         let mut ends = earlier.iter().zip(&self.high_watermarks).enumerate();

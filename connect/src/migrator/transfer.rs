@@ -33,7 +33,8 @@ pub(super) fn transfer(
     let mut uploaders: Vec<Uploader<'_>> = (0..UPLOADERS).map(|_| Uploader::new(store)).collect();
     let mut incomplete = BTreeSet::new();
     reader.read(&spans, |index, event| {
-        let (batcher, uploader) = (&mut batchers[index], &mut uploaders[index % UPLOADERS]);
+        let batcher = &mut batchers[index];
+        let uploader = &mut uploaders[index % UPLOADERS];
         match event {
             SpanEvent::Record(record) => {
                 progress.advance(record.offset.0 + 1 - batcher.part.to, record.size());

@@ -50,10 +50,8 @@ impl MskSigner {
     fn sign(&self, credentials: Credentials, now: Timestamp) -> Token {
         let escaped = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         let sha256 = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-        let (host, time) = (
-            format!("kafka.{}.amazonaws.com", self.region),
-            now.strftime("%Y%m%dT%H%M%SZ"),
-        );
+        let host = format!("kafka.{}.amazonaws.com", self.region);
+        let time = now.strftime("%Y%m%dT%H%M%SZ");
         let scope = format!("{}/{}/{SERVICE}/aws4_request", now.strftime("%Y%m%d"), self.region);
         let session = credentials.session_token.as_deref();
         // In the order of their names.

@@ -53,7 +53,8 @@ impl OidcProvider {
             .basic_auth(&self.client_id, Some(secret))
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(ACCEPT, "application/json");
-        let (server, requested) = (http_client::origin(self.url.as_str()), Timestamp::now());
+        let server = http_client::origin(self.url.as_str());
+        let requested = Timestamp::now();
         let response = fetch(request.body(form), &server).await?;
         let (value, expires) = parse(&response, requested).ok_or_else(|| {
             TokenError::Unavailable(format!("the response of {server} has no access_token with a lifetime"))

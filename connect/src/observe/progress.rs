@@ -29,13 +29,16 @@ impl Terminal {
             bar.set_style(style);
         }
         bar.enable_steady_tick(Duration::from_millis(120));
-        let (mut sampled_at, mut sampled, mut rate) = (Instant::now(), 0, 0.0);
+        let mut sampled_at = Instant::now();
+        let mut sampled = 0;
+        let mut rate = 0.0;
         loop {
             let accepted = observer.metrics.accepted();
             let elapsed = sampled_at.elapsed().as_secs_f64();
             if elapsed >= 1.0 {
                 rate = (accepted - sampled) as f64 / elapsed;
-                (sampled_at, sampled) = (Instant::now(), accepted);
+                sampled_at = Instant::now();
+                sampled = accepted;
             }
             bar.set_message(format!("{title}\n{}", text(&observer.snapshot(), accepted, rate)));
             tokio::time::sleep(Duration::from_millis(250)).await;

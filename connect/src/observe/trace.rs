@@ -69,7 +69,8 @@ impl Trace {
     }
 
     pub(super) fn write(&self, attempt: &Attempt) {
-        let (record, key) = (&attempt.item.record, &attempt.item.key);
+        let record = &attempt.item.record;
+        let key = &attempt.item.key;
         let mut line = json!({
             "ts": jiff::Timestamp::now(),
             "topic": record.topic, "partition": record.partition, "offset": record.offset,

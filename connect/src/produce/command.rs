@@ -21,13 +21,16 @@ pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result
     let publisher = Arc::new(Publisher::new(&config.kafka)?);
     let encoder = Arc::new(Encoder::new(config)?);
     let stopped = stop_signal().shared();
-    let (mut chunks, mut stop) = (read_input(), stopped.clone());
+    let mut chunks = read_input();
+    let mut stop = stopped.clone();
     let input = stream::poll_fn(move |context| match stop.poll_unpin(context) {
         Poll::Ready(()) => Poll::Ready(Some(Err(io::ErrorKind::Interrupted.into()))),
         Poll::Pending => chunks.poll_recv(context),
     });
     let mut responses = Box::pin(lines::publish(publisher, encoder, topic.clone(), input));
-    let (mut published, mut failed, mut denied) = (0u64, 0u64, false);
+    let mut published = 0u64;
+    let mut failed = 0u64;
+    let mut denied = false;
     while let Some(response) = responses.next().await {
         match response {
             PublishResponse::Stored { .. } => published += 1,

@@ -27,7 +27,9 @@ pub(super) fn publish(
     let submitted = lines(input).then({
         let topic = topic.clone();
         move |(number, line)| {
-            let (publisher, encoder, topic) = (publisher.clone(), encoder.clone(), topic.clone());
+            let publisher = publisher.clone();
+            let encoder = encoder.clone();
+            let topic = topic.clone();
             async move {
                 let receipt = async {
                     let record = encoder.record(&topic, line?.as_bytes()).await?;

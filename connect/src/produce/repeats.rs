@@ -124,7 +124,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_repeated_request_gets_the_first_outcome() {
-        let (repeats, one, two) = (Repeats::default(), record(b"1"), record(b"2"));
+        let repeats = Repeats::default();
+        let one = record(b"1");
+        let two = record(b"2");
         let stored = Stored {
             partition: 0,
             offset: 7,
@@ -139,7 +141,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_request_can_be_tried_again() {
-        let (repeats, one) = (Repeats::default(), record(b"1"));
+        let repeats = Repeats::default();
+        let one = record(b"1");
         let failure = PublishError::Unavailable("down".into());
         let first = repeats.once("t", "k", &one, || Ok(receipt(Err(failure.clone()))));
         assert_eq!(first.await, Err(failure));

@@ -44,7 +44,8 @@ impl<'a> PendingCopy<'a> {
 
     /// Waits until the copy is stored.
     pub fn wait(mut self) -> Result<(), PublishError> {
-        let (runtime, topic) = (Handle::current(), &self.topic);
+        let runtime = Handle::current();
+        let topic = &self.topic;
         match runtime.block_on(self.publisher.complete(topic, &self.copy, self.submitted)) {
             Err(PublishError::TooLarge(_)) if self.copy.headers.len() > self.own_headers => {
                 tracing::warn!("a copy is too large for {topic}; trying it without the header {TIMESTAMP_HEADER}");

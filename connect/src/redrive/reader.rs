@@ -30,7 +30,8 @@ impl DeadLetterReader {
         let mut wanted = TopicPartitionList::new();
         wanted.add_partition_range(topic, 0, partitions(&consumer, topic)? - 1);
         let committed = consumer.committed_offsets(wanted, QUERY_TIMEOUT)?;
-        let (mut begins, mut open) = (TopicPartitionList::new(), BTreeMap::new());
+        let mut begins = TopicPartitionList::new();
+        let mut open = BTreeMap::new();
         for partition in committed.elements() {
             partition.error()?;
             let number = partition.partition();

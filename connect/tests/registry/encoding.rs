@@ -21,10 +21,8 @@ fn the_json_of_each_avro_type_is_encoded_to_the_same_value() {
         text: include_str!("data/types.avsc").into(),
         references: vec![("com.acme.Customer".into(), include_str!("data/customer.avsc").into())],
     };
-    let (schema, json) = (
-        Schema::compile(SchemaId::Number(1), "", &source).unwrap(),
-        include_str!("data/avro.json"),
-    );
+    let schema = Schema::compile(SchemaId::Number(1), "", &source).unwrap();
+    let json = include_str!("data/avro.json");
     assert_eq!(round_trip(&schema, json), Ok(serde_json::from_str(json).unwrap()));
 }
 

@@ -65,7 +65,9 @@ fn record(fields: Vec<Sample>) -> Sample {
 /// and JSON of each item.
 fn branches(items: Vec<Sample>) -> (Value, Vec<Vec<u8>>, Vec<Value>) {
     let is_choice = items.iter().filter(|item| item.schema != "null").count() > 1;
-    let (mut union, mut encoded, mut values) = (Vec::new(), Vec::new(), Vec::new());
+    let mut union = Vec::new();
+    let mut encoded = Vec::new();
+    let mut values = Vec::new();
     for (i, Sample { schema, bytes, json }) in items.into_iter().enumerate() {
         let name = [&schema["name"], &schema["type"], &schema]
             .into_iter()

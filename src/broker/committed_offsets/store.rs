@@ -32,7 +32,8 @@ pub struct OffsetStore {
 
 impl OffsetStore {
     pub(crate) fn new(parts: &BrokerParts, ranges: Arc<Ranges>, remote: RemoteReader) -> Self {
-        let (catalog, max_bytes) = (parts.catalog.clone(), parts.config.max_offset_bytes);
+        let catalog = parts.catalog.clone();
+        let max_bytes = parts.config.max_offset_bytes;
         Self {
             catalog,
             ranges,
@@ -223,7 +224,8 @@ impl OffsetStore {
                 ..CommittedOffsetQuery::default()
             })
         });
-        let (mut all, mut missed) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut missed = None;
         for kept in join_all(lists).await {
             match kept {
                 Ok(kept) => {
@@ -311,7 +313,8 @@ fn select(committed_offsets: &OffsetTable, query: &CommittedOffsetQuery) -> Vec<
         return own.map(|(id, at)| row(database, String::new(), id, at)).collect();
     }
     let topic = TopicId(query.topic.unwrap_or_default());
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     for of in committed_offsets
         .databases()
         .filter(|of| query.database.is_none() || *of == database)

@@ -144,7 +144,8 @@ impl FollowerReads {
     /// From now on, no lease covers the partition until its replica has applied the deletion.
     pub(crate) fn note_deletion(&self, notice: DeletionNotice) {
         let id = PartitionId::new(notice.topic, notice.index);
-        let (mut deletions, now) = (self.deletions.lock(), Instant::now());
+        let mut deletions = self.deletions.lock();
+        let now = Instant::now();
         deletions.retain(|_, (_, at)| now < *at + READ_LEASE);
         let known = deletions.get(&id).map_or(Offset(0), |(log_start, _)| *log_start);
         deletions.insert(id, (known.max(Offset(notice.log_start)), now));

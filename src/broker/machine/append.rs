@@ -34,7 +34,8 @@ impl PartitionMachine {
             leads: self.view.leads(at.term),
             heads: BytesMut::with_capacity(HEADER_LEN * append.items.len()),
         };
-        let (mut parts, mut stored) = (payload.parts.iter(), payload.stored);
+        let mut parts = payload.parts.iter();
+        let mut stored = payload.stored;
         let verdicts = append.items.iter().map(|item| {
             let Some(batch) = IncomingBatch::take(item, &mut parts, &mut stored) else {
                 return BatchVerdict::Unreadable;
@@ -64,7 +65,8 @@ impl PartitionMachine {
         if known.is_none() && self.has_given_away(batch.id) {
             return Some(BatchVerdict::Moved);
         }
-        let (claim, none) = (batch.claim?, ProducerTable::default());
+        let claim = batch.claim?;
+        let none = ProducerTable::default();
         let producers = known.map_or(&none, |partition| &partition.producers);
         Some(
             match producers.judge(claim, context.append.append_ms, context.append.producer_expiry_ms) {
@@ -103,7 +105,8 @@ impl PartitionMachine {
             .partitions
             .entry(id)
             .or_insert_with(|| Partition::create(id, &self.parts.logs, &self.view));
-        let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
+        let (log_start, log_end) = partition.log.bounds();
+        let base_offset = partition.end;
         let append_ms = partition.log.advance_clock(base_offset, context.append.append_ms);
         if append_ms != context.append.append_ms {
             batch.correct_time(append_ms);
@@ -263,10 +266,8 @@ impl IncomingBatch {
 
     /// Counts the batch as appended.
     fn count(&self, metrics: &BrokerMetrics, traffic: &ClientTraffic) {
-        let (bytes, records) = (
-            (HEADER_LEN + self.rest.len()) as u64,
-            self.header.record_count.max(0) as u64,
-        );
+        let bytes = (HEADER_LEN + self.rest.len()) as u64;
+        let records = self.header.record_count.max(0) as u64;
         metrics.appended_bytes.inc_by(bytes);
         metrics.appended_records.inc_by(records);
         metrics.appended_batches.inc();

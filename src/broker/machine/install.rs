@@ -35,7 +35,8 @@ impl PartitionMachine {
         let mut children = self.save_children(&mut rows, &mut ends);
         let child = self.unreleased_child(passed, &mut children)?;
         let mut transfer = Transfer::new(self.range, self.parts.clone(), fetch);
-        let (MachineParts { logs, meta, stop, .. }, view) = (self.parts.clone(), self.view.clone());
+        let MachineParts { logs, meta, stop, .. } = self.parts.clone();
+        let view = self.view.clone();
         Ok(Box::new(move || {
             let mut fetch_logs = |rows: &mut CheckpointRows, wanted: WantedLogs| {
                 for (id, log, wanted) in wanted {

@@ -188,7 +188,8 @@ impl PartitionMachine {
                 log, producers, end, ..
             } in &child.partitions
             {
-                let (id, log_end) = (log.id(), log.log_end());
+                let id = log.id();
+                let log_end = log.log_end();
                 rows.drop_partition(id);
                 child_rows.log(id, &log.checkpoint());
                 child_rows.applied_end(id, *end, log_end);
@@ -215,7 +216,8 @@ impl PartitionMachine {
         passed: RangeId,
         children: &mut NewChildren,
     ) -> io::Result<Option<(CheckpointRows, WantedLogs)>> {
-        let (child, row) = (self.splits.last_child(), &self.splits.row);
+        let child = self.splits.last_child();
+        let row = &self.splits.row;
         if child <= passed || row.child_marker.is_empty() {
             return Ok(None);
         }

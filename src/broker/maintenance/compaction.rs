@@ -149,11 +149,13 @@ impl Compactor {
 
     /// Finds how far a replica's tombstones have expired, for the other members to ask.
     async fn find_expired(&self, log: &Arc<PartitionLog>, replica: &LocalRange) {
-        let (id, now_ms) = (log.id(), self.clock.surely_passed_ms());
+        let id = log.id();
+        let now_ms = self.clock.surely_passed_ms();
         if !log.may_have_expired(now_ms) || self.ranges.other_replicas(replica).is_empty() {
             return;
         }
-        let (log, throttle) = (log.clone(), self.throttle.yielding(replica, id));
+        let log = log.clone();
+        let throttle = self.throttle.yielding(replica, id);
         if let Ok(Err(error)) = threads::blocking(move || log.find_expired(now_ms, &throttle)).await {
             tracing::debug!(partition = %id, %error, "can't search for expired tombstones, will retry");
         }
@@ -186,10 +188,8 @@ impl Compactor {
             let Some((topic, replica)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
                 continue;
             };
-            let (rules, throttle) = (
-                self.compaction_rules(&topic, offsets.end, Offset(0)),
-                self.throttle.yielding(&replica, id),
-            );
+            let rules = self.compaction_rules(&topic, offsets.end, Offset(0));
+            let throttle = self.throttle.yielding(&replica, id);
             let relocated = threads::blocking(move || log.relocate(offsets, rules, &throttle)).await;
             if let Ok(Err(RewriteError::Failed(error))) = relocated {
                 tracing::warn!(partition = %id, %error, "can't copy records out of the write-ahead log, will retry");

@@ -75,7 +75,8 @@ impl Repairer {
 
     /// Repairs the segment with `offset`, or prepares that for the next run. A single node changes nothing.
     async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> RewriteResult<()> {
-        let (partition, examined) = (log.id(), log.clone());
+        let partition = log.id();
+        let examined = log.clone();
         if !threads::blocking(move || examined.is_still_damaged(offset)).await? {
             return Ok(());
         }
@@ -131,7 +132,8 @@ impl Repairer {
                 return Ok(Attempt::Replaced);
             }
             let query = chunk_query(partition, lacking);
-            let (chunk, throttle) = (self.fetch(replica, query).await?, self.throttle.steady(replica));
+            let chunk = self.fetch(replica, query).await?;
+            let throttle = self.throttle.steady(replica);
             self.metrics.repair_fetched_bytes.inc_by(chunk.len() as u64);
             let add = move |repair: &mut Repair| {
                 throttle(chunk.len())?;
@@ -158,7 +160,8 @@ impl Repairer {
     /// The response of the first member that has the batches, if possible with their append times. Members that can't
     /// open their directories are asked last.
     async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
-        let (mut refusals, mut absent) = (Vec::new(), Vec::new());
+        let mut refusals = Vec::new();
+        let mut absent = Vec::new();
         let mut without_times = None;
         for node in self.sources(replica) {
             match self.forward.request(node, Request::Chunk(query), CHUNK_TIMEOUT).await {

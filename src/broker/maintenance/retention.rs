@@ -101,7 +101,8 @@ impl Retention {
     }
 
     async fn expired(&self, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
-        let (catalog, logs) = (self.catalog.view(), self.logs.clone());
+        let catalog = self.catalog.view();
+        let logs = self.logs.clone();
         // Reads index files, so run it on a blocking thread.
         let expired = storage::threads::blocking(move || expired(&catalog, &logs, range, now_ms));
         expired.await.unwrap_or_default()

@@ -85,7 +85,8 @@ impl Scrubber {
     pub async fn run(self) {
         sleep(self.config.pause / 2).await;
         while let Some(logs) = self.logs.upgrade() {
-            let (begun, mut all) = (Instant::now(), logs.all());
+            let begun = Instant::now();
+            let mut all = logs.all();
             if let Ok(Err(error)) = threads::blocking(move || check_extent_files(&logs)).await {
                 tracing::warn!(%error, "can't rebuild a damaged list of extents yet");
             }
@@ -137,7 +138,8 @@ struct Round {
 impl Round {
     /// Returns the bytes that the steps have verified, and those that they count as. Blocks.
     fn next_steps(&mut self) -> (usize, usize) {
-        let (mut bytes, mut cost) = (0, 0);
+        let mut bytes = 0;
+        let mut cost = 0;
         while cost < BYTES_BETWEEN_PAUSES {
             if let Some(log) = self.current.as_ref().filter(|_| !self.offsets.is_empty()) {
                 let step = log.scrub(self.offsets.start);

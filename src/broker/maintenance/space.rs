@@ -31,7 +31,8 @@ pub(crate) struct SpaceWatch {
 impl SpaceWatch {
     /// Runs until it is dropped. Also tells the logs which topics are compacted, which keeps room for their compaction.
     pub async fn run(self, interval: Duration) {
-        let (mut changed, mut known) = (self.catalog.changed(), Arc::default());
+        let mut changed = self.catalog.changed();
+        let mut known = Arc::default();
         loop {
             let view = self.catalog.view();
             if !view.has_topics_of(&known) {
@@ -78,7 +79,8 @@ impl SpaceWatch {
     }
 
     async fn delete_ahead(&self) {
-        let (catalog, mut followed) = (self.catalog.view(), Vec::new());
+        let catalog = self.catalog.view();
+        let mut followed = Vec::new();
         for log in self.logs.all().into_iter().filter(|log| log.size() > 0) {
             log.delete_held();
             let id = log.id();

@@ -28,7 +28,8 @@ impl Throttle {
         replica: &LocalRange,
         partition: PartitionId,
     ) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
-        let (throttle, logs) = (self.steady(replica), self.logs.clone());
+        let throttle = self.steady(replica);
+        let logs = self.logs.clone();
         let known = logs.damage_found();
         let has_other_replicas = replica.range.members().len() > 1;
         move |bytes| {
@@ -42,7 +43,8 @@ impl Throttle {
     /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when
     /// the node stops or disk space runs out.
     pub fn steady(&self, replica: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
-        let (stop, logs) = (self.stop.clone(), self.logs.clone());
+        let stop = self.stop.clone();
+        let logs = self.logs.clone();
         // The headroom is there to make room. Commands that free space need its last quarter.
         let reserve = replica.range.space().headroom / 4;
         move |bytes: usize| {

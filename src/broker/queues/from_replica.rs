@@ -92,7 +92,8 @@ impl Queues {
     /// record, or exceed the `max_bytes` of the leader's batches.
     async fn read_replica(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
         let local = &self.leader.local;
-        let (end, deadline) = (records.spans.last()?.end, Instant::now() + MAX_LAG);
+        let end = records.spans.last()?.end;
+        let deadline = Instant::now() + MAX_LAG;
         let mut appends = local.subscribe(&[id]);
         while local.followed_partition(id)?.offsets().log_end.0 < end {
             if timeout_at(deadline, appends.changed()).await.is_err() {
@@ -101,7 +102,8 @@ impl Queues {
             }
         }
         let log = local.followed_partition(id)?.log?;
-        let (spans, mut limits) = (records.spans.clone(), limits_for(records));
+        let spans = records.spans.clone();
+        let mut limits = limits_for(records);
         limits.bytes = max_bytes.try_into().ok()?;
         let read = threads::blocking(move || {
             let has_ids = false;

@@ -54,7 +54,8 @@ impl QueueLeader {
 
     /// Returns a response for each target.
     pub async fn serve(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {
-        let (targets, has_replica) = (request.targets.clone(), request.has_replica.clone());
+        let targets = request.targets.clone();
+        let has_replica = request.has_replica.clone();
         let mut responses = self.execute(request).await;
         for (place, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
             if has_replica.get(place) == Some(&true) {

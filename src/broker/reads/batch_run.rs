@@ -159,7 +159,8 @@ impl LocalReader {
                 bytes => bytes?,
             };
             let log = partition.log.as_ref().ok_or(AccessError::NotLeader)?;
-            let (mut from, mut batches) = (start, Vec::new());
+            let mut from = start;
+            let mut batches = Vec::new();
             for batch in split_batches(bytes) {
                 let (header, batch) = batch.map_err(|why| storage(start, why))?;
                 if query.backwards && header.base_offset >= end {

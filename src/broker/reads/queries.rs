@@ -34,7 +34,8 @@ impl Queries {
             .collect();
         let unconfirmed = self.local.unconfirmed(&by_id).await;
         let responses = if slow {
-            let (local, all) = (self.local.clone(), queries.clone());
+            let local = self.local.clone();
+            let all = queries.clone();
             let read = move || {
                 all.iter()
                     .map(|partition| local.query_offset(partition, &unconfirmed))
@@ -72,7 +73,8 @@ impl Queries {
     /// The first offset whose id is at least `id`, if this node follows the partition and has such a record.
     async fn find_in_replica(&self, partition: PartitionId, id: EntryId) -> Option<OffsetQueryResult> {
         let replica = self.local.followed_partition(partition)?;
-        let (offsets, log) = (replica.offsets(), replica.log?);
+        let offsets = replica.offsets();
+        let log = replica.log?;
         let offset = storage::threads::blocking(move || first_from(&log, id))
             .await
             .ok()?
@@ -132,7 +134,8 @@ impl Queries {
         queries: &[BatchQuery],
         follower_reads: BTreeSet<RangeId>,
     ) -> Vec<Result<BatchRun, AccessError>> {
-        let (local, all) = (self.local.clone(), queries.iter().cloned().map(Ok).collect());
+        let local = self.local.clone();
+        let all = queries.iter().cloned().map(Ok).collect();
         let responses = storage::threads::blocking(move || local.read_batch_runs(all, &follower_reads)).await;
         responses.unwrap_or_else(|error| all_failed(queries.len(), &error))
     }

@@ -111,11 +111,15 @@ impl From<&AccessError> for ReadFailure {
                 log_start,
                 log_end,
             }) => {
-                (failure.requested, failure.log_start, failure.log_end) = (requested.0, log_start.0, log_end.0);
+                failure.requested = requested.0;
+                failure.log_start = log_start.0;
+                failure.log_end = log_end.0;
                 Reason::OutOfRange
             }
             AccessError::Read(ReadError::Storage { file, position, why }) => {
-                (failure.file, failure.position, failure.why) = (file.clone(), *position, why.clone());
+                failure.file = file.clone();
+                failure.position = *position;
+                failure.why = why.clone();
                 Reason::Storage
             }
         };

@@ -81,7 +81,8 @@ impl MemberServer {
                 let unconfirmed = self.local.unconfirmed(&queries).await;
                 let query = move |server: &Self| {
                     let find = |(id, query): (PartitionId, _)| {
-                        let (topic, index) = (server.topic(id)?, id.index);
+                        let topic = server.topic(id)?;
+                        let index = id.index;
                         server
                             .local
                             .query_offset(&PartitionQuery { topic, index, query }, &unconfirmed)

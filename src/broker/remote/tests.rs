@@ -59,7 +59,8 @@ async fn remote_reads_equal_local_reads() {
         trio.append(&topic, index, &[at; 5]).await;
     }
     trio.append(&topic, index, &[40; 300]).await;
-    let (there, here) = (&trio.get(2).broker, &trio.get(1).broker);
+    let there = &trio.get(2).broker;
+    let here = &trio.get(1).broker;
     assert_eq!(here.ranges.remote_leader(&topic, index), Some(NodeId(2)));
     assert!(matches!(here.local.offsets(&topic, index), Err(AccessError::NotLeader)));
 
@@ -146,7 +147,8 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
     }
     // The whole partition, from its end to its start.
     let index = trio.partition_of(&topic, 2);
-    let (mut end, mut seen) = (Offset::MAX, 0);
+    let mut end = Offset::MAX;
+    let mut seen = 0;
     while end > Offset(0) {
         let query = BatchQuery {
             topic: topic.clone(),
@@ -160,7 +162,8 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
         assert!(is_consecutive(&found), "{found:?}");
         assert_eq!(found.first(), Some(&run.from));
         assert_eq!(found.last(), Some(&(end.min(Offset(200)) - 5)));
-        (end, seen) = (run.from, seen + found.len());
+        end = run.from;
+        seen = seen + found.len();
     }
     assert_eq!(seen, 40);
 }
@@ -202,7 +205,8 @@ async fn requests_are_not_forwarded_twice() {
     let index = trio.partition_of(&topic, 2);
     trio.append(&topic, index, &[1]).await;
     // A member that takes another one for the leader.
-    let (range, lost) = (topic.partitions[index as usize], &trio.get(1).broker);
+    let range = topic.partitions[index as usize];
+    let lost = &trio.get(1).broker;
     let term = trio.get(2).broker.local.offsets(&topic, index).unwrap().leader_epoch as u64;
     lost.routes().hear(range, term + 1, Some(NodeId(3)));
     assert_eq!(lost.ranges.remote_leader(&topic, index), Some(NodeId(3)));
@@ -256,7 +260,8 @@ async fn dropping_a_remote_fetch_ends_its_wait_on_the_leader() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
     let index = trio.partition_of(&topic, 2);
-    let (there, here) = (trio.get(2).broker.clone(), &trio.get(1).broker);
+    let there = trio.get(2).broker.clone();
+    let here = &trio.get(1).broker;
     let ask = requested(&topic, index, Offset(0), 600_000, 1);
     let mut fetch = here.remote.fetch(NodeId(2), ask).await.unwrap();
     assert!(pass(&mut fetch).await.unwrap().is_ok());

@@ -53,7 +53,8 @@ impl TestMember {
             addresses.insert(id, listener.local_addr().unwrap().to_string());
             listeners.push((id, listener));
         }
-        let (store, addresses) = (Uuid::new_v4(), Arc::new(addresses));
+        let store = Uuid::new_v4();
+        let addresses = Arc::new(addresses);
         let mut members = Vec::new();
         for (id, listener) in listeners {
             members.push(Self::start(id, store, addresses.clone(), listener, config.clone()).await);

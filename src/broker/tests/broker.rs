@@ -124,7 +124,8 @@ async fn appends_are_counted_once_also_after_a_restart() {
                 index: 0,
             })
             .unwrap();
-        let (all, own) = (store.broker.metrics(), &log.traffic);
+        let all = store.broker.metrics();
+        let own = &log.traffic;
         (all.appended_records.get(), own.appended_records.load(Relaxed))
     };
     assert_eq!(counted(&store), (3, 3));

@@ -79,8 +79,10 @@ async fn no_lease_covers_records_whose_deletion_was_acknowledged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_stands_still_leaves_its_readers_to_the_leader() {
     let (many, topic) = cluster().await;
-    let (follower, id) = (many.member(3), PartitionId::new(topic.id.0, 0));
-    let (log, range) = (follower.logs.get(id).unwrap(), topic.partitions[0]);
+    let follower = many.member(3);
+    let id = PartitionId::new(topic.id.0, 0);
+    let log = follower.logs.get(id).unwrap();
+    let range = topic.partitions[0];
     follower.files.set_capacity(follower.files.used());
     // These are more bytes than the follower's files have room for.
     let mut last = Offset(0);

@@ -128,7 +128,8 @@ impl Node {
             extents: None,
         };
         let logs = Logs::open(shared, config, log_checkpoints(&meta).unwrap()).unwrap();
-        let (wakeups, metrics) = (Arc::<Wakeups>::default(), Arc::<BrokerMetrics>::default());
+        let wakeups = Arc::<Wakeups>::default();
+        let metrics = Arc::<BrokerMetrics>::default();
         let stop = CancellationToken::new();
         let machine = PartitionMachine::open(
             range,

@@ -142,7 +142,8 @@ async fn hand_over(from: &Member, (to, node): (&Member, NodeId)) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
-    let (addresses, store) = (Addresses::default(), Uuid::new_v4());
+    let addresses = Addresses::default();
+    let store = Uuid::new_v4();
     let one = member(1, MemoryFs::new(1), Start::Bootstrap, &addresses, store).await;
     write(&one.range, 30).await;
     let trims = vec![(partition(1, 0), Offset(5000)), (partition(1, 1), Offset(700))];
@@ -201,7 +202,8 @@ async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_absent_member_does_not_block_the_snapshot_of_another() {
-    let (addresses, store) = (Addresses::default(), Uuid::new_v4());
+    let addresses = Addresses::default();
+    let store = Uuid::new_v4();
     let leader = member(5, MemoryFs::new(5), Start::Bootstrap, &addresses, store).await;
     // The new member requests data from these first, by id: one never starts, the other lacks the range.
     for id in [1, 2] {
@@ -226,7 +228,8 @@ async fn an_absent_member_does_not_block_the_snapshot_of_another() {
 /// Regression: a new member requested data for ever from members that had given up the range since the snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_completed_from_newer_replicas() {
-    let (addresses, store) = (Addresses::default(), Uuid::new_v4());
+    let addresses = Addresses::default();
+    let store = Uuid::new_v4();
     let one = member(1, MemoryFs::new(1), Start::Bootstrap, &addresses, store).await;
     write(&one.range, 30).await;
     until("the log is gone", || {
@@ -247,7 +250,8 @@ async fn a_snapshot_is_completed_from_newer_replicas() {
     let others = Addresses::default();
     let three = member(3, MemoryFs::new(3), Start::Join, &others, store).await;
     let at = |addresses: &Addresses, id: u128| addresses.borrow()[&NodeId(id)].clone();
-    let (second, third) = (at(&addresses, 2), at(&others, 3));
+    let second = at(&addresses, 2);
+    let third = at(&others, 3);
     others.send_modify(|others| drop(Arc::make_mut(others).insert(NodeId(2), second)));
     addresses.send_modify(|addresses| drop(Arc::make_mut(addresses).insert(NodeId(3), third)));
     one.host.add_learner(RANGE, NodeId(3)).await.unwrap();

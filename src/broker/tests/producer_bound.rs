@@ -31,7 +31,8 @@ fn write(node: &mut Node, now_ms: i64, batches: impl Iterator<Item = (PartitionI
 #[test]
 fn a_flood_of_producers_is_bounded_and_costs_other_partitions_nothing() {
     let mut node = node();
-    let (quiet, flooded) = (partition(1, 0), partition(2, 0));
+    let quiet = partition(1, 0);
+    let flooded = partition(2, 0);
     write(&mut node, 1, (0..100).map(|producer| (quiet, producer, 0)));
     for block in 1..=20 {
         let producers = block * 1000..(block + 1) * 1000;

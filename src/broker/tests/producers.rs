@@ -279,7 +279,8 @@ proptest! {
         steps in vec(step(), 1..60),
     ) {
         let mut partition = Partition::with_forgotten_producers(1);
-        let (mut epoch, mut next) = (0i16, start);
+        let mut epoch = 0i16;
+        let mut next = start;
         // Stored under the current epoch: (claim, base offset), oldest first.
         let mut stored: Vec<(BatchSequence, i64)> = Vec::new();
         for step in steps {

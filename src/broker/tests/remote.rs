@@ -23,7 +23,8 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
         vec![to(&topic, 0, bytes)]
     };
     let mut stored = BTreeMap::new();
-    let (mut next, mut on_their_way) = (0, VecDeque::new());
+    let mut next = 0;
+    let mut on_their_way = VecDeque::new();
     loop {
         while on_their_way.len() < 5 && !stop.is_cancelled() {
             on_their_way.push_back((next, broker.appender.append(batch(next)).await));
@@ -58,7 +59,8 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
 
 /// (producer, first sequence) of every batch of the partition, by offset.
 fn stored(broker: &Broker, topic: &Topic) -> Vec<(i64, i32)> {
-    let (mut all, mut at) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut at = 0;
     loop {
         let (_, slice) = broker.local.read_for_test(topic, 0, Offset(at), 1 << 20).unwrap();
         let bytes = content(&slice);
@@ -160,7 +162,8 @@ async fn a_declaration_returns_once_every_member_knows_it() {
             };
             for id in 1..=3 {
                 let broker = &many.member(id).broker;
-                let (table, state) = (broker.routes().table(), broker.catalog().view());
+                let table = broker.routes().table();
+                let state = broker.catalog().view();
                 let known = state.topic_by_id(topic.id).expect("known");
                 let led = known.partitions.iter().filter(|range| table.range(**range).is_some());
                 assert_eq!(led.count(), 8, "declared at {at}, requested at {id}");
@@ -261,7 +264,8 @@ async fn committed_offsets_are_changed_from_any_member_and_by_a_coordinator_in_i
         index: 0,
     };
     let set = |offset| vec![ReaderChange::Set(partition, committed(offset))];
-    let (one, three) = (&many.member(1).broker, &many.member(3).broker);
+    let one = &many.member(1).broker;
+    let three = &many.member(3).broker;
     three.committed_offsets.change(database, "r", set(5)).await.unwrap();
     assert_eq!(
         one.committed_offsets.of_reader(database, "r").await.unwrap()[0]

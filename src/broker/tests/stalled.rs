@@ -20,7 +20,8 @@ async fn a_stalled_range_does_not_block_other_ranges() {
     })
     .await;
     let topic = many.topic(1, "t", partitions(2)).await;
-    let (stalled, healthy) = (topic.partitions[0], topic.partitions[1]);
+    let stalled = topic.partitions[0];
+    let healthy = topic.partitions[1];
     assert_ne!(stalled, healthy);
     let one = many.member(1);
     one.host.change_voters(healthy, [NodeId(1)].into()).await.unwrap();

@@ -19,7 +19,8 @@ fn count_closed(registry: &ConnectionRegistry, reason: &'static str) -> u64 {
 }
 
 fn enter(registry: &Arc<ConnectionRegistry>, address: &str, admitted: bool) -> Result<Entered, CloseReason> {
-    let (activity, close) = (Arc::new(ConnectionActivity::new(admitted)), CancellationToken::new());
+    let activity = Arc::new(ConnectionActivity::new(admitted));
+    let close = CancellationToken::new();
     let slot = registry.enter(address.parse().unwrap(), activity.clone(), close.clone())?;
     Ok(Entered { slot, activity, close })
 }

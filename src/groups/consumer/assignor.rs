@@ -94,8 +94,10 @@ fn range(members: usize, pools: &[TopicPool]) -> Vec<BTreeSet<PartitionId>> {
     let mut targets = vec![BTreeSet::new(); members];
     for pool in pools {
         for (&topic, &partitions) in &pool.topics {
-            let (partitions, mut indexes) = (partitions as usize, 0..partitions);
-            let (share, larger) = (partitions / pool.members.len(), partitions % pool.members.len());
+            let mut indexes = 0..partitions;
+            let partitions = partitions as usize;
+            let share = partitions / pool.members.len();
+            let larger = partitions % pool.members.len();
             for (rank, member) in pool.members.iter().enumerate().take(partitions) {
                 let own = indexes.by_ref().take(share + usize::from(rank < larger));
                 targets[*member].extend(own.map(|index| PartitionId { topic, index }));
@@ -185,7 +187,8 @@ impl<'p> PoolShares<'p> {
 
     /// Moves partitions from the most loaded members to the least loaded ones. Returns the number of moves.
     fn balance(&mut self, loads: &mut [usize]) -> usize {
-        let (mut by_load, mut moves) = (self.by_load(loads), 0);
+        let mut by_load = self.by_load(loads);
+        let mut moves = 0;
         while let (Some((most, giver)), Some(&(least, taker))) = (by_load.pop_last(), by_load.first())
             && most > least + 1
         {
@@ -194,7 +197,8 @@ impl<'p> PoolShares<'p> {
                 continue;
             };
             self.shares.entry(taker).or_default().push(partition);
-            (loads[giver], loads[taker]) = (most - 1, least + 1);
+            loads[giver] = most - 1;
+            loads[taker] = least + 1;
             by_load.pop_first();
             by_load.extend([(most - 1, giver), (least + 1, taker)]);
             moves += 1;

@@ -57,8 +57,11 @@ impl ConsumerMember {
 
     /// Continues with the epoch and the partitions of `old`.
     pub(super) fn inherit(&mut self, old: Self) {
-        (self.epoch, self.previous_epoch) = (old.epoch.max(0), old.previous_epoch);
-        (self.target, self.assigned, self.revoking) = (old.target, old.assigned, old.revoking);
+        self.epoch = old.epoch.max(0);
+        self.previous_epoch = old.previous_epoch;
+        self.target = old.target;
+        self.assigned = old.assigned;
+        self.revoking = old.revoking;
         self.repeat_assignment_until = old.repeat_assignment_until;
         self.rebalance_deadline = old.rebalance_deadline;
     }

@@ -93,7 +93,8 @@ impl World {
             }
             Act::Lose(n) => drop(self.heartbeat(n)),
             Act::Leave(n) if self.clients[n].phase != Phase::Waiting => {
-                let (member_id, instance) = (std::mem::take(&mut self.clients[n]).id, None);
+                let member_id = std::mem::take(&mut self.clients[n]).id;
+                let instance = None;
                 self.rig
                     .group
                     .leave(&[LeavingMember { member_id, instance }], self.rig.now);
@@ -124,10 +125,8 @@ impl World {
         if self.clients[n].id.is_empty() {
             self.clients[n].id = self.fresh_id().into();
         }
-        let (client, topic) = (
-            &self.clients[n],
-            self.rig.view.state.topic("main", "main", "t").unwrap().id,
-        );
+        let client = &self.clients[n];
+        let topic = self.rig.view.state.topic("main", "main", "t").unwrap().id;
         let owned = client
             .owned
             .iter()
@@ -142,7 +141,8 @@ impl World {
 
     fn classic_request(&mut self, n: usize) {
         let fresh_id = self.fresh_id();
-        let (client, Rig { group, view, now, .. }) = (&mut self.clients[n], &mut self.rig);
+        let client = &mut self.clients[n];
+        let Rig { group, view, now, .. } = &mut self.rig;
         match std::mem::replace(&mut client.phase, Phase::Waiting) {
             Phase::MustJoin => {
                 client.owned.clear();
@@ -188,7 +188,8 @@ impl World {
             client.phase = Phase::MustJoin;
             match effect {
                 GroupEffect::Joined(_, response) if response.error.is_none() => {
-                    (client.id, client.epoch) = (response.member_id, response.generation);
+                    client.id = response.member_id;
+                    client.epoch = response.generation;
                     client.phase = Phase::MustSync(response.members.into_iter().map(|member| member.id).collect());
                 }
                 GroupEffect::Joined(_, response) if response.error == Some(GroupError::UnknownMember) => {

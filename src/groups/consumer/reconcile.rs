@@ -138,7 +138,8 @@ impl ConsumerGroup {
                 self.owned_partitions.remove(released);
             }
             if member.epoch != self.assignment_epoch {
-                (member.previous_epoch, member.epoch) = (claimed, self.assignment_epoch);
+                member.previous_epoch = claimed;
+                member.epoch = self.assignment_epoch;
             }
             for partition in &member.target {
                 let is_free = self.owned_partitions.insert(*partition) || planted::has(Bug::EarlyAssignment);

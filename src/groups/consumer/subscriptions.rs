@@ -189,7 +189,8 @@ impl Subscriptions {
         if job.is_quick() {
             self.finish(job.run(), capacity);
         } else {
-            (self.job, self.is_job_running) = (Some(job), true);
+            self.job = Some(job);
+            self.is_job_running = true;
         }
     }
 

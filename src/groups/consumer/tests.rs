@@ -182,7 +182,9 @@ fn plain(member: &ConsumerHeartbeat) -> ConsumerHeartbeat {
 
 #[test]
 fn a_partition_moves_only_after_its_owner_has_released_it() {
-    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
     assert_eq!(rig.beat(&mut a).len(), 6);
     assert!(rig.beat(&mut b).is_empty());
     let epoch = a.epoch;
@@ -199,7 +201,9 @@ fn a_partition_moves_only_after_its_owner_has_released_it() {
 
 #[test]
 fn a_failover_changes_nothing_and_heartbeats_write_nothing() {
-    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
     b.pattern = Some("t.*".into());
     rig.settle(&mut [&mut a, &mut b]);
     let before = (rig.writes, a.epoch, a.owned.clone(), rig.group.bytes());
@@ -212,7 +216,8 @@ fn a_failover_changes_nothing_and_heartbeats_write_nothing() {
 
 #[test]
 fn the_interval_is_short_after_a_change_and_then_grows() {
-    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
     rig.beat(&mut a);
     let intervals = [0, 2_000, 20_000].map(|pause| {
         rig.advance(pause);
@@ -224,7 +229,9 @@ fn the_interval_is_short_after_a_change_and_then_grows() {
 /// Regression: librdkafka never gave up its partitions if that answer came too late.
 #[test]
 fn an_assignment_is_repeated_until_the_member_reports_it() {
-    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
     let told =
         |rig: &mut Rig, member: &ConsumerHeartbeat| rig.send(&plain(member)).unwrap().assignment.map(|all| all.len());
     rig.settle(&mut [&mut a]);
@@ -251,7 +258,8 @@ fn an_assignment_is_repeated_until_the_member_reports_it() {
 
 #[test]
 fn a_member_that_has_lost_several_responses_is_not_fenced() {
-    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
     rig.beat(&mut a);
     for other in ["b", "c"] {
         rig.beat(&mut ConsumerHeartbeat {
@@ -267,7 +275,9 @@ fn a_member_that_has_lost_several_responses_is_not_fenced() {
 
 #[test]
 fn an_old_epoch_with_released_partitions_is_fenced() {
-    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
     rig.beat(&mut a);
     let old = a.clone();
     rig.settle(&mut [&mut a, &mut b]);
@@ -277,7 +287,9 @@ fn an_old_epoch_with_released_partitions_is_fenced() {
 /// KIP-1251.
 #[test]
 fn an_older_epoch_commits_the_partitions_that_it_had() {
-    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
     rig.beat(&mut a);
     let first = a.epoch;
     rig.settle(&mut [&mut a, &mut b]);
@@ -290,7 +302,9 @@ fn an_older_epoch_commits_the_partitions_that_it_had() {
 
 #[test]
 fn a_member_that_does_not_release_its_partitions_is_removed_also_after_a_failover() {
-    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
     rig.beat(&mut a);
     rig.beat(&mut b);
     rig.send(&plain(&a)).unwrap();
@@ -303,7 +317,9 @@ fn a_member_that_does_not_release_its_partitions_is_removed_also_after_a_failove
 /// Regression: librdkafka reported no partitions while it waited for the topic's name, and then took all six.
 #[test]
 fn a_report_from_before_the_assignment_releases_nothing() {
-    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
     a.epoch = rig.send(&a).unwrap().epoch;
     rig.beat(&mut b);
     for _ in 0..2 {
@@ -316,7 +332,10 @@ fn a_report_from_before_the_assignment_releases_nothing() {
 /// KAFKA-16147.
 #[test]
 fn a_partition_that_returns_during_its_revocation_keeps_one_holder() {
-    let (mut rig, mut a, mut b, mut c) = (Rig::new(), joining("a"), joining("b"), joining("c"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
+    let mut b = joining("b");
+    let mut c = joining("c");
     rig.beat(&mut a);
     rig.beat(&mut b);
     rig.send(&plain(&a)).unwrap();
@@ -327,7 +346,9 @@ fn a_partition_that_returns_during_its_revocation_keeps_one_holder() {
 
 #[test]
 fn a_static_member_inherits_its_partitions_without_a_rebalance() {
-    let (mut rig, mut old, mut new) = (Rig::new(), with_instance("old"), with_instance("new"));
+    let mut rig = Rig::new();
+    let mut old = with_instance("old");
+    let mut new = with_instance("new");
     rig.beat(&mut old);
     assert_eq!(rig.send(&new), Err(GroupError::UnreleasedInstance));
     assert!(rig.send(&with_instance("old")).is_ok(), "it may repeat its own join");
@@ -343,7 +364,9 @@ fn a_static_member_inherits_its_partitions_without_a_rebalance() {
 
 #[test]
 fn a_static_member_that_returns_to_a_smaller_share_gets_an_epoch() {
-    let (mut rig, mut old, mut new) = (Rig::new(), with_instance("old"), with_instance("new"));
+    let mut rig = Rig::new();
+    let mut old = with_instance("old");
+    let mut new = with_instance("new");
     rig.beat(&mut old);
     old.epoch = STATIC_LEAVE_EPOCH;
     rig.send(&old).unwrap();
@@ -354,7 +377,8 @@ fn a_static_member_that_returns_to_a_smaller_share_gets_an_epoch() {
 
 #[test]
 fn topics_that_come_grow_and_go_change_the_assignment() {
-    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
     a.topics = Some(["t".to_owned(), "u".to_owned()].into());
     rig.beat(&mut a);
     rig.define("u", 1);
@@ -398,7 +422,8 @@ fn a_subscription_is_charged_for_each_member_that_stores_it() {
 
 #[test]
 fn a_full_coordinator_refuses_only_what_grows() {
-    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
     rig.beat(&mut a);
     rig.group.set_free_bytes(0);
     assert!(rig.send(&joining("a")).is_ok());
@@ -408,7 +433,8 @@ fn a_full_coordinator_refuses_only_what_grows() {
 
 #[test]
 fn commits_for_a_dropped_topic_succeed_and_do_not_reach_its_successor() {
-    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    let mut rig = Rig::new();
+    let mut a = joining("a");
     rig.beat(&mut a);
     let topic = rig.view.state.topic("main", "main", "t").unwrap().id;
     rig.declare(CatalogCommand::DropTopic { topic });
@@ -422,7 +448,8 @@ fn commits_for_a_dropped_topic_succeed_and_do_not_reach_its_successor() {
 
 #[test]
 fn intervals_are_long_for_a_while_after_a_slow_response() {
-    let (mut responses, timing) = (SlowResponses::default(), Timing::new(&GroupSettings::default(), 1));
+    let mut responses = SlowResponses::default();
+    let timing = Timing::new(&GroupSettings::default(), 1);
     assert_eq!(responses.interval(250, timing, 0, 499), 250);
     assert_eq!(responses.interval(250, timing, 1_000, 1_500), 5_000);
     assert_eq!(responses.interval(1_000, timing, 31_499, 31_499), 5_000);

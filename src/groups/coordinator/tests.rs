@@ -322,7 +322,8 @@ async fn closing_the_coordinator_completes_waiting_requests() {
     let address = at("g", Some(&topic));
     settle(&groups, &address).await;
     let waiting = tokio::spawn({
-        let (groups, address) = (groups.clone(), address.clone());
+        let groups = groups.clone();
+        let address = address.clone();
         async move { groups.join(&address, join("")).await }
     });
     soon(async {
@@ -359,7 +360,9 @@ async fn a_replaced_coordinator_completes_waiting_requests() {
     assert_eq!(soon(groups.join(&address, patient())).await.error, None);
     // It waits for the first member, which does not rejoin.
     let waiting = tokio::spawn({
-        let (groups, address, join) = (groups.clone(), address.clone(), patient());
+        let groups = groups.clone();
+        let address = address.clone();
+        let join = patient();
         async move { groups.join(&address, join).await }
     });
     let joins = || {
@@ -381,7 +384,8 @@ async fn many_groups_of_many_members_become_stable() {
     let groups = Coordinator::new(store.broker.clone(), quick());
     let tasks: Vec<_> = (0..GROUPS * MEMBERS)
         .map(|n| {
-            let (groups, address) = (groups.clone(), at(&format!("g{}", n % GROUPS), Some(&topic)));
+            let groups = groups.clone();
+            let address = at(&format!("g{}", n % GROUPS), Some(&topic));
             tokio::spawn(async move { live(&groups, &address).await })
         })
         .collect();

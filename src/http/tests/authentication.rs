@@ -107,7 +107,8 @@ async fn a_session_is_opened_used_and_ended() {
         assert!(opened["expires"].as_str().unwrap().parse::<jiff::Timestamp>().is_ok());
         format!("Authorization: Bearer {}\r\n", opened["token"].as_str().unwrap())
     };
-    let (first, second) = (open().await, open().await);
+    let first = open().await;
+    let second = open().await;
     for bearer in [&first, &second] {
         assert_eq!(signed(node.address, "POST /script", bearer).await.0, 200);
     }

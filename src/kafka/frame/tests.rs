@@ -104,7 +104,8 @@ async fn a_claimed_length_takes_little_memory() {
     } = &mut bench;
     let mut read = Box::pin(reader.next(&mut server, LIMIT, arriving, whole, activity));
     assert!((&mut read).now_or_never().is_none());
-    let (mut a, mut b) = (BytePermit::default(), BytePermit::default());
+    let mut a = BytePermit::default();
+    let mut b = BytePermit::default();
     arriving.grow(&mut a, 10).now_or_never().unwrap();
     // This permit exceeds the budget, so the frame can't do so as well.
     arriving.grow(&mut b, 1).now_or_never().unwrap();
@@ -115,7 +116,8 @@ async fn a_claimed_length_takes_little_memory() {
 async fn frames_that_never_end_do_not_keep_out_small_ones() {
     let mut bench = bench();
     bench.arriving = BytePool::new(10);
-    let (mut a, mut b) = (BytePermit::default(), BytePermit::default());
+    let mut a = BytePermit::default();
+    let mut b = BytePermit::default();
     bench.arriving.grow(&mut a, 10).now_or_never().unwrap();
     bench.arriving.grow(&mut b, 1).now_or_never().unwrap();
     let small = framed(&[7; 8000]);

@@ -118,7 +118,8 @@ pub(crate) async fn describe_acls(
 pub(crate) async fn create_acls(call: &KafkaCall, request: CreateAclsRequest) -> CreateAclsResponse {
     let state = call.view();
     let access = Access::new(call, &state);
-    let (mut pending, mut checked) = (CatalogState::clone(&state), Vec::new());
+    let mut pending = CatalogState::clone(&state);
+    let mut checked = Vec::new();
     for creation in &request.creations {
         checked.push(check_creation(call, &access, creation, &mut pending));
         tokio::task::consume_budget().await;
@@ -147,7 +148,8 @@ fn check_creation<'s>(
     pending: &mut CatalogState,
 ) -> Result<Acl<'s>, AdminError> {
     check_owner(access)?;
-    let (state, principal) = (access.state(), creation.principal.as_str());
+    let state = access.state();
+    let principal = creation.principal.as_str();
     let user = principal
         .strip_prefix(acl::USER_PREFIX)
         .and_then(|name| state.user(name));
@@ -177,7 +179,8 @@ pub(crate) async fn delete_acls(call: &KafkaCall, request: DeleteAclsRequest) ->
     let state = call.view();
     let access = Access::new(call, &state);
     let acls = managed_acls(call, &access).await?;
-    let (mut deleted, mut matches) = (BTreeSet::new(), Vec::new());
+    let mut deleted = BTreeSet::new();
+    let mut matches = Vec::new();
     for filter in request.filters {
         let filter = check_owner(&access).and_then(|()| AclFilter::new(filter));
         // An ACL is listed for the first filter that matches it, so the response has each at most once.

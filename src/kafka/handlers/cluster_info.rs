@@ -109,7 +109,8 @@ pub(crate) async fn list_partition_reassignments(
     call: &KafkaCall,
     request: ListPartitionReassignmentsRequest,
 ) -> Result<ListPartitionReassignmentsResponse, NoMemory> {
-    let (state, members) = (call.view(), call.broker().routes().members());
+    let state = call.view();
+    let members = call.broker().routes().members();
     let access = Access::new(call, &state);
     let allowed = access.cluster(Action::Describe);
     if allowed.is_ok() && request.topics.is_none() && !members.reassignments.is_empty() {

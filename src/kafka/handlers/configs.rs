@@ -67,7 +67,8 @@ pub(crate) async fn describe_configs(
 ) -> Result<DescribeConfigsResponse, NoMemory> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let (synonyms, docs) = (request.include_synonyms, request.include_documentation);
+    let synonyms = request.include_synonyms;
+    let docs = request.include_documentation;
     let key_bytes = CONFIG_BYTES * (1 + usize::from(synonyms) + usize::from(docs));
     let resources = request.resources.iter();
     let bytes = resources
@@ -111,7 +112,8 @@ fn response_bytes(access: &Access<'_>, resource: &DescribeConfigsResource, key_b
 
 /// The configuration of a resource.
 fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, AdminError> {
-    let (state, config) = (access.state(), &call.shared.config);
+    let state = access.state();
+    let config = &call.shared.config;
     match kind {
         TOPIC => {
             let settings = effective_settings(state, access.topic(Action::DescribeConfigs, name)?);
@@ -283,14 +285,16 @@ async fn alter_all(
 
 /// A change of a topic or a group, for the audit log. Values are cut short, so that none can hide the others.
 fn audit_line(call: &KafkaCall, resource: &AlterConfigsResource) -> String {
-    let (state, name) = (call.view(), &resource.resource_name);
+    let state = call.view();
+    let name = &resource.resource_name;
     let object = match Access::new(call, &state).names.parse(&state, name) {
         Ok(path) if resource.resource_type == TOPIC => format!("topic {path}"),
         _ => format!("group {name}"),
     };
     let is_known = |config: &&AlterableConfig| resource.resource_type != TOPIC || find(&config.name).is_ok();
     let mut changes = resource.configs.iter().filter(is_known).map(|config| {
-        let (name, value) = (&config.name, config.value.as_deref().unwrap_or_default().trim());
+        let name = &config.name;
+        let value = config.value.as_deref().unwrap_or_default().trim();
         match config.config_operation {
             SET => format!("{name}={value:.60}"),
             APPEND => format!("{name}+={value:.60}"),
@@ -349,12 +353,14 @@ fn alter_command(
         check(&after, &state, namespace.replication)?;
     }
     let is_named = |name: &str| replace || resource.configs.iter().any(|config| &*config.name == name);
-    let (topic, changes) = (topic.id, changes(&after, is_named));
+    let topic = topic.id;
+    let changes = changes(&after, is_named);
     Ok((!changes.is_empty()).then(|| CatalogCommand::AlterTopic { topic, changes }.on_behalf_of(by)))
 }
 
 fn change(call: &KafkaCall, settings: &mut TopicSpec, change: &AlterableConfig) -> Result<(), AdminError> {
-    let (config, name) = (&call.shared.config, &*change.name);
+    let config = &call.shared.config;
+    let name = &*change.name;
     let value = || {
         let value = change.value.as_deref();
         value.ok_or_else(|| invalid_request(format!("{name} has no value")))

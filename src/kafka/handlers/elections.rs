@@ -94,7 +94,8 @@ fn all_topics(access: &Access<'_>) -> Vec<ResolvedTopic> {
 }
 
 async fn elect(call: &KafkaCall, range: RangeId, election_type: i8) -> Result<(), AdminError> {
-    let (state, table) = (call.view(), call.broker().routes().table());
+    let state = call.view();
+    let table = call.broker().routes().table();
     let leader = table.range(range).map(|leader| leader.node);
     let preferred = state.range(range).and_then(|row| row.leader).or(leader);
     let unavailable = |why: String| AdminError::new(ResponseError::PreferredLeaderNotAvailable, why);

@@ -84,7 +84,8 @@ pub(crate) async fn list_offsets(call: &KafkaCall, request: ListOffsetsRequest) 
     };
     let mut seen = HashSet::new();
     let topics = request.topics.into_iter().filter_map(|topic| {
-        let (name, mut partitions) = (topic.name, topic.partitions);
+        let name = topic.name;
+        let mut partitions = topic.partitions;
         partitions.retain(|p| !is_repeated(&name, p) || seen.insert((name.0.clone(), p.partition_index)));
         (!partitions.is_empty()).then_some((name, partitions))
     });

@@ -48,7 +48,8 @@ pub(crate) async fn describe_quorum(call: &KafkaCall, request: DescribeQuorumReq
 /// `None` if the catalog has no leader.
 fn describe(call: &KafkaCall, state: &CatalogState) -> Option<PartitionData> {
     let table = call.broker().routes().table();
-    let (leader, members) = (table.range(SYSTEM_RANGE)?, table.members());
+    let leader = table.range(SYSTEM_RANGE)?;
+    let members = table.members();
     let reported = |node: NodeId| members.catalog_versions.get(&node).copied();
     let now = call.broker().now_ms();
     let end = reported(leader.node)

@@ -134,7 +134,8 @@ async fn alter(call: &KafkaCall, entry: &requested::EntryData, validate_only: bo
     let state = call.view();
     let access = Access::new(call, &state);
     access.store(Action::Administer)?;
-    let (entity, changes) = (entity(&entry.entity)?, changes(&entry.ops)?);
+    let entity = entity(&entry.entity)?;
+    let changes = changes(&entry.ops)?;
     let audit_line = format!("{entity:?} {changes:?}");
     let command = CatalogCommand::AlterQuota { entity, changes };
     let invalid = |error: CatalogError| invalid_request(error.to_string());
@@ -170,7 +171,8 @@ fn entity(parts: &[requested::EntityData]) -> Result<QuotaEntity, AdminError> {
 fn changes(operations: &[requested::OpData]) -> Result<Vec<(QuotaKind, Option<u64>)>, AdminError> {
     let mut changes = Vec::new();
     for operation in operations {
-        let (key, value) = (operation.key.as_str(), operation.value);
+        let key = operation.key.as_str();
+        let value = operation.value;
         let Some((kind, _)) = KEYS.into_iter().find(|(_, known)| *known == key) else {
             let why = format!("`{key:.200}` is not supported, only producer_byte_rate and consumer_byte_rate");
             return Err(invalid_request(why));

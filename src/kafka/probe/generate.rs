@@ -110,7 +110,8 @@ impl BodyWriter<'_> {
         let Some(full) = self.full else {
             return self.length(None, 4);
         };
-        let (is_full, start) = (self.lists == full, self.out.len());
+        let is_full = self.lists == full;
+        let start = self.out.len();
         self.lists += 1;
         self.depth += 1;
         self.value(entry);

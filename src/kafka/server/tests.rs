@@ -37,7 +37,8 @@ fn anonymous_call(server: &KafkaServer, key: ApiKey) -> KafkaCall {
 #[tokio::test]
 async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_permission_meanwhile() {
     let store = Store::new().await;
-    let (topic, catalog) = (store.topic("orders", partitions(3)).await, store.broker.catalog());
+    let topic = store.topic("orders", partitions(3)).await;
+    let catalog = store.broker.catalog();
     let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
     let first_user = CatalogCommand::DefineUser {
         name: "root".into(),
@@ -48,7 +49,8 @@ async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_permission_meanwhil
         hash: auth.hash(b"secret").await.unwrap(),
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (config, broker) = (KafkaConfig::new("store".into()), store.broker.clone());
+    let config = KafkaConfig::new("store".into());
+    let broker = store.broker.clone();
     let groups = Coordinator::new(broker.clone(), GroupConfig::default());
     let server = KafkaServer::start(crate::BoundListener::only(listener), config, NODE, broker, groups, auth);
 

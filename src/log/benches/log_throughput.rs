@@ -71,9 +71,11 @@ fn warm(dir: &Path, total: usize) {
 
 /// Runs and prints MB/s and CPU s/GB.
 fn measure<T>(what: &str, bytes: usize, run: impl FnOnce() -> T) -> T {
-    let (began, cpu_began) = (Instant::now(), cpu());
+    let began = Instant::now();
+    let cpu_began = cpu();
     let result = run();
-    let (seconds, cpu) = (began.elapsed().as_secs_f64(), cpu() - cpu_began);
+    let seconds = began.elapsed().as_secs_f64();
+    let cpu = cpu() - cpu_began;
     let gb = bytes as f64 / 1e9;
     println!("{what:<60} {:>8.0} MB/s {:>7.3} CPU s/GB", gb * 1e3 / seconds, cpu / gb);
     result

@@ -29,7 +29,8 @@ pub(super) fn rules() -> Compaction {
 
 /// Appends one batch. A record's timestamp is its offset, and the append time is the base offset.
 fn append(store: &Store, records: &[(u8, Option<usize>)]) -> Vec<Row> {
-    let (base, mut builder) = (store.log(0).log_end(), BatchBuilder::new());
+    let base = store.log(0).log_end();
+    let mut builder = BatchBuilder::new();
     let rows: Vec<Row> = (base.0..)
         .map(Offset)
         .zip(records)
@@ -75,7 +76,8 @@ fn compact(store: &Store, rules: &Compaction) -> u64 {
 }
 
 fn rows(log: &PartitionLog) -> Vec<Row> {
-    let (mut rows, mut at) = (Vec::new(), log.log_start());
+    let mut rows = Vec::new();
+    let mut at = log.log_start();
     while at < log.log_end() {
         let (slice, batches) = log.between_rewrites(|| {
             let slice = log.read(at, 900).unwrap();
@@ -114,7 +116,8 @@ fn newest(rows: &[Row]) -> Vec<Row> {
 #[test]
 fn the_newest_record_of_each_key_stays_whatever_the_size_of_the_table() {
     for max_keys in [1, 2, 7, 1000] {
-        let (mut random, mut written) = (StdRng::seed_from_u64(max_keys as u64), Vec::new());
+        let mut random = StdRng::seed_from_u64(max_keys as u64);
+        let mut written = Vec::new();
         let (memory, mut store) = Store::in_memory(1, 4096);
         let rules = Compaction { max_keys, ..rules() };
         for _ in 0..3 {
@@ -136,7 +139,8 @@ fn the_newest_record_of_each_key_stays_whatever_the_size_of_the_table() {
 #[test]
 fn a_power_cut_at_any_sync_loses_nothing() {
     for sync in 0..24 {
-        let (mut random, mut written) = (StdRng::seed_from_u64(sync), Vec::new());
+        let mut random = StdRng::seed_from_u64(sync);
+        let mut written = Vec::new();
         let (memory, mut store) = Store::in_memory(sync, 4096);
         for round in 0..3 {
             written.extend(append_random(&store, 25, &mut random));
@@ -253,8 +257,10 @@ fn the_expired_end_stops_at_the_first_tombstone_before_its_horizon() {
 
 #[test]
 fn a_replica_continues_from_its_own_end_across_gaps() {
-    let (mut random, (_, mut store)) = (StdRng::seed_from_u64(1), Store::in_memory(1, 4096));
-    let (source, replica) = (store.log(0), store.log(1));
+    let mut random = StdRng::seed_from_u64(1);
+    let (_, mut store) = Store::in_memory(1, 4096);
+    let source = store.log(0);
+    let replica = store.log(1);
     let mut written = Vec::new();
     for _ in 0..5 {
         written.extend(append_random(&store, 10, &mut random));
@@ -284,7 +290,8 @@ fn readers_are_not_disturbed_and_replaced_files_are_deleted() {
     let written = append_random(&store, 100, &mut StdRng::seed_from_u64(1));
     close(&mut store);
     store.release();
-    let (log, rules) = (store.log(0), Compaction { max_keys: 3, ..rules() });
+    let log = store.log(0);
+    let rules = Compaction { max_keys: 3, ..rules() };
     std::thread::scope(|scope| {
         let compacting = scope.spawn(|| {
             while log.may_compact(&rules) {
@@ -307,7 +314,8 @@ fn a_pass_that_fails_leaves_the_log_as_it_was() {
     let (memory, mut store) = Store::in_memory(1, 1 << 20);
     let written = append(&store, &[(1, Some(200)); 2]);
     close(&mut store);
-    let (files, pass) = (store.files("logs", ""), || store.log(0).compact(&rules(), &|_| Ok(())));
+    let files = store.files("logs", "");
+    let pass = || store.log(0).compact(&rules(), &|_| Ok(()));
     memory.set_capacity(memory.used() + 200);
     assert!(matches!(pass(), Err(crate::RewriteError::Failed(error)) if storage::fs::is_full(&error)));
     assert_eq!((rows(&store.log(0)), &store.files("logs", "")), (written, &files));

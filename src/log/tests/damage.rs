@@ -174,7 +174,8 @@ fn the_index_of_a_missing_segment_is_kept() {
 fn missing_durable_bytes_are_reported_and_their_offsets_are_not_used_again() {
     let memory = MemoryFs::new(3);
     let (written, at) = stored(&memory, 40);
-    let (newest, last) = (names(&memory, ".log").pop().unwrap(), written.last().unwrap());
+    let newest = names(&memory, ".log").pop().unwrap();
+    let last = written.last().unwrap();
     let assert_reported = || {
         let logs = open(&memory.for_process(), &config(DIR), &at);
         let log = logs.partition(id(0));
@@ -244,7 +245,8 @@ fn a_newest_segment_with_a_bad_header_is_not_served_and_appends_go_on() {
     memory.flip_bit(&path(&name), 8 * 11).unwrap();
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
-    let (log, next) = (logs.partition(id(0)), batch(Offset(10), 1, 10, 1, 99, 99));
+    let log = logs.partition(id(0));
+    let next = batch(Offset(10), 1, 10, 1, 99, 99);
     assert!(matches!(log.read(Offset(0), 0), Err(ReadError::Storage { file, .. }) if file == name));
     log.append(next.clone());
     checkpoint(&logs, &[id(0)]).unwrap();

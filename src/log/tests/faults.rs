@@ -69,7 +69,8 @@ fn appends_wait_for_capacity_and_go_on_when_space_returns() {
     let written = line(200);
     let log = logs.partition(id(0));
     let appender = thread::spawn({
-        let (log, written) = (log.clone(), written.clone());
+        let log = log.clone();
+        let written = written.clone();
         move || written.into_iter().for_each(|batch| log.append(batch))
     });
     wait_for(&logs, |health| *health == LogHealth::Full);

@@ -280,9 +280,11 @@ fn giving_up_removes_only_the_damaged_batches() {
 
 #[test]
 fn a_wrong_epoch_in_a_salvaged_directory_does_not_spread() {
-    let (repaired, broken) = (Replica::new(), Replica::new());
+    let repaired = Replica::new();
+    let broken = Replica::new();
     let flip = |replica: &Replica, at| {
-        let (file, mut byte) = (replica.memory.open(&replica.files(".log")[0]).unwrap(), [0]);
+        let file = replica.memory.open(&replica.files(".log")[0]).unwrap();
+        let mut byte = [0];
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 1], at).unwrap();
     };

@@ -78,7 +78,8 @@ impl Store {
 
     /// Writes bytes to the write-ahead log.
     fn write(&self, bytes: &Bytes) -> Extent {
-        let (group, command) = (self.group(), Payload::new("head", [bytes.clone()]));
+        let group = self.group();
+        let command = Payload::new("head", [bytes.clone()]);
         let index = group.state().last.map_or(1, |last| last.index + 1);
         let entry = Entry {
             id: LogId { term: 1, index },

@@ -89,7 +89,9 @@ fn stored_faults(storage: &Storage) -> anyhow::Result<Vec<String>> {
 }
 
 fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
-    let (id, (mut from, end), mut faults) = (log.id(), log.bounds(), Vec::new());
+    let id = log.id();
+    let (mut from, end) = log.bounds();
+    let mut faults = Vec::new();
     // The files of a dropped topic are about to be deleted.
     let Some(topic) = catalog.topic_by_id(id.topic) else {
         return faults;
@@ -102,7 +104,8 @@ fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
     while from < end {
         let step = log.scrub(from);
         if let Some(damage) = step.damage {
-            let (name, last) = (topic.full_name(), step.next - 1);
+            let name = topic.full_name();
+            let last = step.next - 1;
             faults.push(format!(
                 "{name}, partition {}, offsets {from} to {last}: {damage}{hint}",
                 id.index

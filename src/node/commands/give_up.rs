@@ -94,7 +94,8 @@ fn rewrite(
             };
             let gaps = repair.skip_damaged()?;
             for Range { start, end } in &gaps {
-                let (first, last) = (start, *end - 1);
+                let first = start;
+                let last = *end - 1;
                 ensure!(
                     named.start <= *start && *end <= named.end,
                     "offsets {first} to {last} are damaged, too, and in the same file: name them as well. Nothing was changed"

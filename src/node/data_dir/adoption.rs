@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn a_log_on_another_disk_stays_there() {
-        let (dir, other_disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let other_disk = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(other_disk.path(), dir.path().join("wal")).unwrap();
         std::fs::write(other_disk.path().join("00000000.wal"), "old").unwrap();
         adopt(&fs::Disk, dir.path(), STORE).unwrap();

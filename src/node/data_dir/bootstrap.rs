@@ -33,7 +33,8 @@ pub(in crate::node) async fn settle(
     port: &PeerPort,
     reason: &NotReadyReason,
 ) -> anyhow::Result<()> {
-    let (files, dir) = (&*data_dir.files, &*data_dir.dir);
+    let files = &*data_dir.files;
+    let dir = &*data_dir.dir;
     if adoption::adopted(files, dir)?.is_some() || (port.claimed.is_none() && adoption::has_begun(files, dir)?) {
         return Ok(());
     }

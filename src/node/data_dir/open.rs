@@ -174,11 +174,13 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_start_ends_if_a_sync_fails() {
         let disk = MemoryFs::new(1);
-        let (files, dir) = (disk.for_process(), Path::new("/data"));
+        let files = disk.for_process();
+        let dir = Path::new("/data");
         files.create_dir(dir).unwrap();
         let meta = Arc::new(MetaStore::open(files.clone(), &dir.join(META)).unwrap());
         let host = RangeHost::open(files, &dir.join("wal"), NodeId(1), HostConfig::default()).await;
-        let (host, machine) = (host.unwrap(), Box::new(CatalogMachine::open(meta).unwrap()));
+        let host = host.unwrap();
+        let machine = Box::new(CatalogMachine::open(meta).unwrap());
         let system = host.start(SYSTEM_RANGE, machine, Start::Bootstrap).await.unwrap();
         let step = async {
             loop {

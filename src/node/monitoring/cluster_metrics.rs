@@ -29,7 +29,9 @@ fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Ve
     let diverged = members.diverged.iter().filter(|(node, _)| *node == routes.node());
     metrics.diverged_ranges.set(diverged.count() as i64);
     let is_led = |range: RangeId| routes.range(range).is_some_and(|leader| leader.node == routes.node());
-    let (mut leaderless, mut partitions_led, mut under_replicated) = (0, 0, 0);
+    let mut leaderless = 0;
+    let mut partitions_led = 0;
+    let mut under_replicated = 0;
     for row in catalog.ranges() {
         let partitions = i64::from(row.partitions);
         // Clients are not shown a leader that is unreachable.
@@ -100,7 +102,9 @@ mod tests {
 
     #[test]
     fn partitions_count_by_the_state_of_their_range() {
-        let (state, routes, metrics) = (store(), Routes::new(ME), ClusterMetrics::default());
+        let state = store();
+        let routes = Routes::new(ME);
+        let metrics = ClusterMetrics::default();
         let ranges: Vec<RangeId> = state.ranges().map(|row| row.id).collect();
         let counts = || {
             let led = count(&metrics, &state, &routes.table()).len();

@@ -11,15 +11,21 @@ use tokio::time::Instant;
 impl Node {
     /// Registers all metrics except those by topic and group.
     pub(in crate::node) fn collector(&self, budget: &MemoryBudget) -> Collector {
-        let (broker, auth, host) = (self.broker.clone(), self.auth.clone(), self.store.host.clone());
-        let (logs, groups, budget) = (self.store.logs.clone(), self.groups.clone(), budget.clone());
-        let (meter, times) = (self.load.clone(), host.wal().times());
+        let broker = self.broker.clone();
+        let auth = self.auth.clone();
+        let host = self.store.host.clone();
+        let logs = self.store.logs.clone();
+        let groups = self.groups.clone();
+        let budget = budget.clone();
+        let meter = self.load.clone();
+        let times = host.wal().times();
         let node = NodeMetrics {
             write_ahead_log_write_seconds: Durations(times.writes),
             write_ahead_log_sync_seconds: Durations(times.syncs),
             ..NodeMetrics::default()
         };
-        let (members, started) = (ClusterMetrics::default(), Instant::now());
+        let members = ClusterMetrics::default();
+        let started = Instant::now();
         let backup = self.store.backup.clone();
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         node.build_info.get_or_create(&version).set(1);
@@ -66,7 +72,9 @@ impl Node {
     /// Registers the metrics by topic and group; with `by_partition`, each partition gets its own. Needs a tokio
     /// runtime.
     pub(in crate::node) fn named_collector(&self, by_partition: bool) -> Collector {
-        let (broker, logs, groups) = (self.broker.clone(), self.store.logs.clone(), self.groups.clone());
+        let broker = self.broker.clone();
+        let logs = self.store.logs.clone();
+        let groups = self.groups.clone();
         let lag = LagMonitor::start(broker.clone(), by_partition);
         Box::new(move |to| {
             topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);

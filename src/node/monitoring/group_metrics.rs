@@ -48,7 +48,8 @@ struct CommittedOffsets {
 impl LagMonitor {
     /// Needs a tokio runtime. Costs nothing until the metrics are read.
     pub fn start(broker: Arc<Broker>, by_partition: bool) -> Self {
-        let (latest, read) = (Arc::<Mutex<GroupMetrics>>::default(), watch::Sender::new(None));
+        let latest = Arc::<Mutex<GroupMetrics>>::default();
+        let read = watch::Sender::new(None);
         let mut task = JoinSet::new();
         tasks::spawn_in(
             &mut task,
@@ -126,7 +127,10 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
 
 /// The groups that this node coordinates, by name, and the number of those that exceed a limit.
 fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
-    let (mut groups, mut left_out, mut series, mut count) = (Vec::new(), 0, 0, 0);
+    let mut groups = Vec::new();
+    let mut left_out = 0;
+    let mut series = 0;
+    let mut count = 0;
     let catalog = broker.catalog().view();
     for (database, reader) in broker.committed_offsets.led_readers() {
         let Some(group) = group_of_reader(&reader) else {

@@ -129,12 +129,14 @@ impl LoadMeter {
     /// The number of appends, their duration in microseconds, and the recent average.
     fn append_times(&self) -> (u64, u64, u64) {
         let mut recent = self.recent.lock();
-        let (appends, micros) = (self.appends.appends.load(Relaxed), self.appends.micros.load(Relaxed));
+        let appends = self.appends.appends.load(Relaxed);
+        let micros = self.appends.micros.load(Relaxed);
         (appends, micros, recent.average(Instant::now(), appends, micros))
     }
 
     pub fn measure(&self) -> MemberLoad {
-        let (mut received_bytes, mut sent_bytes) = (0, 0);
+        let mut received_bytes = 0;
+        let mut sent_bytes = 0;
         for port in &*self.ports.lock() {
             let (received, sent) = port();
             received_bytes += received;

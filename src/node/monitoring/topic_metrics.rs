@@ -13,7 +13,8 @@ use storage::ids::PartitionId;
 /// The present metrics of the topics, or with `by_partition` of their partitions. If there are too many, the oldest
 /// topics have metrics. All members choose the same, so the sum over the members is complete.
 pub fn read(catalog: &CatalogState, logs: &Logs, by_partition: bool) -> TopicMetrics {
-    let (metrics, mut series) = (TopicMetrics::default(), 0);
+    let metrics = TopicMetrics::default();
+    let mut series = 0;
     for topic in catalog.topics_by_age() {
         let partitions = topic.partitions.len();
         let more = if by_partition { partitions } else { 1 };
@@ -22,7 +23,8 @@ pub fn read(catalog: &CatalogState, logs: &Logs, by_partition: bool) -> TopicMet
             continue;
         }
         series += more;
-        let (name, partitions): (Arc<str>, _) = (topic.full_name().into(), partitions as u32);
+        let name: Arc<str> = topic.full_name().into();
+        let partitions: _ = partitions as u32;
         if !by_partition {
             add(&metrics, vec![("topic", name)], logs, topic, 0..partitions);
             continue;
@@ -94,7 +96,8 @@ mod tests {
         };
         store.broker.local.count_sent(partition, slice.bytes);
         let size = |index| store.broker.local.offsets(&topic, index).unwrap().size;
-        let (sent, read) = (batch.len(), slice.bytes);
+        let sent = batch.len();
+        let read = slice.bytes;
         assert_eq!(
             lines(&store, false),
             [

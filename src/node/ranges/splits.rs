@@ -27,9 +27,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Runs until the catalog stops. Also raises the terms that the catalog asks for.
 pub(super) async fn run(host: &RangeHost, broker: &Broker) {
-    let (mut catalog, mut routes) = (broker.catalog().changed(), broker.routes().changed());
+    let mut catalog = broker.catalog().changed();
+    let mut routes = broker.routes().changed();
     loop {
-        let (view, table) = (broker.catalog().view(), broker.routes().table());
+        let view = broker.catalog().view();
+        let table = broker.routes().table();
         let work = view.ranges().filter_map(|row| {
             let term = table.range(row.id).filter(|leader| leader.serves_here)?.epoch;
             (row.split.is_some() || term <= row.min_term).then_some(async move {
@@ -49,7 +51,8 @@ pub(super) async fn run(host: &RangeHost, broker: &Broker) {
 }
 
 async fn try_split(host: &RangeHost, broker: &Broker, parent: &RangeRow, split: &Split) {
-    let (range, child) = (parent.id, split.child);
+    let range = parent.id;
+    let child = split.child;
     let steps = async {
         broker.hosting.split_off(parent, split).await?;
         let elect = async {

@@ -81,7 +81,8 @@ impl MessageWriter {
         let batches: Vec<_> = builders.into_iter().map(build).collect::<Result<_, _>>()?;
         let appended = self.store(&batches).await?;
         let records = places.into_iter().zip(values).map(|((at, place), value)| {
-            let (offset, time) = (appended[at].base_offset + place, appended[at].log_append_time);
+            let offset = appended[at].base_offset + place;
+            let time = appended[at].log_append_time;
             let partition = (topic.partitions.len() > 1).then_some(batches[at].partition.index);
             ResultRecord::message(topic, partition, offset, time, Value::Object(value))
         });

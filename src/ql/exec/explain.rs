@@ -43,7 +43,8 @@ impl ScriptRun<'_> {
             ErrorKind::NotGranted { table, .. } => (table.as_str(), names(ObjectKind::Topic, &permissions)),
             ErrorKind::NoSuchGroup(name) => {
                 let groups = timeout(GROUPS_TIMEOUT, self.engine.groups.group_names(&permissions)).await;
-                let (id, groups) = (group_name(name), groups.unwrap_or_default());
+                let id = group_name(name);
+                let groups = groups.unwrap_or_default();
                 let ending = format!(":{id}");
                 if let Some(full) = groups
                     .iter()

@@ -179,7 +179,9 @@ impl GroupDirectory {
     /// The groups that the caller may know, in the selected namespace or in all.
     pub(super) async fn group_rows(&self, permissions: &StatementPermissions<'_>) -> Result<Vec<GroupRow>, ErrorKind> {
         let selected = selected_namespace(permissions);
-        let (mut rows, mut bytes, reserved) = (Vec::new(), 0, permissions.memory.bytes());
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let reserved = permissions.memory.bytes();
         let mut pages = self
             .coordinator
             .pages(permissions.access.scope(), None)
@@ -190,7 +192,8 @@ impl GroupDirectory {
             });
             let mut rest = &groups[..];
             while !rest.is_empty() {
-                let (mut backlogs, mut partitions) = (Vec::new(), 0);
+                let mut backlogs = Vec::new();
+                let mut partitions = 0;
                 while partitions < MEASURED_PARTITIONS
                     && let Some(group) = rest.get(backlogs.len())
                 {

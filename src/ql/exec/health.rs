@@ -131,7 +131,8 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
 fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -> Vec<Problem> {
     let state = permissions.state;
     let routes = broker.routes().table();
-    let (mut leaderless, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+    let mut leaderless = BTreeSet::new();
+    let mut incomplete = BTreeSet::new();
     for range in state.ranges().map(|row| row.id) {
         let replicas = RangeReplicas::new(range, state, &routes);
         if replicas.leader.is_none() {
@@ -203,7 +204,8 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
     late.sort_by_key(|(age, _)| Reverse(*age));
     late.truncate(MAX_GROUPS);
     let problem = |(age, row): (Duration, GroupRow)| {
-        let (name, lag) = (row.name, row.lag);
+        let name = row.name;
+        let lag = row.lag;
         let hours = Value::Duration(Duration::from_secs(age.as_secs() / 3600 * 3600));
         let what = format!("{name} has {lag} messages to read, the oldest for {hours}");
         let advice = "INFO FOR GROUP shows whether its consumers are running, and which partitions they don't read.";

@@ -75,7 +75,8 @@ fn reassignments(view: &CatalogState, members: &MemberStatus) -> Value {
         return Value::None;
     }
     let sum = |of: fn(&Reassignment) -> u64| members.reassignments.values().map(of).sum::<u64>().into();
-    let (settings, time) = (view.reassignments(), |ms| Value::Duration(Duration::from_millis(ms)));
+    let settings = view.reassignments();
+    let time = |ms| Value::Duration(Duration::from_millis(ms));
     let time_left = members
         .reassignment_time_left
         .filter(|_| !members.reassignments.is_empty() && !settings.is_paused);

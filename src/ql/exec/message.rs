@@ -21,7 +21,8 @@ pub(super) fn size(record: &RecordView<'_>) -> usize {
 
 /// Approximate memory of a record's value and of its text in the response, known before it is decoded.
 pub fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
-    let (mut bytes, mut in_string) = (OBJECT_BYTES + 4 * size(record), false);
+    let mut bytes = OBJECT_BYTES + 4 * size(record);
+    let mut in_string = false;
     let mut json = record
         .value
         .filter(|_| header.is_documents())

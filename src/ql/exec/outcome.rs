@@ -33,7 +33,8 @@ pub enum Outcome {
 impl Outcome {
     /// The result of a statement that has appended or acquired these messages.
     pub(super) fn messages(records: Vec<ResultRecord>) -> Self {
-        let (next, notes) = (Vec::new(), Vec::new());
+        let next = Vec::new();
+        let notes = Vec::new();
         Self::Records { records, next, notes }
     }
 }

@@ -19,7 +19,8 @@ pub(super) async fn admit(
     caller: &Caller,
     script: &[LocatedStatement],
 ) -> Result<Duration, ErrorKind> {
-    let (quotas, subject) = (&engine.auth.quotas, &caller.subject);
+    let quotas = &engine.auth.quotas;
+    let subject = &caller.subject;
     let client = QuotaClient { subject, id: None };
     let refused = |above: AboveQuota| ErrorKind::Unavailable(above.to_string());
     let statements = || script.iter().map(|located| &located.statement);

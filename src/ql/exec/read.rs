@@ -106,7 +106,8 @@ impl MessageReader {
     }
 
     async fn read_once(&self, work: &TopicRead<'_>) -> Result<ReadResult, ErrorKind> {
-        let (topic, partitions) = (work.topic, work.partitions.clone());
+        let topic = work.topic;
+        let partitions = work.partitions.clone();
         wait_for_leaders(&self.broker, topic, partitions.clone()).await?;
         let start = match &work.read.start {
             Some(start) => Some(start_offsets(&self.broker, topic, partitions.clone(), start).await?),
@@ -157,9 +158,11 @@ impl MessageReader {
         let scan = self.scanner.scan(work.scan(from)).await?;
 
         let commit_ms = own_ms();
-        let (mut changes, mut notes) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut notes = Vec::new();
         for part in &scan.partitions {
-            let (partition, was) = (part.partition, seen.get(&part.partition).copied());
+            let partition = part.partition;
+            let was = seen.get(&part.partition).copied();
             let is_beyond = part.start > part.end;
             if start.is_some() && is_beyond {
                 let message = format!(

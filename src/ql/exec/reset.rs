@@ -59,7 +59,8 @@ async fn reset_once(
         ResetTarget::Time(time) => offsets_since(broker, topic, partitions.clone(), time).await?,
         ResetTarget::Position(position) if partitions.len() == 1 => vec![position.next_offset()],
         ResetTarget::Position(_) => {
-            let (name, count) = (&topic.name, partitions.len());
+            let name = &topic.name;
+            let count = partitions.len();
             let message =
                 format!("{name} has {count} partitions, each with positions of its own; name one with PARTITION");
             return Err(ErrorKind::InvalidPosition(message));
@@ -71,7 +72,8 @@ async fn reset_once(
     let results = broker.queries.query_offsets(queries.collect()).await;
 
     let commit_ms = own_ms();
-    let (mut rows, mut changes) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut changes = Vec::new();
     for ((index, target), result) in partitions.zip(targets).zip(results) {
         let offsets = result?.offsets;
         let end = offsets.high_watermark;

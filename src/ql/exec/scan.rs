@@ -167,13 +167,15 @@ impl Scan {
     fn begin(&mut self, edges: Vec<Result<OffsetQueryResult, AccessError>>) -> Result<(), ErrorKind> {
         for (place, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { offsets, found } = edge?;
-            let (first, end) = (offsets.log_start, offsets.high_watermark);
+            let first = offsets.log_start;
+            let end = offsets.high_watermark;
             let edge = found
                 .and_then(|found| found.timestamp)
                 .map_or(i64::MIN, |append_ms| self.ranked(append_ms));
             let part = &mut self.partitions[place];
             part.removed = (first - part.start).max(0).unsigned_abs();
-            (part.end, part.edge) = (end, edge);
+            part.end = end;
+            part.edge = edge;
             part.floor = part.start.max(first).min(end);
             part.at = if self.newest { end } else { part.floor };
             part.is_done = part.floor >= end;
@@ -363,7 +365,8 @@ impl Scanner {
         let edges = scan.partitions.iter().map(edge).collect();
         let edges = self.queries.query_offsets(edges).await;
         scan.begin(edges)?;
-        let (mut part_bytes, mut bytes) = (FIRST_ROUND_BYTES, 0);
+        let mut part_bytes = FIRST_ROUND_BYTES;
+        let mut bytes = 0;
         loop {
             let wanted = scan.wanted();
             if wanted.is_empty() {

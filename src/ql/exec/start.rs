@@ -28,7 +28,8 @@ pub(super) async fn start_offsets(
     partitions: Range<u32>,
     start: &ReadStart,
 ) -> Result<Vec<Offset>, ErrorKind> {
-    let (name, count) = (&topic.name, topic.partitions.len());
+    let name = &topic.name;
+    let count = topic.partitions.len();
     match start {
         ReadStart::After(position) if partitions.len() == 1 => Ok(vec![position.next_offset()]),
         ReadStart::After(_) => Err(ErrorKind::InvalidPosition(format!(

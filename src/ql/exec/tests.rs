@@ -121,7 +121,8 @@ impl Store {
             kafka_names: auth::topic_names::TopicNames::new(Some(("shop".to_owned(), "orders".to_owned()))),
         };
         let mut engine = Engine::new(broker.clone(), auth.clone(), groups, settings);
-        (engine.response_bytes, engine.groups.max_list_bytes) = (RESPONSE_BYTES, RESPONSE_BYTES);
+        engine.response_bytes = RESPONSE_BYTES;
+        engine.groups.max_list_bytes = RESPONSE_BYTES;
         engine.reader.scanner.search_bytes = SEARCH_BYTES;
         let store = Self {
             files,
@@ -134,7 +135,8 @@ impl Store {
         };
         store.start_ranges().await;
         tokio::spawn({
-            let (host, broker) = (store.host.clone(), Arc::downgrade(&store.broker));
+            let host = store.host.clone();
+            let broker = Arc::downgrade(&store.broker);
             let mut changed = store.broker.catalog().changed();
             async move {
                 while changed.changed().await.is_ok() {

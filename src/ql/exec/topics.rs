@@ -30,7 +30,8 @@ pub(super) struct RangeReplicas {
 
 impl RangeReplicas {
     pub(super) fn new(range: RangeId, state: &CatalogState, routes: &Table) -> Self {
-        let (row, members) = (state.range(range), routes.members());
+        let row = state.range(range);
+        let members = routes.members();
         let all = row.map(|row| members.replicas(row.id, &row.voters)).unwrap_or_default();
         let in_sync = all.iter().filter(|node| members.is_in_sync(range, **node));
         let leader = routes.range(range).map(|leader| leader.node);
@@ -62,7 +63,9 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
         let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
         // Rates are computed from `written`, so it must not fall while a partition has no leader.
-        let (mut messages, mut bytes, mut written) = (0, 0, Some(0));
+        let mut messages = 0;
+        let mut bytes = 0;
+        let mut written = Some(0);
         for result in results.by_ref().take(replicas.len()) {
             let Ok(OffsetQueryResult { offsets, .. }) = result else {
                 written = None;
@@ -183,7 +186,8 @@ fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     const MAX_BYTES: usize = 96 << 20;
     // Names count more than their memory, because the text of the response has a far lower limit.
     const NAME_WEIGHT: usize = 16;
-    let (all, mut bytes) = (readers.len(), 0);
+    let all = readers.len();
+    let mut bytes = 0;
     readers.retain(|name, _| {
         let more = partitions * (OBJECT_BYTES + NAME_WEIGHT * name.len());
         let fits = bytes + more <= MAX_BYTES;

@@ -103,7 +103,8 @@ impl ScriptRun<'_> {
             if self.caller.disconnected.is_cancelled() {
                 return Ok(outcome);
             }
-            (read.limit, read.last) = (read.max_messages(), None);
+            read.limit = read.max_messages();
+            read.last = None;
             // A reader continues at its own position. AFTER has set that already.
             read.start = read.consumer.is_none().then_some(ReadStart::AfterEach(next));
         }

@@ -68,7 +68,8 @@ impl Parser<'_> {
         let mut fields = self.fields()?;
         let span = self.since(start);
         let mut take = |name: &str| fields.remove(name).unwrap_or_default();
-        let (key, value) = (take("key"), take("value"));
+        let key = take("key");
+        let value = take("value");
         let headers = match take("headers") {
             Value::None => Object::new(),
             Value::Object(headers) => headers,

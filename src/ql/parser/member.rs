@@ -11,8 +11,13 @@ impl Parser<'_> {
     pub(super) fn define_replica(&mut self) -> Result<Administration, Error> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.name(ObjectKind::Replica)?;
-        let (mut at, mut clients_at, mut http_at, mut kafka) = (None, None, None, None);
-        let (mut node, mut roles, mut rack) = (None, None, None);
+        let mut at = None;
+        let mut clients_at = None;
+        let mut http_at = None;
+        let mut kafka = None;
+        let mut node = None;
+        let mut roles = None;
+        let mut rack = None;
         let mut listeners = BTreeMap::new();
         while self.clause(&mut at, "AT", Self::string)?
             || self.clause(&mut clients_at, "CLIENTS AT", Self::string)?

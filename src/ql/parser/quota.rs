@@ -9,7 +9,9 @@ impl Parser<'_> {
     pub(super) fn alter_quota(&mut self) -> Result<Administration, Error> {
         self.expect("FOR")?;
         let entity = self.quota_entity()?;
-        let (mut write, mut read, mut storage) = (None, None, None);
+        let mut write = None;
+        let mut read = None;
+        let mut storage = None;
         let rate = |parser: &mut Self| parser.or_none(|parser| parser.count(1, i64::MAX as u64));
         while self.clause(&mut write, "WRITE", rate)?
             || self.clause(&mut read, "READ", rate)?

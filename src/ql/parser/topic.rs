@@ -18,7 +18,8 @@ impl Parser<'_> {
             partitions: 1,
             ..TopicSpec::default()
         };
-        let (mut partitions, mut compact) = (None, None);
+        let mut partitions = None;
+        let mut compact = None;
         while self.clause(&mut partitions, "PARTITIONS", |parser| {
             let count = parser.count(1, MAX_PARTITIONS.into())?;
             let by = if parser.eat("BY")? { Some(parser.field()?) } else { None };
@@ -27,7 +28,8 @@ impl Parser<'_> {
             || self.topic_setting(&mut spec)?
         {}
         if let Some((count, by)) = partitions {
-            (spec.partitions, spec.by) = (count, by);
+            spec.partitions = count;
+            spec.by = by;
         }
         if compact.is_none() && !spec.cleanup.is_default() {
             let message = "the topic has compaction settings, but is not compacted; add COMPACT";

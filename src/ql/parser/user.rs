@@ -144,7 +144,8 @@ impl Parser<'_> {
     }
 
     fn topic_prefix(&mut self) -> Result<GrantTarget, Error> {
-        let (name, mut database) = (self.string()?, None);
+        let name = self.string()?;
+        let mut database = None;
         if self.eat("IN")? {
             if self.eat("STORE")? {
                 return Ok(GrantTarget::FullPrefix(name));

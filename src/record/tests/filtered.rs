@@ -3,7 +3,8 @@
 use super::*;
 
 fn records(batch: &[u8]) -> Vec<String> {
-    let (mut reader, mut all) = (RecordReader::new(batch, 1 << 20).unwrap(), Vec::new());
+    let mut reader = RecordReader::new(batch, 1 << 20).unwrap();
+    let mut all = Vec::new();
     while let Some(record) = reader.next().unwrap() {
         all.push(format!("{record:?}"));
     }

@@ -46,7 +46,8 @@ fn java_batches_are_accepted_and_read() {
 fn our_batches_equal_javas_byte_for_byte() {
     let mut builder = BatchBuilder::new().producer(4000, 3, 17);
     for n in 0..100i64 {
-        let (key, value) = (format!("schl\u{fc}ssel-{n}"), "0123456789".repeat(n as usize));
+        let key = format!("schl\u{fc}ssel-{n}");
+        let value = "0123456789".repeat(n as usize);
         let first = [n as u8];
         let sent: [(&str, Option<&[u8]>); 2] = [("same", Some(&first)), ("same", None)];
         builder

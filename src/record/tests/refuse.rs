@@ -249,7 +249,8 @@ fn record_rules() {
 #[test]
 fn offset_deltas_out_of_order() {
     let batch = three(BatchBuilder::new());
-    let (zero, one) = (record(&[0, 0, 0, 1, 1, 0]), record(&[0, 0, 2, 1, 1, 0]));
+    let zero = record(&[0, 0, 0, 1, 1, 0]);
+    let one = record(&[0, 0, 2, 1, 1, 0]);
     let refusal = refused(
         &with_records(&batch, &[one.clone(), zero.clone(), one].concat()),
         INVALID,

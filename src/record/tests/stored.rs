@@ -51,10 +51,8 @@ fn a_new_offset_and_epoch_need_no_new_crc() {
 
 #[test]
 fn consecutive_batches_are_split_up_to_the_first_error() {
-    let (a, b) = (
-        three(BatchBuilder::new()),
-        three(BatchBuilder::new().producer(7, 1, 40)),
-    );
+    let a = three(BatchBuilder::new());
+    let b = three(BatchBuilder::new().producer(7, 1, 40));
     let split = |bytes: Vec<u8>| split_batches(bytes.into()).collect::<Vec<_>>();
     let parts = split([&a[..], &b].concat());
     assert_eq!(parts.len(), 2);
@@ -125,7 +123,9 @@ fn first_record_at_or_after_a_time() {
     let found: Vec<_> = (1..=9)
         .map(|time| find_by_timestamp(&batch, Offset(0), time, 0).unwrap())
         .collect();
-    let (two, six, eight) = (Some((Offset(50), 2)), Some((Offset(51), 6)), Some((Offset(53), 8)));
+    let two = Some((Offset(50), 2));
+    let six = Some((Offset(51), 6));
+    let eight = Some((Offset(53), 8));
     assert_eq!(found, [two, two, six, six, six, six, eight, eight, None]);
     assert_eq!(
         find_by_timestamp(&batch, Offset(52), 2, 0).unwrap(),

@@ -14,7 +14,8 @@ fn own(command: &Command) -> Vec<Vec<u8>> {
 
 /// Decodes input that arrives in these pieces.
 fn read<'a>(pieces: impl IntoIterator<Item = &'a [u8]>, limits: CommandLimits) -> Read {
-    let (mut decoder, mut buffer) = (CommandDecoder::default(), BytesMut::new());
+    let mut decoder = CommandDecoder::default();
+    let mut buffer = BytesMut::new();
     let mut commands = Vec::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);

@@ -144,7 +144,8 @@ async fn a_read_of_many_streams_ends_where_its_response_is_full() {
         ..RespConfig::default()
     };
     let server = open(&trio, config).await;
-    let (index, broker) = (trio.partition_of(&topic, 1), &trio.get(1).broker);
+    let index = trio.partition_of(&topic, 1);
+    let broker = &trio.get(1).broker;
     let key = format!("{}/{index}", topic.full_name());
     let mut client = Client::new(&server).await;
     let value = "x".repeat(1000);
@@ -153,7 +154,8 @@ async fn a_read_of_many_streams_ends_where_its_response_is_full() {
         .await;
     let read = || broker.metrics().read_bytes.get();
     let before = read();
-    let (keys, ids) = (format!("{key} ").repeat(200), "0 ".repeat(200));
+    let keys = format!("{key} ").repeat(200);
+    let ids = "0 ".repeat(200);
     let response = xread_of(&server, false, &format!("XREAD STREAMS {keys}{ids}")).await;
     assert!(response.starts_with("*1\r\n"), "{response}");
     let bytes = read() - before;

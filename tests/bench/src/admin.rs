@@ -16,7 +16,8 @@ fn connect(bootstrap: &str) -> Result<AdminClient<DefaultClientContext>> {
 
 /// Waits until the first partition has a replica in sync at each address of `bootstrap`. Returns its leader's address.
 pub fn leader_once_in_sync(bootstrap: &str, topic: &str) -> Result<String> {
-    let (admin, start) = (connect(bootstrap)?, Instant::now());
+    let admin = connect(bootstrap)?;
+    let start = Instant::now();
     let leader = || {
         let metadata = admin.inner().fetch_metadata(Some(topic), REQUEST_TIMEOUT).ok()?;
         let partition = metadata.topics().first()?.partitions().first()?;
@@ -34,7 +35,8 @@ pub fn leader_once_in_sync(bootstrap: &str, topic: &str) -> Result<String> {
 
 /// Deletes all records of a topic.
 pub fn delete_records(bootstrap: &str, topic: &str) -> Result<()> {
-    let (admin, mut ends) = (connect(bootstrap)?, TopicPartitionList::new());
+    let admin = connect(bootstrap)?;
+    let mut ends = TopicPartitionList::new();
     let metadata = admin.inner().fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
     for partition in metadata.topics().iter().flat_map(|topic| topic.partitions()) {
         ends.add_partition_offset(topic, partition.id(), Offset::End)?;

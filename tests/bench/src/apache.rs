@@ -69,7 +69,9 @@ fn server_properties(dir: &Path, nodes: u16, first: u16, n: u16) -> String {
     let voters: Vec<String> = (0..nodes)
         .map(|n| format!("{}@127.0.0.1:{}", n + 1, first + 1000 + n))
         .collect();
-    let (id, port, controller) = (n + 1, first + n, first + 1000 + n);
+    let id = n + 1;
+    let port = first + n;
+    let controller = first + 1000 + n;
     // The two delays are short so that a deleted topic is gone before the next workload begins.
     format!(
         "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={}\n\

@@ -111,7 +111,8 @@ impl Client {
                 .chain(base.iter().copied())
                 .chain(own);
             for (key, value) in all {
-                let (k, v) = (CString::new(key)?, CString::new(value)?);
+                let k = CString::new(key)?;
+                let v = CString::new(value)?;
                 if rk::rd_kafka_conf_set(conf, k.as_ptr(), v.as_ptr(), reason.as_mut_ptr(), reason.len()) as i32 != 0 {
                     bail!("{key}={value}: {}", CStr::from_ptr(reason.as_ptr()).to_string_lossy());
                 }
@@ -247,7 +248,8 @@ impl Client {
                 let entry = rk::rd_kafka_topic_partition_list_add(list, name.as_ptr(), p);
                 (*entry).offset = -2;
                 if at_end {
-                    let (mut low, mut high) = (0, 0);
+                    let mut low = 0;
+                    let mut high = 0;
                     rk::rd_kafka_query_watermark_offsets(self.0, name.as_ptr(), p, &mut low, &mut high, 10_000);
                     (*entry).offset = high;
                 }

@@ -12,7 +12,9 @@ pub fn run(load: &Load) -> anyhow::Result<Value> {
     let start = Instant::now();
     client.assign(&load.topic, load.partitions, false)?;
     let limit = Duration::from_secs(load.seconds);
-    let (mut got, mut bytes, mut first) = (0u64, 0u64, 0.0);
+    let mut got = 0u64;
+    let mut bytes = 0u64;
+    let mut first = 0.0;
     while got < load.records && start.elapsed() < limit {
         // A batch that cannot fill up would wait for its timeout.
         let most = (load.records - got).min(10_000) as usize;

@@ -52,7 +52,8 @@ impl<'a> Probe<'a> {
     pub fn measure(self) -> Result<Map<String, Value>> {
         let Self { load, sender, .. } = self;
         let mut body = vec![b' '; load.size.max(16)];
-        let (meter, start) = (Meter::start(&load.pid), Instant::now());
+        let meter = Meter::start(&load.pid);
+        let start = Instant::now();
         for i in 0..load.records {
             let due = Duration::from_nanos(i * 1_000_000_000 / load.rate);
             while let Some(wait) = due.checked_sub(start.elapsed()) {

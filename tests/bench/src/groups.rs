@@ -73,7 +73,8 @@ impl Groups {
     }
 
     async fn large_group(&self, title: &str, brokers: Brokers) -> Result<()> {
-        let (address, share) = (brokers.bootstrap(), self.partitions / self.consumers);
+        let address = brokers.bootstrap();
+        let share = self.partitions / self.consumers;
         let topics = create_topics(&address, self.partitions / TOPIC_SIZE).await?;
         let cpu = || {
             usage_of(&brokers.pids())
@@ -95,7 +96,9 @@ impl Groups {
                 }
                 connections.push(connection);
             }
-            let (settled, start, before) = (watch::Sender::new(0), Instant::now(), cpu()?);
+            let settled = watch::Sender::new(0);
+            let start = Instant::now();
+            let before = cpu()?;
             let mut members = JoinSet::new();
             for (number, connection) in connections.into_iter().enumerate() {
                 let join = joining(&format!("large{round}"), number, topics.clone());

@@ -64,7 +64,8 @@ fn is_settled(node: &str, members: u32) -> bool {
 impl Growth {
     /// Prints a line for each run, and how the medians compare.
     pub fn run(&self) -> Result<()> {
-        let (binary, dir) = (self.setup.prepare()?, &self.setup.dir);
+        let binary = self.setup.prepare()?;
+        let dir = &self.setup.dir;
         let mut limits = Vec::new();
         let brokers = start_nodes(&binary, dir, 6, KAFKA, HTTP)?;
         for pid in brokers.pids() {

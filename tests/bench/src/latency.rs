@@ -13,10 +13,12 @@ pub fn run(load: &Load) -> Result<Value> {
         Ok((client, load.open_topics(client)?[0]))
     };
     let producers = (0..load.producers).map(connect).collect::<Result<Vec<_>>>()?;
-    let (pool, each) = (load.payloads(), load.records / u64::from(load.producers));
+    let pool = load.payloads();
+    let each = load.records / u64::from(load.producers);
     let send_all = |records| {
         std::thread::scope(|scope| {
-            let (mut threads, pool) = (Vec::new(), &pool);
+            let mut threads = Vec::new();
+            let pool = &pool;
             for (number, &(client, topic)) in (0..).zip(&producers) {
                 let partition = number % load.partitions;
                 threads.push(scope.spawn(move || send(load, client, topic, partition, pool, records)));
@@ -29,9 +31,11 @@ pub fn run(load: &Load) -> Result<Value> {
         })
     };
     send_all((each / 10).min(200))?;
-    let (meter, start) = (Meter::start(&load.pid), Instant::now());
+    let meter = Meter::start(&load.pid);
+    let start = Instant::now();
     let times = send_all(each)?;
-    let (records, seconds) = (times.len() as f64, start.elapsed().as_secs_f64());
+    let records = times.len() as f64;
+    let seconds = start.elapsed().as_secs_f64();
     let failed: u64 = producers.iter().map(|(client, _)| client.failed()).sum();
     let mut out = Map::new();
     out.insert("mode".into(), json!("latency"));
@@ -60,7 +64,8 @@ fn send(
     let deadline = now_ns() + load.seconds * 1_000_000_000;
     let mut times = Vec::with_capacity(records as usize);
     for value in pool.iter().cycle().take(records as usize) {
-        let (start, before) = (now_ns(), client.completed());
+        let start = now_ns();
+        let before = client.completed();
         let is_queued = client.send(topic, Route::Partition(partition), value, true)?;
         ensure!(is_queued, "the queue is full");
         while client.completed() == before {

@@ -46,7 +46,8 @@ pub fn usage(pid: u32) -> Option<Usage> {
 /// What several processes use together; `None` once one of them is gone.
 pub fn usage_of(pids: &[u32]) -> Option<Usage> {
     pids.iter().map(|pid| usage(*pid)).reduce(|a, b| {
-        let (a, b) = (a?, b?);
+        let a = a?;
+        let b = b?;
         Some(Usage {
             cpu_s: a.cpu_s + b.cpu_s,
             rss_mb: a.rss_mb + b.rss_mb,

@@ -20,12 +20,15 @@ pub fn run(load: &Load) -> Result<Value> {
         spread: Spread::RoundRobin,
         ..load.clone()
     };
-    let (bulk, probe) = (BulkProducer::new(&busy)?, Probe::new(load)?);
-    let (client, is_over) = (bulk.client, &AtomicBool::new(false));
+    let bulk = BulkProducer::new(&busy)?;
+    let probe = Probe::new(load)?;
+    let client = bulk.client;
+    let is_over = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         let sending = scope.spawn(move || bulk.send(u64::MAX, || is_over.load(Relaxed)));
         std::thread::sleep(LEAD);
-        let (start, before) = (Instant::now(), client.acked());
+        let start = Instant::now();
+        let before = client.acked();
         let measured = probe.measure();
         let bytes = (client.acked() - before) as f64 * busy.size as f64;
         let mb_s = bytes / 1e6 / start.elapsed().as_secs_f64();

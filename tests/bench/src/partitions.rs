@@ -80,7 +80,8 @@ pub struct Partitions {
 impl Partitions {
     /// Prints one line of JSON.
     pub fn run(&self) -> Result<()> {
-        let (binary, count) = (self.setup.prepare()?, self.partitions);
+        let binary = self.setup.prepare()?;
+        let count = self.partitions;
         let mut brokers = start_tessaridb(&binary, &self.setup.dir, 3, KAFKA, HTTP)?;
         script(
             &binary,

@@ -46,7 +46,8 @@ impl<'a> BulkProducer<'a> {
         let mut sent = 0;
         let start = Instant::now();
         for number in 0..records {
-            let (value, key) = (&self.pool[number as usize % self.pool.len()], number.to_le_bytes());
+            let value = &self.pool[number as usize % self.pool.len()];
+            let key = number.to_le_bytes();
             let route = match self.load.spread {
                 Spread::RoundRobin => Route::Partition((number % u64::from(self.load.partitions)) as u32),
                 Spread::Keyed => Route::Key(&key),
@@ -78,7 +79,9 @@ impl<'a> BulkProducer<'a> {
 
 pub fn run(load: &Load) -> Result<Value> {
     let bulk = BulkProducer::new(load)?;
-    let (client, meter, start) = (bulk.client, Meter::start(&load.pid), Instant::now());
+    let client = bulk.client;
+    let meter = Meter::start(&load.pid);
+    let start = Instant::now();
     let is_late = || start.elapsed() > Duration::from_secs(load.seconds);
     let sent = bulk.send(load.records, is_late)?;
     while client.completed() < sent && !is_late() {

@@ -128,7 +128,8 @@ impl Clients {
             self.fetch.topics[0].partitions.truncate(1);
             let mut has_record = false;
             for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
-                let (index, code) = (partition.partition_index, partition.error_code);
+                let index = partition.partition_index;
+                let code = partition.error_code;
                 ensure!(code == 0, "Fetch: error {code} in partition {index}");
                 if partition.records.as_ref().is_some_and(|records| !records.is_empty()) {
                     ensure!(index == 0, "partition {index} has records: use a new topic");

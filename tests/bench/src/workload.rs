@@ -170,7 +170,8 @@ impl Load {
             .map(|_| {
                 let mut value = Vec::with_capacity(self.size + 160);
                 while value.len() < self.size {
-                    let (p, q) = (next(), next());
+                    let p = next();
+                    let q = next();
                     let status = ["new", "paid", "shipped", "returned"][(q % 4) as usize];
                     value.extend_from_slice(
                         format!(

@@ -211,7 +211,8 @@ fn whole(partition: i32, of: &Partition, scene: &Scene, wrong: &mut Vec<HistoryV
     let mut seen = HashMap::new();
     let mut latest = None;
     for (offset, number) in &of.read {
-        let (offset, number) = (*offset, *number);
+        let offset = *offset;
+        let number = *number;
         if number >= of.sent {
             wrong.push(HistoryViolation::NeverSent {
                 partition,

@@ -97,7 +97,9 @@ impl Member {
 
     /// The statement that declares the member.
     pub fn row(&self) -> String {
-        let (address, peer, id) = (&self.place.address, self.ports[2], self.id());
+        let address = &self.place.address;
+        let peer = self.ports[2];
+        let id = self.id();
         format!("DEFINE REPLICA m{} AT '{address}:{peer}' NODE '{id}'", self.number)
     }
 

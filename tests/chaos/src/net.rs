@@ -88,7 +88,8 @@ impl Net {
         ip(&format!("addr add 10.83.{}.254/24 dev {bridge}", net.subnet))?;
         ip(&format!("link set {bridge} up"))?;
         for member in 0..members {
-            let (namespace, outside) = (net.namespace(member), net.outside(member));
+            let namespace = net.namespace(member);
+            let outside = net.outside(member);
             ip(&format!("netns add {namespace}"))?;
             ip(&format!(
                 "link add {outside} type veth peer name eth0 netns {namespace}"
@@ -183,7 +184,8 @@ impl Net {
     /// # Errors
     /// `tc` fails.
     pub fn slow(&self, member: usize, kilobits: Option<u32>) -> anyhow::Result<()> {
-        let (namespace, outside) = (self.namespace(member), self.outside(member));
+        let namespace = self.namespace(member);
+        let outside = self.outside(member);
         let tc = |namespace: Option<&str>, device: &str| {
             let mut arguments: Vec<String> = Vec::new();
             if let Some(namespace) = namespace {

@@ -93,10 +93,12 @@ impl Table {
     pub fn finish(self) -> anyhow::Result<()> {
         drop(self.stop);
         let sent = crate::work::join(self.producer)??;
-        let (expected, deadline) = (newest(0..sent), Instant::now() + TIMEOUT);
+        let expected = newest(0..sent);
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let offsets = read(&self.config, sent, deadline + TIMEOUT)?;
-            let (left, found) = (offsets.len() as i64, newest(offsets));
+            let left = offsets.len() as i64;
+            let found = newest(offsets);
             // A slow read may see a record and miss its tombstone, so one difference proves nothing.
             if found == expected && left < sent / 2 {
                 eprintln!("compaction left {left} of {sent} records");
@@ -132,7 +134,8 @@ fn read(config: &ClientConfig, end: i64, deadline: Instant) -> anyhow::Result<Ve
         let wait = deadline.checked_duration_since(Instant::now());
         let wait = wait.with_context(|| format!("the last offset read is {:?} of {end}", offsets.last()))?;
         if let Some(Ok(message)) = consumer.poll(wait) {
-            let (offset, (key, value)) = (message.offset(), record(message.offset()));
+            let offset = message.offset();
+            let (key, value) = record(message.offset());
             let is_right = message.key() == Some(key.as_bytes()) && message.payload() == value.as_deref();
             ensure!(is_right, "the record at offset {offset} is not the one that was sent");
             offsets.push(offset);

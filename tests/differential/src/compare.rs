@@ -113,7 +113,9 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn report(&mut self, path: &str, kafka: String, ours: String) {
-        let (scenario, step, path) = (self.scenario.to_owned(), self.step.to_owned(), path.to_owned());
+        let scenario = self.scenario.to_owned();
+        let step = self.step.to_owned();
+        let path = path.to_owned();
         self.found.push(Difference {
             scenario,
             step,

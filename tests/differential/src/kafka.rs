@@ -33,7 +33,8 @@ impl Kafka {
     pub fn start_with(setup: Setup, configure: impl FnOnce(String) -> String, format: &[&str]) -> Result<Self> {
         let libs = jars()?;
         let directory = tempfile::tempdir()?;
-        let (port, controller) = (free_port(), free_port());
+        let port = free_port();
+        let controller = free_port();
         let properties = directory.path().join("server.properties");
         fs::write(
             &properties,

@@ -8,7 +8,8 @@ use std::io::Read;
 /// The records of one whole batch: offset, timestamp, and the rest as text.
 pub fn decode(batch: &[u8]) -> Result<Vec<Value>> {
     let (header, payload) = batch.split_at_checked(61).context("no header")?;
-    let (base_offset, base_timestamp) = ((&header[..8]).get_i64(), (&header[27..]).get_i64());
+    let base_offset = (&header[..8]).get_i64();
+    let base_timestamp = (&header[27..]).get_i64();
     let count = (&header[57..]).get_i32();
     let plain = decompress(header[22] & 7, payload)?;
     let rest = &mut &plain[..];

@@ -25,7 +25,8 @@ pub(crate) fn run(data: &[u8]) {
 
 /// The decoded commands, and the error that ended them.
 fn read<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Commands, Option<ProtocolError>) {
-    let (mut decoder, mut buffer) = (CommandDecoder::default(), BytesMut::new());
+    let mut decoder = CommandDecoder::default();
+    let mut buffer = BytesMut::new();
     let mut commands = Vec::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);

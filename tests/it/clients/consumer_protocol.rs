@@ -81,7 +81,8 @@ fn a_live_group_migrates_to_the_consumer_protocol_and_back() {
 #[test]
 #[ignore = "needs Python, Java; alone"]
 fn a_third_consumer_takes_its_share_and_only_that_pauses() {
-    let (node, kafka) = (node(), Kafka::start(Setup::Declared).unwrap());
+    let node = node();
+    let kafka = Kafka::start(Setup::Declared).unwrap();
     let mut session = differential::session::Session::new(kafka.address, "third").unwrap();
     let on_kafka = session.topic("events", 6).unwrap().to_string();
     let brokers = [

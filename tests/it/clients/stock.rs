@@ -180,10 +180,8 @@ fn kcat_produce(bootstrap: &str, task: &Produce) {
         let mut lines = String::new();
         for record in &records {
             assert_eq!((record.timestamp, &record.headers), (None, &first.headers));
-            let (key, value) = (
-                record.key.as_deref().unwrap_or(""),
-                record.value.as_deref().unwrap_or(""),
-            );
+            let key = record.key.as_deref().unwrap_or("");
+            let value = record.value.as_deref().unwrap_or("");
             lines += &format!("{key}\t{value}\n");
         }
         piped(&mut command, lines.as_bytes());

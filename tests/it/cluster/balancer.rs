@@ -53,7 +53,8 @@ impl Members {
         let nodes: Vec<Process> = peers
             .iter()
             .map(|peer| {
-                let (address, advertised) = (format!("127.0.0.1:{peer}"), format!("127.0.0.1:{advertised}"));
+                let address = format!("127.0.0.1:{peer}");
+                let advertised = format!("127.0.0.1:{advertised}");
                 Process::start(&[
                     "--kafka-advertise",
                     &advertised,
@@ -113,7 +114,8 @@ fn clients_of_three_languages_behind_one_address_lose_nothing_while_members_come
     let mut watch = Watch::start(&format!("127.0.0.1:{address}"), &CLIENTS, 0);
 
     let mut random = rand::rng();
-    let (start, length) = (Instant::now(), length());
+    let start = Instant::now();
+    let length = length();
     let mut rounds = 0;
     while start.elapsed() < length || rounds < 2 {
         let number = random.random_range(0..members.nodes.len());

@@ -126,10 +126,8 @@ fn busy_processes_on_the_host_bring_no_client_an_error() {
     config.set("bootstrap.servers", cluster.nodes[0].bootstrap());
 
     let seconds = setting("TESSARIDB_BUSY_SECONDS", 600);
-    let (spin, log) = (
-        format!("while ((SECONDS <= {seconds})); do :; done"),
-        "/dev/null".as_ref(),
-    );
+    let spin = format!("while ((SECONDS <= {seconds})); do :; done");
+    let log = "/dev/null".as_ref();
     let _busy =
         [(); BUSY_PROCESSES].map(|()| Daemon::spawn(Command::new("bash").args(["-c", &spin]), log).expect("bash"));
     let run = Run {

@@ -33,7 +33,8 @@ fn consumers_keep_their_partitions_when_the_coordinator_changes() {
 #[ignore = "needs Python, Java, apt"]
 fn consumers_behind_one_address_keep_their_partitions_when_the_coordinator_changes() {
     let _alone = alone();
-    let (command, address) = (haproxy::command(), free_port());
+    let command = haproxy::command();
+    let address = free_port();
     let mut members = Members::form(address);
     let balancer = Balancer::start(command, members.behind(), address);
     declare(balancer.http);

@@ -66,8 +66,10 @@ impl Follower {
                 .expect("an offset");
         }
         consumer.assign(&list).expect("assigned");
-        let (stop, read) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
-        let (stopped, count) = (stop.clone(), read.clone());
+        let stop = Arc::<AtomicBool>::default();
+        let read = Arc::<AtomicU64>::default();
+        let stopped = stop.clone();
+        let count = read.clone();
         let thread = std::thread::spawn(move || {
             let mut next = [0; PARTITIONS];
             while !stopped.load(Ordering::Relaxed) {

@@ -125,7 +125,8 @@ fn a_topic_created_at_one_member_takes_records_at_any_other_at_once() {
     });
     let mut wires: Vec<Wire> = cluster.nodes.iter().map(|node| Wire::connect(node.kafka)).collect();
     for round in 0..9 {
-        let (at, name) = (round % 3, format!("topic_{round}"));
+        let at = round % 3;
+        let name = format!("topic_{round}");
         create(&mut wires[at], &name, 4, &[]);
         let full = format!("shop.orders.{name}");
         for other in [(at + 1) % 3, (at + 2) % 3] {
@@ -325,7 +326,8 @@ fn a_topic_lost_with_its_only_replica_can_be_declared_again() {
         reported.contains("unreachable")
     });
     cluster.drop_member(0, 2);
-    let (start, mut reported) = (Instant::now(), String::new());
+    let start = Instant::now();
+    let mut reported = String::new();
     while led(&reported) < 12 {
         assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", cluster.logs());
         // Fails if an earlier attempt succeeded but its response was lost.

@@ -110,7 +110,8 @@ fn a_topic_spreads_over_six_members_and_gathers_on_three_under_clients() {
         }
         let reported = cluster.anywhere(members, "INFO FOR NODE");
         let [led, bytes] = ["leading_partitions", "bytes"].map(|field| of_members(&reported, field));
-        let (took, wait) = (since.elapsed(), acknowledged.longest_wait(since));
+        let took = since.elapsed();
+        let wait = acknowledged.longest_wait(since);
         eprintln!("{took:.1?}, at most {wait:.1?} without an acknowledgement. Leaders {led:?}, bytes {bytes:?}");
     };
     let add =
@@ -144,7 +145,8 @@ fn a_topic_spreads_over_six_members_and_gathers_on_three_under_clients() {
         reported.contains("state: 'following'") && of_members(reported, "leading")[4] == 0
     });
     cluster.anywhere(&[0], "ALTER REPLICA m4 ROLES serving, writable, coordinating");
-    let (start, staying) = (Instant::now(), [3, 4, 5]);
+    let start = Instant::now();
+    let staying = [3, 4, 5];
     (0..3).for_each(|going| cluster.drop_member(3, going));
     settle(&staying, start);
     cluster.cannot_come_back(3, 0);

@@ -76,7 +76,8 @@ fn a_late_commit_moves_no_offset_back(mut store: Store) {
 }
 
 fn a_late_change_restores_no_old_setting(mut store: Store) {
-    let (hour, week) = ("3600000", "604800000");
+    let hour = "3600000";
+    let week = "604800000";
     let late = LateRequest::kafka(&client::alter_request("retention.ms", hour));
     let node = store.deliver_late(store.leader(), &late, |other| {
         client::alter(other, "retention.ms", hour);

@@ -48,7 +48,8 @@ impl Store {
     /// Cuts off the partition's leader. Returns it, and a member of the majority.
     fn cut_off_leader(&mut self) -> (usize, usize) {
         let old = self.cluster.leading_members("t")[0];
-        let (one, other) = ((old + 1) % 3, (old + 2) % 3);
+        let one = (old + 1) % 3;
+        let other = (old + 2) % 3;
         let links = [(old, one), (old, other), (one, old), (other, old)];
         self.firewall.cut(&self.cluster, &links, Loss::Everything);
         (old, one)

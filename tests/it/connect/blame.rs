@@ -50,7 +50,8 @@ fn more_bad_records_without_keys_than_a_commit_can_list_stop_no_others() {
     producer.flush(harness::wait::TIMEOUT).expect("acknowledged");
     for status in [403, 422, 500] {
         let name = format!("row_{status}");
-        let (run, dead) = (firewall(status, 600), broker.topic(&name, 1));
+        let run = firewall(status, 600);
+        let dead = broker.topic(&name, 1);
         let connector = Connector::start(&broker, &name, &file(&topic, &run.url, &dead));
         run.accepted(100);
         produce_until_dead(&broker, &topic, &connector, 600);
@@ -60,7 +61,8 @@ fn more_bad_records_without_keys_than_a_commit_can_list_stop_no_others() {
 #[test]
 fn a_record_that_is_always_rejected_among_accepted_ones_uses_up_its_attempts() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("rejected", 1), broker.topic("rejected_dead", 1));
+    let topic = broker.topic("rejected", 1);
+    let dead = broker.topic("rejected_dead", 1);
     let statuses = [302, 401, 403, 404, 406, 410, 415, 431];
     broker.produce(&topic, records(statuses.len()));
     let run = Run::judging(move |event| {
@@ -88,7 +90,8 @@ while read -r event; do
 done
 "#;
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("command", 1), broker.topic("command_dead", 1));
+    let topic = broker.topic("command", 1);
+    let dead = broker.topic("command_dead", 1);
     broker.produce(&topic, records(100));
     let file = file(&topic, "", &dead).replace("url = \"\"", &format!("exec = {:?}", ["sh", "-c", RUN]));
     let connector = Connector::start(&broker, "command", &file);
@@ -98,7 +101,8 @@ done
 #[test]
 fn a_record_whose_key_fills_the_buffer_still_uses_up_its_attempts() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("filled", 1), broker.topic("filled_dead", 1));
+    let topic = broker.topic("filled", 1);
+    let dead = broker.topic("filled_dead", 1);
     let padding = " ".repeat(10_000);
     broker.produce(
         &topic,
@@ -115,7 +119,8 @@ fn a_record_whose_key_fills_the_buffer_still_uses_up_its_attempts() {
 /// Lets the status depend only on the number of the request, and waits until all records are accepted.
 fn costs_no_record(name: &str, attempts: u32, status: fn(usize) -> u16) {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic(name, 1), broker.topic(&format!("{name}_dead"), 1));
+    let topic = broker.topic(name, 1);
+    let dead = broker.topic(&format!("{name}_dead"), 1);
     broker.produce(&topic, records(600));
     let requests = AtomicUsize::new(0);
     let run = Run::judging(move |_| Reply::Status(status(requests.fetch_add(1, Ordering::Relaxed))));

@@ -254,7 +254,8 @@ impl Broker {
             .set("auto.offset.reset", "earliest");
         let consumer: BaseConsumer = client.create().expect("a consumer");
         consumer.subscribe(&[topic]).expect("a subscription");
-        let (start, mut found) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut found = Vec::new();
         while found.len() < count {
             assert!(start.elapsed() < TIMEOUT, "{topic}: {} of {count} records", found.len());
             if let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) {

@@ -21,7 +21,8 @@ fn a_broker_is_trusted_by_the_cas_of_the_system() {
 
 #[test]
 fn an_http_run_needs_no_cas() {
-    let (broker, run) = (Broker::own(), Run::start());
+    let broker = Broker::own();
+    let run = Run::start();
     let topic = broker.topic("plain", 1);
     broker.produce(&topic, [("k", "1")]);
     let mut connector = ConnectorFile::with_text(&format!(

@@ -135,7 +135,8 @@ pub fn read(node: &Process, topic: &str) -> Vec<Read> {
         .create()
         .expect("a consumer");
     let metadata = consumer.fetch_metadata(Some(topic), TIMEOUT).expect("metadata");
-    let (mut all, mut left) = (TopicPartitionList::new(), 0);
+    let mut all = TopicPartitionList::new();
+    let mut left = 0;
     for partition in metadata.topics()[0].partitions() {
         let (low, high) = consumer
             .fetch_watermarks(topic, partition.id(), TIMEOUT)

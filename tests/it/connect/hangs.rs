@@ -33,7 +33,8 @@ fn block_client(connector: &Connector, index: usize) {
 #[test]
 #[ignore = "slow"]
 fn a_client_that_hangs_ends_the_connector() {
-    let (broker, run) = (Broker::own(), Run::start());
+    let broker = Broker::own();
+    let run = Run::start();
     let topic = broker.topic("orders", 1);
     let consume = format!("[source]\ntopics = [\"{topic}\"]\n[deliver]\nurl = \"{}\"", run.url);
     let produce = format!("[produce]\nlisten = \"127.0.0.1:0\"\ntopics = [\"{topic}\"]");
@@ -61,8 +62,10 @@ fn a_client_that_hangs_ends_the_connector() {
 #[ignore = "slow"]
 fn neither_a_silent_cluster_nor_a_suspended_process_counts_as_a_hang() {
     let start = || {
-        let (broker, run) = (Broker::own(), Run::start());
-        let (topic, dead) = (broker.topic("orders", 1), broker.topic("dead", 1));
+        let broker = Broker::own();
+        let run = Run::start();
+        let topic = broker.topic("orders", 1);
+        let dead = broker.topic("dead", 1);
         let connector = Connector::start(&broker, "billing", &file(&topic, &run.url, &dead));
         connector.wait("it has started", |state| state["assigned"] == true);
         (broker, topic, run, connector)

@@ -26,7 +26,9 @@ fn commits_pass_aborted_records_and_no_dead_letter_vanishes() {
 }
 
 fn the_commit_passes_aborted_records_and_markers(broker: &Broker) {
-    let (topic, producer, run) = (broker.topic("aborted", 1), broker.transactional(), Run::start());
+    let topic = broker.topic("aborted", 1);
+    let producer = broker.transactional();
+    let run = Run::start();
     let connector = Connector::start(broker, "aborted", &file(&topic, &run.url, "none"));
     let write = |count| {
         producer.begin_transaction().expect("a transaction");

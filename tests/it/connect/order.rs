@@ -58,7 +58,8 @@ fn number(name: &str, default: usize) -> usize {
 #[test]
 #[ignore = "slow"]
 fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() {
-    let (count, keys) = (number("CONNECT_RECORDS", 20_000), number("CONNECT_KEYS", 500));
+    let count = number("CONNECT_RECORDS", 20_000);
+    let keys = number("CONNECT_KEYS", 500);
     let broker = Broker::start();
     let topic = broker.topic("killed", 6);
     let run = Run::judging(|_| match rand::random_range(0..100) {
@@ -151,7 +152,8 @@ fn move_partitions(broker: &Broker, settings: &str) {
         let mut second = Connector::start(broker, "moved", &file);
         second.wait("it has partitions", |state| partitions(state) > 0);
         // 130: the cluster did not accept the last offsets in time.
-        let (status, log) = (second.terminate().code(), second.log());
+        let status = second.terminate().code();
+        let log = second.log();
         assert!(matches!(status, Some(0 | 130)), "{log}");
         second_drained &= status == Some(0) && !log.contains("interrupted") && !log.contains("not committed");
         first.wait("it has all partitions again", |state| partitions(state) == 6);
@@ -342,7 +344,8 @@ fn aborted_transactions_start_no_run() {
     for round in 0..20 {
         producer.begin_transaction().expect("a transaction");
         for n in 0..10 {
-            let (key, value) = (format!("k{n}"), if round % 2 == 0 { "0" } else { "1" });
+            let key = format!("k{n}");
+            let value = if round % 2 == 0 { "0" } else { "1" };
             let sent = producer.send(BaseRecord::to(&topic).key(&key).payload(value));
             sent.map_err(|(e, _)| e).expect("room in the queue");
         }

@@ -50,10 +50,8 @@ fn orders_land_in_a_database_as_the_page_says() {
 #[test]
 #[ignore = "needs Python, PostgreSQL, user namespaces"]
 fn changes_of_a_table_arrive_as_the_page_says() {
-    let (machine, runtime) = (
-        Machine::with_database(),
-        tokio::runtime::Runtime::new().expect("a runtime"),
-    );
+    let machine = Machine::with_database();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let registry = runtime.block_on(RegistryServer::start());
     runtime.block_on(registry.serve_at(&machine.directory.path().join("registry")));
     follow_example(&machine, REGISTRY_PORT, "Publish the changes of a PostgreSQL table");
@@ -61,9 +59,8 @@ fn changes_of_a_table_arrive_as_the_page_says() {
 
 #[test]
 fn the_page_shows_the_files_of_the_examples() {
-    let (page, file) = (page(EXAMPLES), |name: &str| {
-        read(&paths::root().join("examples").join(name))
-    });
+    let page = page(EXAMPLES);
+    let file = |name: &str| read(&paths::root().join("examples").join(name));
     for name in [
         "fraud-check/fraud.toml",
         "land-orders/land.py",

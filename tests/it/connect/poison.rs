@@ -28,7 +28,8 @@ fn records_made_to_do_harm_become_dead_letters_as_they_were() {
         framed(avro, &bomb),
     ];
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("poison", 3), broker.topic("poison_dead", 1));
+    let topic = broker.topic("poison", 3);
+    let dead = broker.topic("poison_dead", 1);
     let run = Run::start();
     let file = format!(
         "[source]\ntopics = [\"{topic}\"]\nvalue = \"registry\"\n[registry]\nurl = \"{}\"\n\

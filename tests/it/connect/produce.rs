@@ -252,7 +252,8 @@ fn an_interrupted_input_ends_after_its_last_whole_line() {
 
 #[test]
 fn records_are_encoded_by_the_latest_schemas_of_their_topic() {
-    let (node, runtime) = (node(), tokio::runtime::Runtime::new().expect("a runtime"));
+    let node = node();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let registry = runtime.block_on(RegistryServer::start());
     let key = registry.register("payments-key", "AVRO", "\"long\"", &[]);
     registry.register("payments-value", "AVRO", "\"long\"", &[]);

@@ -46,7 +46,8 @@ fn bury(node: &Process, connector: &ConnectorFile, dead_letters: usize) {
 #[ignore = "needs Python"]
 fn dead_letters_are_copied_back_once_and_as_they_were() {
     let node = node();
-    let (ours, others) = (connector(&node, "ours"), connector(&node, "others"));
+    let ours = connector(&node, "ours");
+    let others = connector(&node, "others");
     let records = r#"{"key":"a","value":{"bad":1},"headers":[["trace","x"]],"partition":2}
 {"key":"b","value":{"good":1}}
 {"key":"c","value":{"bad":2},"partition":1}"#;

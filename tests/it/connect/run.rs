@@ -102,14 +102,16 @@ impl Run {
 
     /// Waits until `count` different events were accepted. The deadline restarts with every progress.
     pub fn accepted(&self, count: usize) {
-        let (mut last, mut since) = (0, Instant::now());
+        let mut last = 0;
+        let mut since = Instant::now();
         loop {
             let accepted = self.book().accepted.len();
             if accepted >= count {
                 return;
             }
             if accepted > last {
-                (last, since) = (accepted, Instant::now());
+                last = accepted;
+                since = Instant::now();
             }
             assert!(since.elapsed() < TIMEOUT, "{accepted} of {count} events were accepted");
             std::thread::sleep(Duration::from_millis(10));

@@ -141,7 +141,8 @@ fn a_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
 
 #[test]
 fn a_partition_that_is_added_later_begins_at_its_start() {
-    let (broker, run) = (Broker::start(), Run::start());
+    let broker = Broker::start();
+    let run = Run::start();
     let topic = broker.topic("added", 1);
     let produce = |partition, value: &str| broker.produce_to(&topic, partition, value.as_bytes(), OwnedHeaders::new());
     produce(0, "0");
@@ -167,7 +168,8 @@ fn a_partition_that_is_added_later_begins_at_its_start() {
 
 #[test]
 fn a_topic_that_is_created_later_begins_at_its_start() {
-    let (broker, run) = (Broker::own(), Run::start());
+    let broker = Broker::own();
+    let run = Run::start();
     broker.topic("early", 1);
     let file = file("early\", \"late", &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
     let connector = Connector::start(&broker, "late", &format!("{FAST_METADATA}\n{file}"));

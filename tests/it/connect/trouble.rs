@@ -31,7 +31,8 @@ pub fn records(count: usize) -> impl Iterator<Item = (String, String)> {
 #[ignore = "slow"]
 fn a_run_that_refuses_the_credentials_costs_no_record() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("guarded", 3), broker.topic("guarded_dead", 1));
+    let topic = broker.topic("guarded", 3);
+    let dead = broker.topic("guarded_dead", 1);
     let run = Run::judging(|_| Reply::Status(401));
     let connector = Connector::start(&broker, "guarded", &file(&topic, &run.url, &dead));
     broker.produce(&topic, records(500));
@@ -66,7 +67,8 @@ fn a_run_that_refuses_every_record_costs_none_and_fails_readiness() {
 /// Lets a run answer `status` to each of `count` records, more often than `retry.attempts`. Then repairs it.
 fn refuse_everything(status: u16, count: usize) {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("refusing", 1), broker.topic("refusing_dead", 1));
+    let topic = broker.topic("refusing", 1);
+    let dead = broker.topic("refusing_dead", 1);
     let run = Run::judging(move |_| Reply::Status(status));
     broker.produce(&topic, records(count));
     let mut connector = Connector::start(&broker, "refusing", &file(&topic, &run.url, &dead));
@@ -86,7 +88,8 @@ fn refuse_everything(status: u16, count: usize) {
 #[test]
 fn a_run_that_is_busy_with_every_record_costs_none() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("busy", 1), broker.topic("busy_dead", 1));
+    let topic = broker.topic("busy", 1);
+    let dead = broker.topic("busy_dead", 1);
     let run = Run::judging(|_| Reply::Status(409));
     broker.produce(&topic, records(1));
     let _connector = Connector::start(&broker, "busy", &file(&topic, &run.url, &dead));
@@ -98,7 +101,8 @@ fn a_run_that_is_busy_with_every_record_costs_none() {
 #[test]
 fn refused_records_in_a_row_become_dead_letters_once_the_run_accepts_another() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("burst", 1), broker.topic("burst_dead", 1));
+    let topic = broker.topic("burst", 1);
+    let dead = broker.topic("burst_dead", 1);
     let run = Run::judging(|event| Reply::Status(if event["data"]["value"] == 20 { 202 } else { 422 }));
     broker.produce(&topic, records(20));
     let connector = Connector::start(&broker, "burst", &file(&topic, &run.url, &dead));
@@ -149,7 +153,8 @@ fn the_warning_about_a_crashing_command_names_the_record() {
 #[ignore = "slow"]
 fn a_run_in_trouble_costs_no_record_though_it_is_the_only_one() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("alone", 1), broker.topic("alone_dead", 1));
+    let topic = broker.topic("alone", 1);
+    let dead = broker.topic("alone_dead", 1);
     let run = Run::judging(|_| Reply::Status(500));
     let mut connector = Connector::start(&broker, "alone", &file(&topic, &run.url, &dead));
     broker.produce(&topic, records(1));
@@ -169,7 +174,8 @@ fn a_run_in_trouble_costs_no_record_though_it_is_the_only_one() {
 #[ignore = "slow"]
 fn a_run_that_limits_its_rate_costs_no_record() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("limited", 1), broker.topic("limited_dead", 1));
+    let topic = broker.topic("limited", 1);
+    let dead = broker.topic("limited_dead", 1);
     let run = Run::judging(|_| Reply::Status([202, 429, 503][rand::random_range(0..3)]));
     let _connector = Connector::start(&broker, "limited", &file(&topic, &run.url, &dead));
     broker.produce(&topic, records(60));
@@ -228,7 +234,8 @@ fn header_names_may_hold_any_bytes() {
 #[ignore = "slow"]
 fn a_large_record_that_came_compressed_fits_the_dead_letter_topic() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("large", 1), broker.topic("large_dead", 1));
+    let topic = broker.topic("large", 1);
+    let dead = broker.topic("large_dead", 1);
     let run = Run::start();
     let _connector = Connector::start(&broker, "large", &file(&topic, &run.url, &dead));
     let large = "no JSON ".repeat(400_000);
@@ -244,7 +251,8 @@ fn a_schema_registry_that_does_not_respond_costs_no_record() {
     let schema = registry.register("numbers", "AVRO", "\"long\"", &[]);
     registry.fail(Some(Fault::Status(503)));
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("typed", 3), broker.topic("typed_dead", 1));
+    let topic = broker.topic("typed", 3);
+    let dead = broker.topic("typed_dead", 1);
     let run = Run::start();
     let file = file(&topic, &run.url, &dead).replace("[deliver]", "value = \"registry\"\n[deliver]");
     let file = format!("{file}\n[registry]\nurl = \"{}\"", registry.url());
@@ -268,7 +276,8 @@ fn a_schema_registry_that_does_not_respond_costs_no_record() {
 #[ignore = "slow"]
 fn refused_and_undecodable_records_become_unchanged_dead_letters() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("judged", 1), broker.topic("judged_dead", 1));
+    let topic = broker.topic("judged", 1);
+    let dead = broker.topic("judged_dead", 1);
     let run = Run::judging(|event| match event["data"]["value"].as_i64() {
         Some(1) => Reply::Status(422),
         Some(2) => Reply::Status(500),
@@ -373,7 +382,8 @@ fn a_connector_ends_though_the_cluster_does_not_respond() {
 #[test]
 fn sighup_does_not_end_a_connector() {
     let broker = Broker::start();
-    let (topic, dead) = (broker.topic("reloaded", 1), broker.topic("reloaded_dead", 1));
+    let topic = broker.topic("reloaded", 1);
+    let dead = broker.topic("reloaded_dead", 1);
     let run = Run::judging(|_| Reply::Status(202));
     let mut connector = Connector::start(&broker, "reloaded", &file(&topic, &run.url, &dead));
     connector.wait("it runs", |_| true);
@@ -387,8 +397,10 @@ fn sighup_does_not_end_a_connector() {
 #[test]
 #[ignore = "slow"]
 fn a_connector_whose_session_has_expired_is_not_ready() {
-    let (broker, run) = (Broker::own(), Run::start());
-    let (topic, dead) = (broker.topic("orders", 1), broker.topic("dead", 1));
+    let broker = Broker::own();
+    let run = Run::start();
+    let topic = broker.topic("orders", 1);
+    let dead = broker.topic("dead", 1);
     let connector = Connector::start(&broker, "billing", &file(&topic, &run.url, &dead));
     connector.wait("it has joined", |state| state["assigned"] == true);
     broker.freeze();
@@ -400,8 +412,10 @@ fn a_connector_whose_session_has_expired_is_not_ready() {
 #[test]
 #[ignore = "slow"]
 fn a_connector_that_joins_or_rejoins_without_partitions_is_ready() {
-    let (broker, run) = (Broker::own(), Run::start());
-    let (topic, dead) = (broker.topic("orders", 1), broker.topic("dead", 1));
+    let broker = Broker::own();
+    let run = Run::start();
+    let topic = broker.topic("orders", 1);
+    let dead = broker.topic("dead", 1);
     let has_the_partition = |state: &serde_json::Value| state["partitions"][0].is_object();
     let stands_by = |state: &serde_json::Value| !has_the_partition(state) && state["assigned"] == true;
     // With KIP-848, the broker's session timeout of 45 seconds applies.

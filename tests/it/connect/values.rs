@@ -23,7 +23,9 @@ impl Decoding {
 
     /// `settings` has more settings of `[registry]`.
     fn start_with(source: &str, settings: &str) -> Self {
-        let (runtime, broker, run) = (Runtime::new().expect("a runtime"), Broker::own(), Run::start());
+        let runtime = Runtime::new().expect("a runtime");
+        let broker = Broker::own();
+        let run = Run::start();
         let registry = runtime.block_on(RegistryServer::start());
         broker.topic("payments", 1);
         broker.topic("dead", 1);

@@ -71,7 +71,8 @@ fn every_response_names_the_addresses_of_the_listener_that_was_asked() {
 
 #[test]
 fn only_a_listener_that_is_declared_plaintext_goes_without_tls() {
-    let (open, closed) = (free_port(), free_port());
+    let open = free_port();
+    let closed = free_port();
     let listeners = format!("open=127.0.0.1:{open},closed=127.0.0.1:{closed}");
     let node = Process::start_tls(&["--kafka", &listeners, "--kafka-plaintext", "open"]);
     assert_eq!(listed(&mut Wire::connect(open)), [open]);

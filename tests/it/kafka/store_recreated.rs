@@ -83,7 +83,8 @@ fn java_goes_on_in_a_store_that_was_wiped() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("Java runs");
-    let (mut input, output) = (java.stdin.take().expect("piped"), java.stdout.take().expect("piped"));
+    let mut input = java.stdin.take().expect("piped");
+    let output = java.stdout.take().expect("piped");
     let mut output = BufReader::new(output).lines();
     for store in 0..3 {
         if store > 0 {

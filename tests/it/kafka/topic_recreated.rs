@@ -70,9 +70,11 @@ fn clients_go_on(bootstrap: &str, again: impl Fn()) {
         .expect("a consumer");
     consumer.subscribe(&[TOPIC]).expect("a subscription");
 
-    let (stop, topic) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU8::new(1)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let topic = Arc::new(AtomicU8::new(1));
     let load = std::thread::spawn({
-        let (stop, topic) = (stop.clone(), topic.clone());
+        let stop = stop.clone();
+        let topic = topic.clone();
         move || {
             let mut sent = 0;
             while !stop.load(Relaxed) {

@@ -82,7 +82,8 @@ fn each_program_reads_what_it_wrote() {
     let (_, section) = sections(&page)
         .find(|(title, _)| *title == "Produce and consume")
         .expect("the section");
-    let (mut script, mut expected) = ("quickstart_store\n".to_owned(), Vec::new());
+    let mut script = "quickstart_store\n".to_owned();
+    let mut expected = Vec::new();
     for (language, name) in [
         ("python", "Python"),
         ("java", "Java"),

@@ -79,7 +79,8 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(mut command: Command, node: u16) -> Self {
-        let (dir, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let port = free_port();
         let config = dir.path().join("prometheus.yml");
         let alerts = paths::root().join("deploy/alerts.yml");
         let settings = format!(

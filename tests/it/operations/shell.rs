@@ -169,7 +169,8 @@ fn a_store_with_users_asks_for_a_password_and_does_not_show_it() {
 
 #[test]
 fn the_shell_says_why_it_cannot_connect() {
-    let (plain, tls) = (Process::start(&[]), Process::start_tls(&[]));
+    let plain = Process::start(&[]);
+    let tls = Process::start_tls(&[]);
     let ca = tls.certificates().path("ca.pem");
     let unused_port = free_port();
     for (port, flags, says) in [

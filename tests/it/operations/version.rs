@@ -22,7 +22,8 @@ fn head(root: &Path) -> String {
 
 fn repository() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    let (root, attributes) = (directory.path(), "src/version/.gitattributes");
+    let root = directory.path();
+    let attributes = "src/version/.gitattributes";
     fs::create_dir_all(root.join("src/version")).unwrap();
     fs::copy(paths::root().join(attributes), root.join(attributes)).unwrap();
     fs::write(root.join("src/version/exported-commit"), "$Format:%H$\n").unwrap();

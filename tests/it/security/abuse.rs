@@ -140,7 +140,8 @@ fn a_bomb_of_two_gibibytes_is_refused_in_little_memory() {
     assert!(bomb.len() < 100_000, "{}", bomb.len());
     std::thread::scope(|scope| {
         for _ in 0..4 {
-            let (bomb, port) = (bomb.clone(), node.kafka);
+            let bomb = bomb.clone();
+            let port = node.kafka;
             scope.spawn(move || {
                 let mut wire = Wire::connect(port);
                 for _ in 0..3 {
@@ -222,7 +223,8 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
     let reported = std::thread::scope(|scope| {
         let flood: Vec<_> = (0..500)
             .map(|n| {
-                let (port, sender) = (node.kafka, sender.clone());
+                let port = node.kafka;
+                let sender = sender.clone();
                 scope.spawn(move || {
                     let mut wire = Wire::connect(port);
                     // Different names, so that the throttle does not skip the password check.

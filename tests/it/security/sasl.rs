@@ -302,7 +302,9 @@ fn a_session_that_ends_is_renewed_by_its_own_user_or_closed() {
         assert_eq!((response.error_code, response.session_lifetime_ms), (0, 2000));
         wire
     };
-    let (mut idle, mut renewed, mut stranger) = (connect("billing"), connect("billing"), connect("billing"));
+    let mut idle = connect("billing");
+    let mut renewed = connect("billing");
+    let mut stranger = connect("billing");
     let beyond = Duration::from_millis(2100);
     std::thread::sleep(beyond);
     assert!(!is_in(&mut idle));

@@ -216,11 +216,9 @@ fn a_mismatched_certificate_is_reported_once_and_the_former_one_stays() {
 fn a_node_that_must_encrypt_does_not_start_in_the_clear() {
     let certificates = Certificates::make();
     certificates.issue("other");
-    let (pem, key, other) = (
-        certificates.path("node.pem"),
-        certificates.path("node.key"),
-        certificates.path("other.key"),
-    );
+    let pem = certificates.path("node.pem");
+    let key = certificates.path("node.key");
+    let other = certificates.path("other.key");
     let directory = tempfile::tempdir().expect("a folder");
     for (wrong, says) in [
         (&["--require-client-tls"][..], "needs --tls-cert"),
@@ -248,7 +246,8 @@ fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
     let node = node();
     let directory = tempfile::tempdir().expect("a folder");
     let stranger = Certificates::make();
-    let (ours, strange) = (node.certificates().path("ca.pem"), stranger.path("ca.pem"));
+    let ours = node.certificates().path("ca.pem");
+    let strange = stranger.path("ca.pem");
     for host in ["localhost", "127.0.0.1"] {
         let at = format!("{host}:{}", node.http);
         let ask = |more: &[&str]| {

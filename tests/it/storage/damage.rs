@@ -145,7 +145,8 @@ fn a_follower_whose_last_write_is_damaged_gets_it_again() {
 fn a_single_node_without_its_log_changes_nothing_and_goes_on_when_it_is_back() {
     let mut store = Store::with_records(1).stopped(0);
     let data_dir = store.nodes()[0].data();
-    let (wal, away) = (data_dir.join("wal"), data_dir.with_file_name("away"));
+    let wal = data_dir.join("wal");
+    let away = data_dir.with_file_name("away");
     let segments = || {
         files(&data_dir.join("topics"), "")
             .into_iter()
@@ -177,7 +178,8 @@ fn a_damaged_segment_of_the_leader_is_never_served_and_is_repaired() {
 #[test]
 fn the_last_replica_reports_its_damage_and_stays_as_it_is_until_it_is_given_up() {
     let mut store = Store::with_records(1).stopped(0);
-    let (segment, data_dir) = (store.segment(0), store.nodes()[0].data());
+    let segment = store.segment(0);
+    let data_dir = store.nodes()[0].data();
     flip(&segment, 64 + 61 + 9);
     let contents = || {
         files(&data_dir, "")
@@ -328,7 +330,8 @@ fn create_table(node: &Process, min_lag_ms: &str) {
 
 fn put(node: &Process, key: &str, value: Option<&str>) {
     let mut builder = BatchBuilder::new();
-    let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+    let key = Some(key.as_bytes());
+    let value = value.map(str::as_bytes);
     let record = NewRecord {
         key,
         value,

@@ -30,7 +30,8 @@ fn append(wire: &mut Wire, topic: &str, offset: i64) {
 
 /// Reads and verifies the records before `end`. Returns their offsets.
 fn offsets(node: &Process, topic: &str, end: i64) -> Vec<i64> {
-    let (mut wire, mut values) = (Wire::connect(node.kafka), BTreeMap::<i64, Option<Bytes>>::new());
+    let mut wire = Wire::connect(node.kafka);
+    let mut values = BTreeMap::<i64, Option<Bytes>>::new();
     until("all records are read", || {
         let next = values.keys().next_back().map_or(0, |last| last + 1);
         let mut batches = fetch_from(&mut wire, topic, 0, next).records.unwrap_or_default();
@@ -62,7 +63,8 @@ fn large_batches_are_stored_once_and_their_space_returns() {
         "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
          DEFINE TOPIC kept; DEFINE TOPIC dropped; DEFINE TOPIC expired;",
     );
-    let (mut wire, each) = (Wire::connect(node.kafka), 40 * LARGE);
+    let mut wire = Wire::connect(node.kafka);
+    let each = 40 * LARGE;
     for offset in 0..80 {
         for topic in ["shop.orders.kept", "shop.orders.dropped", "shop.orders.expired"] {
             append(&mut wire, topic, offset);

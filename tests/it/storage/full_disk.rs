@@ -84,17 +84,16 @@ fn a_member_with_a_full_disk_steps_back_until_space_is_freed() {
         &[None, None, Some(&on_a_disk(400))],
         &["--retention-check-seconds", "1"],
     );
-    let (node, full) = (&cluster.nodes[0], &cluster.nodes[2]);
+    let node = &cluster.nodes[0];
+    let full = &cluster.nodes[2];
     for (topic, frees) in [
         ("dropped", "DROP TOPIC shop.orders.dropped"),
         ("expired", "ALTER TOPIC shop.orders.expired RETAIN 1s"),
     ] {
         cluster.define_topic(topic, 6);
-        let (mut wire, name, records) = (
-            Wire::connect(node.kafka),
-            format!("shop.orders.{topic}"),
-            large(900_000),
-        );
+        let mut wire = Wire::connect(node.kafka);
+        let name = format!("shop.orders.{topic}");
+        let records = large(900_000);
         // More than its whole disk.
         for partition in (0..6).cycle().take(480) {
             until("records are stored", || {
@@ -129,11 +128,13 @@ fn a_compacted_topic_may_be_written_many_times_on_a_small_disk() {
         &["--kafka-database", "shop.orders", "--retention-check-seconds", "1"],
     );
     node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders");
-    let (mut wire, value) = (Wire::connect(node.kafka), vec![7; 500_000]);
+    let mut wire = Wire::connect(node.kafka);
+    let value = vec![7; 500_000];
     create(&mut wire, "table", 1, &[("cleanup.policy", "compact")]);
     // A table of 150 MB, five times.
     for key in (0..300u32).cycle().take(1500) {
-        let (mut builder, key) = (BatchBuilder::new(), key.to_be_bytes());
+        let mut builder = BatchBuilder::new();
+        let key = key.to_be_bytes();
         builder
             .push(NewRecord {
                 key: Some(&key),

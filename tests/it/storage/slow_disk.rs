@@ -25,7 +25,8 @@ struct SlowMember {
 impl SlowMember {
     fn form() -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let (library, delay) = (dir.path().join("slow_sync.so"), dir.path().join("delay"));
+        let library = dir.path().join("slow_sync.so");
+        let delay = dir.path().join("delay");
         let source = paths::root().join("tests/it/storage/slow_sync.c");
         let built = Command::new("cc")
             .args(["-shared", "-fPIC", "-o"])
@@ -62,7 +63,8 @@ const HUNG: Duration = Duration::from_secs(3600);
 #[ignore = "slow"]
 fn a_member_with_a_slow_or_hung_disk_hands_over_and_comes_back() {
     let store = SlowMember::form();
-    let (acknowledged, nodes) = (Acknowledged::default(), &store.cluster.nodes);
+    let acknowledged = Acknowledged::default();
+    let nodes = &store.cluster.nodes;
     let load = Load::start(&acknowledged, &nodes[0].bootstrap(), STREAM);
     for delay in [Duration::from_millis(700), HUNG] {
         store.until_it_leads(true);

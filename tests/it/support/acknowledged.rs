@@ -183,7 +183,8 @@ pub fn watermarks(consumer: &BaseConsumer, topic: &str, partition: i32) -> (i64,
 
 /// The next record. Retries, because librdkafka's poll may return early, or return transient errors.
 pub fn next(consumer: &BaseConsumer) -> BorrowedMessage<'_> {
-    let (start, mut errors) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut errors = Vec::new();
     while start.elapsed() < TIMEOUT {
         match consumer.poll(TIMEOUT) {
             Some(Ok(message)) => return message,

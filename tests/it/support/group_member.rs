@@ -162,7 +162,8 @@ impl Member {
         let consumer: BaseConsumer<Events> = config.create_with_context(events).unwrap();
         consumer.subscribe(&[&ledger.topic]).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
-        let (stopped, ledger) = (stop.clone(), ledger.clone());
+        let stopped = stop.clone();
+        let ledger = ledger.clone();
         let thread = std::thread::spawn(move || {
             while !stopped.load(SeqCst) {
                 read_and_commit(&consumer, &ledger, max_records);

@@ -46,8 +46,10 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let sent: Vec<Arc<AtomicU64>> = (0..stream.partitions).map(|_| Arc::default()).collect();
         let threads = sent.iter().enumerate().map(|(partition, sent)| {
-            let (stop, sent) = (stop.clone(), sent.clone());
-            let (acknowledged, producer) = (acknowledged.clone(), acknowledged.producer(bootstrap));
+            let stop = stop.clone();
+            let sent = sent.clone();
+            let producer = acknowledged.producer(bootstrap);
+            let acknowledged = acknowledged.clone();
             std::thread::spawn(move || {
                 produce(&acknowledged, &producer, (stream, partition), &sent, &stop);
                 producer

@@ -24,7 +24,8 @@ pub struct Postgres {
 
 impl Postgres {
     pub fn start() -> Self {
-        let (dir, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let port = free_port();
         // SAFETY: the call has no arguments, and can't fail.
         let user = (unsafe { libc::geteuid() } == 0).then_some(NOBODY);
         std::os::unix::fs::chown(&dir, user, user).expect("the folder's owner");

@@ -36,7 +36,8 @@ impl GroupEvents {
     fn add(&mut self, consumer: &str, event: &str, rest: &[&str]) {
         let mut is_fine = event != "error" && event != "lost";
         if event == "read" {
-            let (partition, offset) = (rest[0].parse().unwrap(), rest[1].parse::<i64>().unwrap());
+            let partition = rest[0].parse().unwrap();
+            let offset = rest[1].parse::<i64>().unwrap();
             is_fine = self.next.insert(partition, offset + 1).unwrap_or(0) == offset;
             self.topics.insert(rest[2].to_owned());
         } else if event != "error" {
@@ -83,7 +84,8 @@ impl Watcher {
         change(&mut command).arg(install::program(program)).arg(bootstrap);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let groups = Arc::<Mutex<BTreeMap<String, GroupEvents>>>::default();
-        let (lines, noted) = (BufReader::new(child.stdout.take().unwrap()).lines(), groups.clone());
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let noted = groups.clone();
         std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
                 if let [consumer, event, rest @ ..] = &line.split(' ').collect::<Vec<_>>()[..] {

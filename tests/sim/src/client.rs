@@ -205,7 +205,8 @@ impl Client {
             endpoints.pause(BACKOFF).await;
         } else if self.pinned.is_none() {
             self.failed = None;
-            let (pause, most) = (endpoints.history.now() - since, self.clients.plan.longest_pause());
+            let pause = endpoints.history.now() - since;
+            let most = self.clients.plan.longest_pause();
             endpoints.history.report(|i| i.pauses.end(&self.name, pause, most));
         }
         outcomes

@@ -123,7 +123,8 @@ impl Damage {
 
     /// Damages the file. Fails if it is gone, or if the disk is full.
     pub fn apply(&self, files: &MemoryFs, Victim { path, earlier }: &Victim) -> io::Result<()> {
-        let (file, now) = (files.open(path)?, fs::read(files, path, u64::MAX)?);
+        let file = files.open(path)?;
+        let now = fs::read(files, path, u64::MAX)?;
         // Unused parts of files are zeros, and damage there would prove little.
         let used = now.iter().rposition(|byte| *byte != 0).ok_or(io::ErrorKind::NotFound)? + 1;
         let at = self.place as u32 as usize % used;

@@ -247,9 +247,11 @@ fn one(requested: &Options, seed: u64, nodes: usize) -> anyhow::Result<ExitCode>
 
 /// Many seeds; whether all kept every invariant, and which responses their clients got.
 fn many(jobs: Vec<Job>) -> anyhow::Result<(bool, Coverage)> {
-    let (coverage, longest) = (Mutex::new(Coverage::default()), Mutex::new((0, 0)));
+    let coverage = Mutex::new(Coverage::default());
+    let longest = Mutex::new((0, 0));
     let count = jobs.len();
-    let (done, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let done = AtomicUsize::new(0);
+    let failed = AtomicUsize::new(0);
     campaign::run(jobs, |ran: &Ran| {
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
         coverage.lock().add_output(&ran.output);
@@ -275,7 +277,8 @@ fn twice(job: &Job) -> anyhow::Result<bool> {
         let second = scope.spawn(|| job.run());
         (job.run(), second.join().expect("running a process does not panic"))
     });
-    let (first, second) = (first?, second?);
+    let first = first?;
+    let second = second?;
     let same = first.trace == second.trace && !first.trace.is_empty();
     println!("twice: {}\n       {}", first.said, second.said);
     if !same {

@@ -246,7 +246,8 @@ impl SimulatedNetwork for Line {
         class: Class,
         request: http::Request<Body>,
     ) -> BoxFuture<'static, Result<http::Response<Body>, Status>> {
-        let (line, to) = (self.clone(), at(to));
+        let line = self.clone();
+        let to = at(to);
         Box::pin(async move {
             let to = to.ok_or_else(|| Status::unavailable("no such address"))?;
             let (parts, body) = request.into_parts();
@@ -270,7 +271,8 @@ impl SimulatedNetwork for Line {
     }
 
     fn listens(&self, _from: NodeId, to: &str) -> Option<bool> {
-        let (from, to) = (self.node, at(to)?);
+        let from = self.node;
+        let to = at(to)?;
         let inner = self.net.inner.lock();
         let held = |way| inner.ways.get(&way).is_some_and(ways::Way::is_held);
         let nothing = inner.gone.contains(&to) || held((from, to)) || held((to, from));

@@ -69,7 +69,8 @@ pub fn unsettled(world: &World, plan: &Plan) -> Option<String> {
         return Some(format!("{row:?} is not split or retired"));
     }
     for node in open_nodes(world) {
-        let (id, members) = (node.id.0, node.broker.routes().members());
+        let id = node.id.0;
+        let members = node.broker.routes().members();
         if node.broker.catalog().view().version() != view.version() || !members.reassignments.is_empty() {
             return Some(format!(
                 "node {id} has another catalog, or sees {:?}",

@@ -267,7 +267,8 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Cut { side, both, reset } => {
             for one in side {
                 for other in (0..plan.nodes).filter(|node| !side.contains(node)) {
-                    let (one, other) = (id_of(*one), id_of(other));
+                    let one = id_of(*one);
+                    let other = id_of(other);
                     world.net.hold(one, other);
                     if *both {
                         world.net.hold(other, one);
@@ -458,7 +459,8 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         }
         restored::check_replicas(node, clients);
         if let Some(log) = log(&clients.table, 0) {
-            let (compacted, end) = (log.compacted_end(), log.log_end());
+            let compacted = log.compacted_end();
+            let end = log.log_end();
             world.history.note(format_args!("compacted to {compacted} of {end}"));
             world
                 .history

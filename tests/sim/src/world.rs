@@ -191,7 +191,8 @@ impl World {
         self.history.note(format_args!("start {node}: {launch:?}"));
         let line = self.net.begin(id_of(node));
         let runtime = runtime();
-        let (open, failed) = (Arc::new(OnceLock::new()), Arc::new(Mutex::new(None)));
+        let open = Arc::new(OnceLock::new());
+        let failed = Arc::new(Mutex::new(None));
         let beginning = Beginning {
             net: self.net.clone(),
             line,
@@ -203,7 +204,8 @@ impl World {
             launch,
         };
         runtime.spawn({
-            let (open, failed) = (open.clone(), failed.clone());
+            let open = open.clone();
+            let failed = failed.clone();
             async move {
                 match Box::pin(beginning.open()).await {
                     Ok(node) => drop(open.set(node)),

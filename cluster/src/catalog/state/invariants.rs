@@ -21,7 +21,8 @@ impl CatalogState {
             before.store.is_none() || self.store == before.store,
             "a store keeps its id"
         );
-        let (next, earlier) = (self.next, before.next);
+        let next = self.next;
+        let earlier = before.next;
         assert!(
             next.namespace >= earlier.namespace
                 && next.database >= earlier.database

@@ -89,7 +89,8 @@ impl CatalogState {
                     return Err(unknown(ObjectKind::Replica, node));
                 }
                 // The row keeps its broker id, name, addresses and roles.
-                (member.node, member.phase) = (None, MemberPhase::Declared);
+                member.node = None;
+                member.phase = MemberPhase::Declared;
                 member.is_lost = false;
                 member.inherited_at = None;
                 self.banned.insert(node);

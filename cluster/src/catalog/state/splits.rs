@@ -88,7 +88,8 @@ impl CatalogState {
         self.change_range(child, |row| row.partitions = count);
         self.change_range(range, |row| {
             row.partitions -= count;
-            (row.split, row.split_index) = (None, index);
+            row.split = None;
+            row.split_index = index;
         });
     }
 }

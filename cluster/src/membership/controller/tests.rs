@@ -266,7 +266,8 @@ fn a_member_that_lost_its_disk_is_filled_again_as_another_node() {
     let mut cluster = Cluster::with(3);
     cluster.away.insert(NodeId(3));
     cluster.settle();
-    let (broker, node) = (cluster.state.member_named("m3").unwrap().broker, NodeId(4));
+    let broker = cluster.state.member_named("m3").unwrap().broker;
+    let node = NodeId(4);
     let lost = NodeId(3);
     cluster.apply(CatalogCommand::Member(MemberCommand::Unbind { broker, node: lost }));
     // The new node is there at once, before any range has noticed the loss.

@@ -235,12 +235,14 @@ impl<'s> Layout<'s> {
 
     /// Gives each range as many voters as it should have, in different racks. Voters stay where they may.
     pub fn fill_replicas(&mut self, seen: &ClusterView) {
-        let (wanted, before) = (self.state.replicas_wanted(), self.replicas());
+        let wanted = self.state.replicas_wanted();
+        let before = self.replicas();
         let mut now = before.clone();
         for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_reassign) {
             placed.voters.iter().for_each(|site| now.remove(range, *site));
             let candidate = |(index, site): (usize, &Site)| {
-                let (is_new, [bytes, partitions, ranges]) = (!placed.voters.contains(&index), now.loads[index]);
+                let is_new = !placed.voters.contains(&index);
+                let [bytes, partitions, ranges] = now.loads[index];
                 let is_possible = if is_new {
                     self.has_capacity(index, range, &before, &now)
                 } else {
@@ -389,7 +391,8 @@ impl<'s> Layout<'s> {
     pub fn split(&mut self, range: usize, partitions: u64) {
         let parent = &mut self.ranges[range];
         let share = |weight: u64| (u128::from(weight) * u128::from(partitions) / u128::from(parent.partitions)) as u64;
-        let (bytes, traffic) = (share(parent.usage.bytes), share(parent.usage.traffic.unwrap_or(0)));
+        let bytes = share(parent.usage.bytes);
+        let traffic = share(parent.usage.traffic.unwrap_or(0));
         let usage = RangeUsage {
             bytes,
             traffic: Some(traffic),

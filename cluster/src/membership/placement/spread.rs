@@ -34,7 +34,8 @@ impl Share {
             Self::Any => (0, u64::MAX),
             Self::Between(least, most) => (least, most),
             Self::Even { total, members, slack } => {
-                let (below, above) = (total / members, total.div_ceil(members));
+                let below = total / members;
+                let above = total.div_ceil(members);
                 let least = (total.saturating_mul(100 - tolerance)).div_ceil(members * 100);
                 let most = total.saturating_mul(100 + tolerance) / (members * 100);
                 (least.min(below.saturating_sub(slack)), most.max(above + slack))
@@ -119,7 +120,8 @@ impl<const D: usize> Spread<D> {
     }
 
     fn cost_of(&self, member: usize, dimension: usize) -> u128 {
-        let (load, (least, most)) = (self.loads[member][dimension], self.bounds[member][dimension]);
+        let load = self.loads[member][dimension];
+        let (least, most) = self.bounds[member][dimension];
         u128::from(least.saturating_sub(load) + load.saturating_sub(most)).pow(2)
     }
 

@@ -104,7 +104,8 @@ fn view(reports: BTreeMap<NodeId, StatusReport>) -> ClusterView {
 
 /// Applies the placement. Returns how many replicas and leaders moved.
 fn place(state: &mut CatalogState, live: &BTreeSet<NodeId>) -> (usize, usize) {
-    let (mut replicas, mut leaders) = (0, 0);
+    let mut replicas = 0;
+    let mut leaders = 0;
     for command in placement(state, &view(reports(state, live))) {
         let MemberCommand::Place { range, voters, leader } = &command else {
             panic!("not a placement: {command:?}")

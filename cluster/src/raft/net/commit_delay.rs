@@ -49,7 +49,8 @@ mod tests {
         let start = Instant::now();
         let requests = stream::iter(made).then(|&(at, entries)| async move {
             tokio::time::sleep_until(start + Duration::from_millis(at)).await;
-            let (log_id, payload) = (LogId::new_term_index(1, at), EntryPayload::Blank);
+            let log_id = LogId::new_term_index(1, at);
+            let payload = EntryPayload::Blank;
             Request {
                 vote: Vote::new_committed(1, NodeId(1)),
                 prev_log_id: None,

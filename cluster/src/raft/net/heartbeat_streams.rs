@@ -81,7 +81,8 @@ impl HeartbeatStreams {
     async fn carry(&self, peers: &Peers, to: NodeId) -> Result<(), PeerError> {
         let in_flight = Arc::new(Mutex::new(BTreeMap::<u64, HeartbeatWaiter>::new()));
         let (queue, queued) = mpsc::channel(MAX_HEARTBEATS);
-        let (sent, mut number) = (Arc::downgrade(&in_flight), 0);
+        let sent = Arc::downgrade(&in_flight);
+        let mut number = 0;
         let heartbeats = ReceiverStream::new(queued).map(move |(request, response)| {
             number += 1;
             if let Some(in_flight) = sent.upgrade() {
@@ -140,7 +141,8 @@ mod tests {
     async fn each_heartbeat_gets_its_own_response_and_the_stream_returns_after_a_restart() {
         let mut cluster = RaftCluster::formed(3, config(), None).await;
         let peers = cluster.host(1).inner.peers.clone().unwrap();
-        let (streams, to) = (HeartbeatStreams::new(CancellationToken::new()), NodeId(2));
+        let streams = HeartbeatStreams::new(CancellationToken::new());
+        let to = NodeId(2);
         for _ in 0..2 {
             until("the stream is open", || streams.queue(&peers, to).is_some()).await;
             let send = |range| streams.send(&peers, to, outdated(range));

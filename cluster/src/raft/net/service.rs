@@ -161,7 +161,8 @@ impl RaftRpc for Service {
         &self,
         request: Request<Streaming<proto::NumberedHeartbeat>>,
     ) -> Result<Response<Self::HeartbeatStreamStream>, Status> {
-        let (host, stopped) = (self.host.clone(), self.host.inner.stop.clone().cancelled_owned());
+        let host = self.host.clone();
+        let stopped = self.host.inner.stop.clone().cancelled_owned();
         let responses = request.into_inner().map_ok(move |numbered| {
             let host = host.clone();
             async move {

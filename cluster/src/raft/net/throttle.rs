@@ -57,7 +57,8 @@ impl FetchThrottle {
     /// Counts fetched bytes. `is_reassignment`: they are for a new replica.
     pub fn count(&self, bytes: usize, is_reassignment: bool) {
         let mut fetches = self.0.lock();
-        let (fetches, bytes) = (fetches.update(), bytes as f64);
+        let fetches = fetches.update();
+        let bytes = bytes as f64;
         fetches.debt += bytes;
         fetches.reassignment_debt += if is_reassignment { bytes } else { 0.0 };
         fetches.recent += bytes / RECENT_SECONDS;

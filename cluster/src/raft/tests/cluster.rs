@@ -51,10 +51,13 @@ impl Relay {
             way: watch::Sender::new(Way::Open),
             target: watch::Sender::new(nowhere),
         };
-        let (way, target) = (relay.way.subscribe(), relay.target.subscribe());
+        let way = relay.way.subscribe();
+        let target = relay.target.subscribe();
         tokio::spawn(async move {
             while let Ok((from, _)) = listener.accept().await {
-                let (mut cut, way, target) = (way.clone(), way.clone(), *target.borrow());
+                let mut cut = way.clone();
+                let way = way.clone();
+                let target = *target.borrow();
                 tokio::spawn(async move {
                     let copy = async {
                         let to = TcpStream::connect(target).await.ok()?;

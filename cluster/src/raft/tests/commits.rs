@@ -32,7 +32,8 @@ async fn replicate(range: &Range, term: u64, commit: u64) -> AppendEntriesRespon
 
 /// A follower in term 3 that has applied the first of four commands.
 async fn follower() -> (RangeHost, Range, MachineHistory) {
-    let (host, history) = (open(&MemoryFs::new(1), small()).await, MachineHistory::default());
+    let host = open(&MemoryFs::new(1), small()).await;
+    let history = MachineHistory::default();
     let range = host.start(RangeId(1), history.machine(), Start::Join).await.unwrap();
     replicate(&range, 3, 1).await;
     range.raft().wait(None).applied_index(Some(1), "").await.unwrap();

@@ -122,7 +122,8 @@ impl Machine for Journal {
         self.commands = serde_json::from_slice(&snapshot)?;
         *self.seen.lock() = self.commands.clone();
         self.saved.lock().installed += 1;
-        let (count, fetches) = (self.commands.len(), self.saved.lock().fetches);
+        let count = self.commands.len();
+        let fetches = self.saved.lock().fetches;
         let checkpoint = self.checkpoint(marker);
         Ok(Box::new(move || {
             if fetches {
@@ -133,12 +134,14 @@ impl Machine for Journal {
     }
 
     fn bulk(&self) -> Option<Arc<dyn BulkSource>> {
-        let (seen, saved) = (self.seen.clone(), self.saved.clone());
+        let seen = self.seen.clone();
+        let saved = self.saved.clone();
         Some(Arc::new(MachineHistory { seen, saved }))
     }
 
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
-        let (commands, saved) = (self.commands.clone(), self.saved.clone());
+        let commands = self.commands.clone();
+        let saved = self.saved.clone();
         Box::new(move || {
             let mut saved = saved.lock();
             if saved.fail {

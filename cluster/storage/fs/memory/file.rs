@@ -190,7 +190,8 @@ impl File for MemoryFile {
             let n = state.random.random_range(1..=bytes.len());
             bytes.truncate(n);
         }
-        let (offset, n) = (offset as usize, bytes.len());
+        let offset = offset as usize;
+        let n = bytes.len();
         self.check_capacity(state, offset + n)?;
         let content = &mut *self.content.lock();
         overwrite(&mut content.bytes, offset, &bytes);
@@ -234,7 +235,9 @@ impl File for MemoryFile {
     /// Durable at once, which is the worst case for data that is still needed after a crash.
     fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
         self.alive(&self.fs.state.lock())?;
-        let (content, from, to) = (&mut *self.content.lock(), offset as usize, (offset + len) as usize);
+        let content = &mut *self.content.lock();
+        let from = offset as usize;
+        let to = (offset + len) as usize;
         for bytes in [&mut content.bytes, &mut content.durable] {
             let end = to.min(bytes.len());
             bytes[from.min(end)..end].fill(0);

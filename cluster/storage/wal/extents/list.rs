@@ -91,7 +91,8 @@ pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum
         Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
         bytes => bytes.map_err(|e| ExtentError::of(path, e))?,
     };
-    let (mut claims, mut sum) = (Vec::new(), ListSum::default());
+    let mut claims = Vec::new();
+    let mut sum = ListSum::default();
     let mut matches = sum == expected;
     for mut row in bytes.chunks_exact(ROW_LEN).skip(1) {
         if sum.add(seq, &row[..ROW_LEN - 4]).to_le_bytes() != row[ROW_LEN - 4..] {

@@ -69,7 +69,8 @@ impl Extents {
 
     /// Writes the new list of a moved file, and then renames the file after its sum. Only for the sweeper.
     pub(super) fn write_rebuilt(&self, seq: u64, claims: &[Claim]) -> io::Result<()> {
-        let (path, mut sum) = (self.list_path(seq), ListSum::default());
+        let path = self.list_path(seq);
+        let mut sum = ListSum::default();
         fs::remove_if_exists(&*self.fs, &path)?;
         list::append(&*self.fs, &path, seq, &mut sum, claims)?.sync_data()?;
         self.fs.sync_dir(&self.dir)?;

@@ -51,7 +51,9 @@ pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Sums, ExtentError>
         .and_then(|(content, _)| content.strip_prefix(MAGIC))
         .ok_or(ExtentError::Damaged(path))?;
     let decode = |mut row: &[u8]| {
-        let (seq, rows, checksums) = (row.get_u64_le(), row.get_u32_le(), row.get_u32_le());
+        let seq = row.get_u64_le();
+        let rows = row.get_u32_le();
+        let checksums = row.get_u32_le();
         (seq, known(ListSum { rows, checksums }))
     };
     Ok(rows.chunks_exact(ROW_LEN).map(decode).collect())
@@ -66,7 +68,8 @@ pub(super) fn data_name(seq: u64, sum: Option<ListSum>) -> String {
 /// The inverse of [`data_name`].
 pub(super) fn parse_data_name(name: &str) -> Option<(u64, Option<ListSum>)> {
     let mut parts = name.strip_suffix(".data")?.split('-');
-    let (seq, rows) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let seq = parts.next()?.parse().ok()?;
+    let rows = parts.next()?.parse().ok()?;
     let checksums = u32::from_str_radix(parts.next()?, 16).ok()?;
     let sum = known(ListSum { rows, checksums });
     (data_name(seq, sum) == name).then_some((seq, sum))

@@ -79,7 +79,8 @@ impl Sweeper<'_> {
     /// Waits for work, and returns the trimmed partitions. `None` once stopped.
     fn wait(&self) -> Option<BTreeSet<PartitionId>> {
         let Extents { state, changed, .. } = self.extents;
-        let (mut state, earliest) = (state.lock(), Instant::now() + INTERVAL);
+        let mut state = state.lock();
+        let earliest = Instant::now() + INTERVAL;
         while !state.stopped && !changed.wait_until(&mut state, earliest) {}
         let has_work =
             |state: &ExtentState| !(state.trimmed.is_empty() && state.rebuilt.is_empty() && state.movable().is_empty());
@@ -118,7 +119,8 @@ impl Sweeper<'_> {
     /// would take a segment without a header for an unused one.
     fn move_released(&mut self) -> io::Result<()> {
         let extents = self.extents;
-        let (movable, mut moved) = (extents.state.lock().movable(), false);
+        let movable = extents.state.lock().movable();
+        let mut moved = false;
         for (seq, name) in movable {
             let path = extents.wal_dir.join(name);
             match extents.fs.rename(&path, &extents.moved_path(seq)) {
@@ -244,7 +246,8 @@ impl Sweeper<'_> {
 
 /// The whole pages of a file that none of the extents touches. They are sorted by position.
 fn holes(extents: &[Claim], file_len: u64) -> Vec<Range<u64>> {
-    let (mut holes, mut from) = (Vec::new(), 0);
+    let mut holes = Vec::new();
+    let mut from = 0;
     for extent in extents {
         let position = u64::from(extent.position);
         holes.push(from..file_len.min(position / PAGE * PAGE));

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
     let open = || Wal::open(files.clone(), &dir, small()).unwrap();
     let wal = open();
-    let (one, two) = (wal.group(RangeId(1)), wal.group(RangeId(2)));
+    let one = wal.group(RangeId(1));
+    let two = wal.group(RangeId(2));
     assert_eq!(one.state(), GroupLogState::default());
     save_vote(&one, vote(3)).unwrap();
     append(&one, (0..10).map(|n| entry(1, n, 100)).collect()).unwrap();
@@ -43,7 +44,8 @@ fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
     drop(wal);
 
     let wal = open();
-    let (one, two) = (wal.group(RangeId(1)), wal.group(RangeId(2)));
+    let one = wal.group(RangeId(1));
+    let two = wal.group(RangeId(2));
     assert_eq!(all(&one), expected);
     assert_eq!(
         one.state(),
@@ -125,7 +127,8 @@ fn a_log_may_begin_at_any_index() {
 #[test]
 fn entries_are_kept_if_they_are_in_the_last_part_of_the_log() {
     let wal = Wal::open(Arc::new(MemoryFs::new(1)), Path::new("/wal"), small()).unwrap();
-    let (idle, busy) = (wal.group(RangeId(1)), wal.group(RangeId(2)));
+    let idle = wal.group(RangeId(1));
+    let busy = wal.group(RangeId(2));
     append(&idle, (0..3).map(|n| entry(1, n, 100)).collect()).unwrap();
     assert_eq!(idle.first_of_last(u64::MAX, 1), 0);
     // Three segments or more.
@@ -140,7 +143,8 @@ fn entries_are_kept_if_they_are_in_the_last_part_of_the_log() {
 #[test]
 fn entries_read_from_disk_keep_no_bytes_of_other_groups() {
     let wal = Wal::open(Arc::new(MemoryFs::new(1)), Path::new("/wal"), small()).unwrap();
-    let (sparse, dense) = (wal.group(RangeId(1)), wal.group(RangeId(2)));
+    let sparse = wal.group(RangeId(1));
+    let dense = wal.group(RangeId(2));
     for n in 0..4 {
         append(&sparse, vec![entry(1, n, 100)]).unwrap();
         append(&dense, vec![entry(1, n, 5000)]).unwrap();

@@ -54,7 +54,8 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, [usiz
     let mut models = start;
     let mut history = vec![models.clone()];
     let (reported, done) = mpsc::channel();
-    let (mut waiting, mut acked) = (0, [0; 3]);
+    let mut waiting = 0;
+    let mut acked = [0; 3];
     let settle = |waiting: &mut usize, acked: &mut [usize; 3]| {
         while *waiting > 0 {
             *waiting -= 1;
@@ -78,7 +79,8 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, [usiz
                     models.get_mut(&g).unwrap().entries.push(entry.clone());
                     history.push(models.clone());
                 }
-                let (reported, at) = (reported.clone(), history.len() - 1);
+                let reported = reported.clone();
+                let at = history.len() - 1;
                 let done = Box::new(move |r| reported.send((g..g + 1, at, r)).unwrap());
                 let group = wal.group(RangeId(g));
                 group.append(entries, done).unwrap();
@@ -88,7 +90,8 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, [usiz
                 let vote = vote(term);
                 models.get_mut(&g).unwrap().vote = Some(vote);
                 history.push(models.clone());
-                let (reported, at) = (reported.clone(), history.len() - 1);
+                let reported = reported.clone();
+                let at = history.len() - 1;
                 wal.group(RangeId(g))
                     .save_vote(vote, Box::new(move |r| reported.send((0..3, at, r)).unwrap()));
                 waiting += 1;
@@ -102,7 +105,8 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, [usiz
                 };
                 model.entries.truncate(keep);
                 history.push(models.clone());
-                let (reported, at) = (reported.clone(), history.len() - 1);
+                let reported = reported.clone();
+                let at = history.len() - 1;
                 wal.group(RangeId(g)).truncate(
                     first + keep as u64,
                     Box::new(move |r| reported.send((0..3, at, r)).unwrap()),

@@ -94,7 +94,9 @@ fn decoding_never_panics_on_any_bytes() {
 
 /// A log of several segments whose process was killed, and the name of its newest file.
 fn killed(seed: u64) -> (MemoryFs, std::path::PathBuf) {
-    let (files, copy, dir) = (MemoryFs::new(seed), MemoryFs::new(seed), Path::new("/wal"));
+    let files = MemoryFs::new(seed);
+    let copy = MemoryFs::new(seed);
+    let dir = Path::new("/wal");
     let wal = Wal::open(files.for_process(), dir, without_spares()).unwrap();
     for index in 0..30 {
         append(&wal.group(RangeId(1)), vec![entry(1, index, 2000)]).unwrap();
@@ -134,7 +136,8 @@ fn a_log_that_lost_its_end_is_damaged_and_not_shorter() {
 
 #[test]
 fn an_operator_can_give_up_a_damaged_last_write() {
-    let ((files, newest), dir) = (killed(1), Path::new("/wal"));
+    let (files, newest) = killed(1);
+    let dir = Path::new("/wal");
     let end = Anchor::open(&files, dir).unwrap().unwrap().point().offset;
     files.flip_bit(&newest, (u64::from(end) - 1) * 8).unwrap();
     reset_anchor(&files, dir).unwrap();
@@ -144,7 +147,8 @@ fn an_operator_can_give_up_a_damaged_last_write() {
 
 #[test]
 fn an_open_log_notices_damage_to_its_files_and_restores_its_anchor() {
-    let (files, dir) = (MemoryFs::new(3), Path::new("/wal"));
+    let files = MemoryFs::new(3);
+    let dir = Path::new("/wal");
     let wal = Wal::open(files.for_process(), dir, without_spares()).unwrap();
     append(&wal.group(RangeId(1)), (2..90).map(|n| entry(1, n, 1000)).collect()).unwrap();
     let damaged = || {
@@ -172,7 +176,8 @@ fn an_open_log_notices_damage_to_its_files_and_restores_its_anchor() {
 
 #[test]
 fn a_segment_is_verified_to_its_end_whatever_the_size_of_its_records() {
-    let (files, dir) = (MemoryFs::new(3), Path::new("/wal"));
+    let files = MemoryFs::new(3);
+    let dir = Path::new("/wal");
     let config = WalConfig {
         segment_bytes: 4 << 20,
         ..without_spares()

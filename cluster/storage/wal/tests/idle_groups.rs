@@ -11,7 +11,8 @@ fn an_idle_group_holds_no_old_segment() {
     let mut next = 0;
     for life in 0..3 {
         let wal = Wal::open(files.for_process(), dir, small()).unwrap();
-        let (idle, busy) = (wal.group(RangeId(1)), wal.group(RangeId(2)));
+        let idle = wal.group(RangeId(1));
+        let busy = wal.group(RangeId(2));
         if life == 0 {
             save_vote(&idle, vote(1)).unwrap();
             append(&idle, entries.clone()).unwrap();
@@ -46,7 +47,8 @@ fn an_idle_group_holds_no_old_segment() {
 #[test]
 fn a_group_that_is_copied_in_pieces_stays_idle() {
     let wal = Wal::open(Arc::new(MemoryFs::new(9)), Path::new("/wal"), small()).unwrap();
-    let (idle, busy) = (wal.group(RangeId(1)), wal.group(RangeId(2)));
+    let idle = wal.group(RangeId(1));
+    let busy = wal.group(RangeId(2));
     let entries: Vec<_> = (0..40).map(|n| entry(1, n, 500)).collect();
     let mut next = 0;
     let mut run = |appends: u64| {

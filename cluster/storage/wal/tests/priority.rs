@@ -15,9 +15,12 @@ fn syncs(commands: &[(u32, Option<usize>)], quickest_write: Duration) -> Vec<Vec
     let (reported, durable) = mpsc::channel();
     let writer = wal.shared.writer.lock();
     for (number, &(group, bytes)) in commands.iter().enumerate() {
-        let (group, files, reported) = (wal.group(RangeId(group)), files.clone(), reported.clone());
+        let group = wal.group(RangeId(group));
+        let files = files.clone();
+        let reported = reported.clone();
         let records = Vec::from_iter(bytes.map(|bytes| Bytes::from(vec![0; bytes])));
-        let (id, body) = (id(1, group.state().next()), Body::Normal(Payload::new("", records)));
+        let id = id(1, group.state().next());
+        let body = Body::Normal(Payload::new("", records));
         let done = Box::new(move |_| reported.send((files.syncs(), number)).unwrap());
         group.append(vec![Entry { id, body }], done).unwrap();
     }

@@ -89,7 +89,8 @@ impl<'a> Reader<'a> {
                 }
             }
             SchemaNode::VariableDecimal => {
-                let (scale, unscaled) = (self.int()?, self.bytes()?);
+                let scale = self.int()?;
+                let unscaled = self.bytes()?;
                 self.decimal(unscaled, scale.into())?
             }
             SchemaNode::Decimal { scale, size, .. } => {
@@ -107,7 +108,9 @@ impl<'a> Reader<'a> {
             SchemaNode::Duration => {
                 let bytes: [u8; 12] = self.array()?;
                 let part = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-                let (months, days, milliseconds) = (part(0), part(4), part(8));
+                let months = part(0);
+                let days = part(4);
+                let milliseconds = part(8);
                 let fraction = json::fraction(milliseconds % 1_000 * 1_000_000);
                 format!("P{months}M{days}DT{}{fraction}S", milliseconds / 1_000).into()
             }
@@ -177,7 +180,8 @@ impl<'a> Reader<'a> {
             rest: bytes,
             budget: Budget::new(bytes.len()),
         };
-        let (unscaled, scale) = (inner.bytes()?, inner.long()?);
+        let unscaled = inner.bytes()?;
+        let scale = inner.long()?;
         self.decimal(unscaled, scale)
     }
 

@@ -129,7 +129,8 @@ impl Writer<'_> {
     /// Writes the first branch that takes the value.
     fn union(&mut self, branches: &[(Option<String>, SchemaNodeId)], value: &RawValue) -> Result<(), Fault> {
         let wrapper = json::members(value).ok().filter(|members| members.len() == 1);
-        let (start, mut fault) = (self.out.len(), None);
+        let start = self.out.len();
+        let mut fault = None;
         for (index, (name, node)) in branches.iter().enumerate() {
             let content = match name {
                 Some(name) if self.notation == Notation::Typed => wrapper.as_ref().and_then(|w| w.get(name).copied()),
@@ -187,7 +188,8 @@ impl Writer<'_> {
             SchemaNode::Decimal { scale, precision, .. } => decimal::unscaled(&digits(value), *scale, *precision)?,
             SchemaNode::BigDecimal => {
                 let (unscaled, scale) = decimal::parse(&digits(value))?;
-                let (unscaled, mut bytes) = (unscaled.to_signed_bytes_be(), Vec::new());
+                let unscaled = unscaled.to_signed_bytes_be();
+                let mut bytes = Vec::new();
                 put_varint(unscaled.len() as i64, &mut bytes);
                 bytes.extend(unscaled);
                 put_varint(scale, &mut bytes);

@@ -237,7 +237,8 @@ fn full_name(name: &str, namespace: &str) -> String {
 /// then the primitive type counts.
 fn logical_type(primitive: &str, object: &Map<String, Value>) -> Option<SchemaNode> {
     let attribute = |name| object.get(name).and_then(Value::as_str).unwrap_or_default();
-    let (logical, connect) = (attribute("logicalType"), attribute("connect.name"));
+    let logical = attribute("logicalType");
+    let connect = attribute("connect.name");
     let temporal = Temporal::of_avro(primitive, logical).or_else(|| Temporal::of_connect(connect));
     match (primitive, logical, connect) {
         ("int", ..) => Some(SchemaNode::Int(temporal)),

@@ -66,7 +66,8 @@ fn block<'a>(rest: &mut Tokens<'a>, depth: usize) -> Result<Vec<Statement<'a>>, 
     let mut statements = Vec::new();
     while depth > 0 || !rest.is_empty() {
         let end = find_outside_options(rest, &[";", "{", "}"]).ok_or("the text ends within a statement")?;
-        let (head, sign) = (&rest[..end], rest[end]);
+        let head = &rest[..end];
+        let sign = rest[end];
         *rest = &rest[end + 1..];
         let body = match sign {
             "}" if depth > 0 && head.is_empty() => break,

@@ -29,7 +29,8 @@ pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
 
 /// The position of the first of `signs` outside lists and values of options.
 pub(super) fn find_outside_options(tokens: &[&str], signs: &[&str]) -> Option<usize> {
-    let (mut depth, mut previous) = (0usize, "");
+    let mut depth = 0usize;
+    let mut previous = "";
     tokens.iter().position(|token| {
         let begins_value = matches!(std::mem::replace(&mut previous, token), "=" | ":");
         match *token {

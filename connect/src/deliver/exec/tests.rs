@@ -25,7 +25,8 @@ async fn responses_may_come_in_any_order() {
     let run = shell(
         r#"read a; read b; echo "${b%\}},\"status\":200,\"run\":\"second\"}"; echo "${a%\}},\"status\":422,\"error\":\"no\"}""#,
     );
-    let (event_1, event_2) = (event("1"), event("2"));
+    let event_1 = event("1");
+    let event_2 = event("2");
     let (first, second) = tokio::join!(run.deliver(&event_1), run.deliver(&event_2));
     assert_eq!(
         first,
@@ -107,7 +108,8 @@ async fn a_crash_is_blamed_only_on_the_event_that_causes_it() {
 
 #[test]
 fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
-    let (start, timeout) = (Instant::now(), Duration::from_secs(10));
+    let start = Instant::now();
+    let timeout = Duration::from_secs(10);
     let mut waiting = PendingEvents::default();
     let [_, mut second, _] = ["1", "2", "3"].map(|id| push(&mut waiting, id, start));
     waiting.respond("1", Verdict::Accepted { run: None }, start + timeout / 2);
@@ -125,7 +127,8 @@ fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
 async fn a_command_does_not_go_on_with_events_that_were_cut_off() {
     let run =
         shell(r#"while read a; do case $a in *slow*) continue; esac; echo "${a%\}},\"status\":202,\"run\":$$}"; done"#);
-    let (slow, quick) = (event("slow"), event("quick"));
+    let slow = event("slow");
+    let quick = event("quick");
     let process = tokio::select! {
         biased;
         verdict = run.deliver(&slow) => panic!("{verdict:?}"),
@@ -138,7 +141,8 @@ async fn a_command_does_not_go_on_with_events_that_were_cut_off() {
 
 #[test]
 fn a_hang_is_blamed_on_none_of_several_events() {
-    let (mut waiting, start) = (PendingEvents::default(), Instant::now());
+    let mut waiting = PendingEvents::default();
+    let start = Instant::now();
     let outcomes = ["1", "2"].map(|id| push(&mut waiting, id, start));
     assert!(waiting.expire(EXIT_TIMEOUT, start + EXIT_TIMEOUT));
     waiting.end("hangs");

@@ -8,7 +8,8 @@ use record::{TimestampType, restamp_time};
 #[test]
 fn only_offset_and_epoch_of_a_batch_are_changed() {
     let mut node = node();
-    let (a, b) = (partition(1, 0), partition(1, 1));
+    let a = partition(1, 0);
+    let b = partition(1, 1);
     let sent = batch(None, 3);
     let got = node.append(4, vec![(a, sent.clone()), (b, batch(None, 2)), (a, batch(None, 1))]);
     assert_eq!(
@@ -134,7 +135,8 @@ fn a_refused_batch_leaves_no_partition_behind() {
 #[test]
 fn subscribers_are_woken_once_per_applied_run() {
     let mut node = node();
-    let (id, other) = (partition(1, 0), partition(1, 1));
+    let id = partition(1, 0);
+    let other = partition(1, 1);
     let mut waiting = node.wakeups.subscribe(&[id]);
     let mut idle = node.wakeups.subscribe(&[other]);
     node.machine

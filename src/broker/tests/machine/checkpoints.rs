@@ -162,7 +162,9 @@ fn a_checkpoint_writes_only_the_producer_tables_that_changed() {
 /// Regression: a restart discarded what a member had fetched, so one that restarted now and then never caught up.
 #[test]
 fn an_interrupted_transfer_goes_on_where_it_was() {
-    let (mut source, mut replica, id) = (node(), node(), partition(1, 0));
+    let mut source = node();
+    let mut replica = node();
+    let id = partition(1, 0);
     let appends: Vec<_> = (0..100)
         .map(|sequence| vec![(id, batch(Some((7, 0, sequence)), 1))])
         .collect();

@@ -44,7 +44,8 @@ fn a_trim_goes_no_further_than_the_log_end() {
 #[test]
 fn a_dropped_topic_refuses_appends_for_ever() {
     let mut node = node();
-    let (gone, kept) = (partition(1, 0), partition(2, 0));
+    let gone = partition(1, 0);
+    let kept = partition(2, 0);
     node.append(1, vec![(gone, batch(None, 3)), (kept, batch(None, 3))]);
     node.checkpoint(b"one").unwrap();
     node.run(&RangeCommand::DropTopic(TopicId(1)));

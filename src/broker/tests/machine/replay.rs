@@ -99,7 +99,8 @@ impl Pair {
     }
 
     fn apply(&mut self, command: Payload) -> Bytes {
-        let (index, term) = (self.entries.len() as u64 + 1, self.term);
+        let index = self.entries.len() as u64 + 1;
+        let term = self.term;
         let response = self.steady.apply(index, term, command.clone());
         let again = self.node().apply(index, term, command.clone());
         assert_eq!(comparable(&again), comparable(&response));
@@ -205,7 +206,8 @@ impl Pair {
     fn compare(&mut self) {
         let node = self.node.as_ref().unwrap();
         for id in (1..4).flat_map(|t| (0..2).map(move |i| partition(t, i))) {
-            let (ours, theirs) = (node.logs.get(id), self.steady.logs.get(id));
+            let ours = node.logs.get(id);
+            let theirs = self.steady.logs.get(id);
             let held = |n: &Node| n.machine.view().topics.lock().contains(&id.topic);
             assert_eq!(held(node), held(&self.steady));
             if held(node) {

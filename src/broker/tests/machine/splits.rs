@@ -88,14 +88,16 @@ fn one_checkpoint_gives_the_partitions_to_the_child() {
 
 #[test]
 fn a_snapshot_before_the_release_brings_the_child() {
-    let (mut leader, mut behind) = (split(), node());
+    let mut leader = split();
+    let mut behind = node();
     behind.install_from(&mut leader, b"snapshot").unwrap();
     assert_child_continues(behind, &leader.content(LEAVES));
 }
 
 #[test]
 fn a_snapshot_after_the_release_deletes_the_partitions() {
-    let (mut leader, mut behind) = (split(), filled());
+    let mut leader = split();
+    let mut behind = filled();
     behind.checkpoint(b"before").unwrap();
     leader.run(&RangeCommand::ReleaseChild(CHILD));
     behind.install_from(&mut leader, b"snapshot").unwrap();
@@ -106,7 +108,8 @@ fn a_snapshot_after_the_release_deletes_the_partitions() {
 
 #[test]
 fn a_snapshot_that_overtakes_the_checkpoint_keeps_the_child() {
-    let (mut leader, mut behind) = (split(), split());
+    let mut leader = split();
+    let mut behind = split();
     leader.run(&RangeCommand::ReleaseChild(CHILD));
     drop(behind.machine.checkpoint(b"never written".to_vec()));
     behind.install_from(&mut leader, b"snapshot").unwrap();

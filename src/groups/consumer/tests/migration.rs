@@ -56,7 +56,8 @@ fn everything() -> Bytes {
 
 #[test]
 fn a_live_group_becomes_a_consumer_group_and_classic_again() {
-    let (mut rig, mut new) = (Rig::classic("cooperative-sticky", everything()), joining("new"));
+    let mut rig = Rig::classic("cooperative-sticky", everything());
+    let mut new = joining("new");
     assert!(rig.beat(&mut new).is_empty());
     rig.fail_over();
     assert_eq!(
@@ -101,7 +102,8 @@ fn a_custom_assignor_with_user_data_keeps_its_group_classic() {
 
 #[test]
 fn an_empty_group_changes_its_type_and_its_generation_grows() {
-    let (mut rig, mut new) = (Rig::new(), joining("new"));
+    let mut rig = Rig::new();
+    let mut new = joining("new");
     rig.beat(&mut new);
     rig.advance(SESSION);
     assert!(rig.join(classic_join("", "old", "range", &[])).unwrap().generation > new.epoch);
@@ -111,7 +113,8 @@ fn an_empty_group_changes_its_type_and_its_generation_grows() {
 /// Regression: after a failover the topics were not resolved yet, and the classic group got empty assignments.
 #[test]
 fn a_group_that_changes_its_type_twice_knows_what_its_members_own() {
-    let (mut rig, mut new) = (Rig::classic("range", everything()), joining("new"));
+    let mut rig = Rig::classic("range", everything());
+    let mut new = joining("new");
     rig.beat(&mut new);
     rig.fail_over();
     rig.send(&ConsumerHeartbeat { epoch: -1, ..new }).unwrap();

@@ -20,7 +20,8 @@ async fn reach(groups: &Coordinator, address: &GroupAddress, member: &mut Consum
         while member.owned.as_ref().unwrap().len() != count {
             match groups.consumer_heartbeat(address, member).await {
                 Ok(HeartbeatResult { epoch, assignment, .. }) => {
-                    (member.epoch, member.owned) = (epoch, Some(assignment.unwrap().into_iter().collect()));
+                    member.epoch = epoch;
+                    member.owned = Some(assignment.unwrap().into_iter().collect());
                 }
                 Err(error) => panic!("{error}"),
             }
@@ -36,7 +37,8 @@ async fn a_member_with_a_pattern_survives_a_crash_and_gets_later_topics() {
     store.topic("orders", partitions(2)).await;
     store.topic("others", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
-    let (address, mut member) = (at("g", None), joining("m", Some(r".*\.ord.rs")));
+    let address = at("g", None);
+    let mut member = joining("m", Some(r".*\.ord.rs"));
     reach(&groups, &address, &mut member, 2).await;
     groups.close();
 

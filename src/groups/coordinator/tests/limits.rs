@@ -87,7 +87,8 @@ async fn offsets_of_groups_without_members_expire() {
     let topic = store.topic("orders", partitions(2)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
     let no_member = claim("", -1);
-    let (idle, busy) = (at("idle", Some(&topic)), at("busy", Some(&topic)));
+    let idle = at("idle", Some(&topic));
+    let busy = at("busy", Some(&topic));
     for index in 0..2 {
         soon(groups.commit(&idle, &no_member, commit(&topic, index, 5)))
             .await

@@ -46,7 +46,8 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
     let topic = many.topic(1, "orders", partitions(2)).await;
     let groups = coordinated_by_second(&many, topic.database).await;
     // More than a page.
-    let (broker, topic) = (&many.member(2).broker, &topic);
+    let broker = &many.member(2).broker;
+    let topic = &topic;
     let commits = (0..GROUPS).map(|n| async move {
         let id = PartitionId {
             topic: topic.id,

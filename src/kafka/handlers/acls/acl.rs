@@ -73,7 +73,8 @@ impl<'s> Acl<'s> {
             "only topics, groups and the cluster have ACLs: there are no transactions and no delegation tokens",
         )?;
         let operation = Operation::from_repr(creation.operation).ok_or("this operation can't be granted")?;
-        let (name, pattern) = (creation.resource_name.clone(), creation.resource_pattern_type);
+        let name = creation.resource_name.clone();
+        let pattern = creation.resource_pattern_type;
         let mut resource = match (kind, pattern, name.as_str()) {
             (ResourceKind::Store, LITERAL, CLUSTER_NAME) => Resource::named(kind, ""),
             (ResourceKind::Store, ..) => return Err(format!("the cluster must have the literal name {CLUSTER_NAME}")),

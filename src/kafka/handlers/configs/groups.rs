@@ -74,7 +74,8 @@ fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddre
     if is_full_name(&address.name) || access.scope().database().is_some() {
         return Ok(());
     }
-    let (state, id) = (access.state(), &*address.group);
+    let state = access.state();
+    let id = &*address.group;
     let scopes = state.users().map(|user| user.scope).unique();
     let other = scopes
         .map(|scope| call.shared.names.group_scope_for(state, scope))

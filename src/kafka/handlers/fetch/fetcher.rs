@@ -230,7 +230,8 @@ impl<'c> Fetcher<'c> {
         let fetch = |mut limit: ReadLimit, disk| {
             // A client that is sent elsewhere gets the offsets, but no records.
             if preferred_replica.is_some() {
-                (limit.max_bytes, limit.first_whole) = (0, false);
+                limit.max_bytes = 0;
+                limit.first_whole = false;
             }
             let Some(range) = followed else {
                 return broker.local.fetch(topic, index, &wanted.from, limit, disk);

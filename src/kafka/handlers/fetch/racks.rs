@@ -29,11 +29,13 @@ impl ClientRack {
         if rack.is_empty() {
             return Self::Unknown;
         }
-        let (state, node) = (call.view(), call.shared.node);
+        let state = call.view();
+        let node = call.shared.node;
         if state.rack(node) == Some(rack) {
             return Self::Near;
         }
-        let (leaders, table) = (LeaderLookup::new(call, &state), call.broker().routes().table());
+        let leaders = LeaderLookup::new(call, &state);
+        let table = call.broker().routes().table();
         let led = state
             .ranges()
             .filter(|row| table.range(row.id).is_some_and(|leader| leader.serves_here));

@@ -44,7 +44,8 @@ impl Fetcher<'_> {
         changed_only: bool,
         first: usize,
     ) -> RequestedPartitions {
-        let (mut early, mut late) = (Vec::new(), Vec::new());
+        let mut early = Vec::new();
+        let mut late = Vec::new();
         let partitions = std::mem::take(&mut self.wants.partitions).into_iter();
         for (place, (mut wanted, response)) in partitions.zip(std::mem::take(responses)).enumerate() {
             let has_content = response.bytes > 0 || response.needs_reaction();

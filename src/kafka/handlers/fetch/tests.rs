@@ -436,7 +436,8 @@ async fn a_bit_that_flipped_on_the_disk_is_not_served() {
     }
     cool(&trio, &topic);
     let index = trio.partition_of(&topic, 1);
-    let (files, dir) = (&trio.get(1).files, Path::new("/data/partitions"));
+    let files = &trio.get(1).files;
+    let dir = Path::new("/data/partitions");
     let of_partition = format!("{}-{index}-", topic.id);
     let segment = files
         .list(dir)
@@ -466,7 +467,8 @@ async fn records_that_a_fetch_reads_again_are_counted_once() {
     let test_port = TestPort::open(&trio).await;
     let mut client = test_port.client().await;
     let counted = |id| trio.get(id).broker.metrics().read_bytes.get() as usize;
-    let (request, one) = (fetch(&topic, &BTreeMap::new()), batch_at(&[1]).len());
+    let request = fetch(&topic, &BTreeMap::new());
+    let one = batch_at(&[1]).len();
     client.call(VERSION, &request).await;
     assert_eq!([1, 2, 3].map(counted), [one, one, 0]);
     let waits = request.with_min_bytes(1 << 20).with_max_wait_ms(50);

@@ -70,8 +70,10 @@ enum WaitEnd {
 impl Round {
     /// Reads what all leaders have now. Subscribes first, so that no change is missed.
     async fn begin(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> Self {
-        let (call, max_bytes) = (fetcher.call, bounds.max_bytes);
-        let (routes, permissions) = (call.broker().routes().changed(), call.shared.watch.changes());
+        let call = fetcher.call;
+        let max_bytes = bounds.max_bytes;
+        let routes = call.broker().routes().changed();
+        let permissions = call.shared.watch.changes();
         let idle_changes = fetcher.idle.subscribe();
         fetcher.routes.clear();
         fetcher.plan();

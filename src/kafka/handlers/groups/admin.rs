@@ -131,10 +131,12 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
             .map(|name| name.to_ascii_lowercase())
             .collect::<HashSet<_>>()
     };
-    let (states, types) = (lowercase(&request.states_filter), lowercase(&request.types_filter));
+    let states = lowercase(&request.states_filter);
+    let types = lowercase(&request.types_filter);
     let wanted =
         |filter: &HashSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
-    let (mut groups, mut last) = (Vec::new(), None::<consumer_groups::ListedGroup>);
+    let mut groups = Vec::new();
+    let mut last = None::<consumer_groups::ListedGroup>;
     loop {
         let after = last.as_ref().map(|last| (last.group_scope, &*last.group));
         let mut page = call

@@ -38,9 +38,11 @@ fn end(written: &[(i32, i64)], current: i32, log_end: i64, requested: i32) -> (i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_reports_the_ends_of_earlier_epochs() {
     let cluster = KafkaCluster::new().await;
-    let (topic, name) = (&cluster.topic, cluster.topic.full_name());
+    let topic = &cluster.topic;
+    let name = cluster.topic.full_name();
     let range = topic.partitions[0];
-    let (mut written, mut log_end) = (Vec::new(), 0);
+    let mut written = Vec::new();
+    let mut log_end = 0;
     // One leader in the middle and one at the end write nothing.
     for (leader, records) in [(1, 3), (2, 0), (3, 4), (1, 2), (2, 0)] {
         cluster.transfer_leadership(range, leader).await;

@@ -43,7 +43,8 @@ pub(super) async fn admit(
     };
     let newest = confirmed.as_deref().unwrap_or(state);
     let is_final = |target: &Target| confirmed.is_some() && newest.topic_by_id(target.topic.id) == Some(&target.topic);
-    let (mut batches, mut submitted) = (Vec::with_capacity(validated.len()), Vec::with_capacity(validated.len()));
+    let mut batches = Vec::with_capacity(validated.len());
+    let mut submitted = Vec::with_capacity(validated.len());
     let mut redirected = Vec::new();
     for (ReceivedBatch { target, sent, .. }, outcome) in validated {
         match outcome {
@@ -100,9 +101,11 @@ fn resume_earlier_producer(
     };
     let mut earlier = target.topic.previous.into_iter().chain([earlier_store]);
     let earlier = earlier.find(|earlier| batch.header.producer_id < earlier.producers);
-    let (sequenced, mut is_gap_retriable) = (Sequenced::new(batch.partition, &batch.header), false);
+    let sequenced = Sequenced::new(batch.partition, &batch.header);
+    let mut is_gap_retriable = false;
     if let Some((sequenced, earlier)) = sequenced.zip(earlier) {
-        let (known, has_peers) = (&call.peer.refused_batches, call.broker().forward().reaches_others());
+        let known = &call.peer.refused_batches;
+        let has_peers = call.broker().forward().reaches_others();
         batch.resumes = known.may_begin(sequenced, earlier.topic, has_peers);
         is_gap_retriable = has_peers && !batch.resumes && known.may_be_in_flight(sequenced);
     }

@@ -108,7 +108,8 @@ pub(super) fn fill(
     let mut moved = Vec::new();
     let known = &call.peer.refused_batches;
     for batch in submitted {
-        let (target, sequenced) = (&batch.target, batch.sequenced);
+        let target = &batch.target;
+        let sequenced = batch.sequenced;
         match results.next() {
             Some(Ok(appended)) => {
                 let partition = target.partition_response(response);

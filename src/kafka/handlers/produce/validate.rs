@@ -25,7 +25,8 @@ pub(super) async fn validate(
     call: &KafkaCall,
     items: Vec<ReceivedBatch>,
 ) -> Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)> {
-    let (version, walk) = (call.version, call.shared.config.walk_records);
+    let version = call.version;
+    let walk = call.shared.config.walk_records;
     // One member with a wrong clock must not refuse the records that it forwards.
     let now_ms = call.broker().confirmed_now_ms().await;
     let work = move |items: Vec<ReceivedBatch>, cap: u64| -> Vec<_> {
@@ -79,7 +80,8 @@ async fn off_reactor<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
 fn is_light(items: &[ReceivedBatch]) -> bool {
     // The codec is in the low bits of the attributes, which are bytes 21 and 22.
     let is_compressed = |sent: &[u8]| sent.get(22).is_some_and(|b| b & 7 != 0);
-    let (mut plain, mut compressed) = (0, 0);
+    let mut plain = 0;
+    let mut compressed = 0;
     for item in items {
         if is_compressed(&item.sent) {
             compressed += item.sent.len()

@@ -35,7 +35,8 @@ async fn compact_and_retain_together_decide_the_policy() {
 async fn retention_without_effect_is_not_shown_and_not_revived() {
     let store = Store::with_topic().await;
     store.text("DEFINE TOPIC t COMPACT MAX LAG 2h").await;
-    let (topic, changes) = (store.topic("t").id, vec![TopicChange::RetainMs(Some(1))]);
+    let topic = store.topic("t").id;
+    let changes = vec![TopicChange::RetainMs(Some(1))];
     store
         .broker
         .declarations

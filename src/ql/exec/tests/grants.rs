@@ -149,7 +149,8 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
         let mut granted = BTreeSet::new();
         let mut before = all_permissions(&store);
         for _ in 0..50 {
-            let (user, grant) = (pick(random, &users), any_grant(random));
+            let user = pick(random, &users);
+            let grant = any_grant(random);
             let (operation, target) = grant.split_once(' ').unwrap();
             // `REVOKE all` would also end the earlier grants on the same name.
             let is_new = granted.insert((user.clone(), target.to_owned())) || operation != "all";
@@ -185,7 +186,9 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
 /// A statement that may aim at any team.
 fn any_statement(random: &mut StdRng, users: &[String]) -> String {
     let users = pick(random, &[&users[..2], users]);
-    let (user, grant, group) = (pick(random, users), any_grant(random), pick(random, &GROUPS));
+    let user = pick(random, users);
+    let grant = any_grant(random);
+    let group = pick(random, &GROUPS);
     let team = pick(random, &TEAMS);
     let topic = format!("{}.orders", pick(random, &[TEAMS[0], team]));
     let statements = [

@@ -188,7 +188,8 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
     assert_eq!(position(&store).await, 1);
     let store = store.restart().await;
     assert!(store.refusal(reset).await.contains("kafka:live has members"));
-    let (member_id, instance) = (claim.member_id, claim.instance);
+    let member_id = claim.member_id;
+    let instance = claim.instance;
     let leaving = [consumer_groups::LeavingMember { member_id, instance }];
     store.engine.groups.coordinator.leave(&address, &leaving).await.unwrap();
     store.text(reset).await;

@@ -120,7 +120,8 @@ async fn health_names_a_stuck_operation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_leader_counts_as_none() {
     let store = Store::with_topic().await;
-    let (routes, away) = (store.broker.routes(), storage::ids::NodeId(99));
+    let routes = store.broker.routes();
+    let away = storage::ids::NodeId(99);
     for range in &store.topic("orders").partitions {
         routes.hear(*range, 1_000_000, Some(away));
     }

@@ -37,7 +37,8 @@ async fn pages_follow_each_other_without_gaps_or_repeats() {
     let (all, end) = store.read("").await;
     assert_eq!((all.len(), &end[..]), (60, &[20, 20, 20][..]));
     for limit in [1, 7, 60] {
-        let (mut paged, mut next) = (Vec::new(), vec![0; 3]);
+        let mut paged = Vec::new();
+        let mut next = vec![0; 3];
         while next != end {
             let (page, then) = store.read(&format!("AFTER {next:?} LIMIT {limit}")).await;
             assert_eq!(page.len(), limit.min(60 - paged.len()));
@@ -125,7 +126,8 @@ async fn an_unfinished_search_tells_where_to_continue() {
         store.produce("orders", n % 3, batch).await;
     }
     store.produce("orders", 1, values("needle", 1, Compression::None)).await;
-    let (mut next, mut searches) = (vec![0; 3], 0);
+    let mut next = vec![0; 3];
+    let mut searches = 0;
     let found = loop {
         let script = format!("READ FROM shop.orders.orders AFTER {next:?} WHERE value CONTAINS 'needle'");
         let Some(Outcome::Records {
@@ -206,10 +208,8 @@ async fn a_read_waits_for_the_first_message() {
     const SHORT: Duration = Duration::from_millis(100);
     let store = Store::with_topic().await;
     let waits = |clauses: &str| {
-        let (engine, script) = (
-            store.engine.clone(),
-            format!("READ FROM shop.orders.orders {clauses} WAIT 30s"),
-        );
+        let engine = store.engine.clone();
+        let script = format!("READ FROM shop.orders.orders {clauses} WAIT 30s");
         let read = async move {
             engine
                 .execute(by(Subject::Anonymous), script.into(), Parameters::new())
@@ -273,7 +273,8 @@ async fn the_memory_of_waiting_reads_is_limited() {
 async fn a_reader_misses_nothing_when_its_client_disconnects() {
     let store = Store::with_topic().await;
     let run = |caller: Caller, script: &str| {
-        let (engine, script) = (store.engine.clone(), Bytes::copy_from_slice(script.as_bytes()));
+        let engine = store.engine.clone();
+        let script = Bytes::copy_from_slice(script.as_bytes());
         tokio::spawn(async move { engine.execute(caller, script, Parameters::new()).await })
     };
     // The wait ends.

@@ -44,7 +44,8 @@ async fn one_member_reads_the_partitions_of_all() {
     let read = async |clauses: &str| keys(run(&engine, &format!("READ FROM shop.orders.t {clauses}")).await);
     let (all, end) = read("").await;
     assert_eq!((all.len(), &end), (90, &vec![15; 6]));
-    let (mut paged, mut next) = (Vec::new(), vec![0; 6]);
+    let mut paged = Vec::new();
+    let mut next = vec![0; 6];
     while next != end {
         let (page, then) = read(&format!("AFTER {next:?} LIMIT 13")).await;
         paged.extend(page);

@@ -22,7 +22,8 @@ const IDLE: Duration = Duration::from_secs(5);
 
 /// Measures nodes in new directories below `dir`, and returns a row of a table.
 pub fn measure(kind: Kind, binary: &Path, dir: &Path, rounds: usize) -> Result<[String; 4]> {
-    let (kafka, http) = (kind.port(), kind.port() + 10);
+    let kafka = kind.port();
+    let http = kind.port() + 10;
     let mut times = Vec::new();
     for _ in 0..rounds {
         // The namespace is declared beforehand: the clock runs from process start to the first acknowledged record.

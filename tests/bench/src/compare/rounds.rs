@@ -96,7 +96,8 @@ impl Rounds<'_> {
         if self.workload.mode.kills() {
             return Ok(());
         }
-        let (start, gb_before) = (Instant::now(), disk_gb(&subject.dir));
+        let start = Instant::now();
+        let gb_before = disk_gb(&subject.dir);
         loop {
             series.warm_up.push(self.round(index, "warm-up")?);
             let warm = if series.kind.is_kafka() {
@@ -123,7 +124,8 @@ impl Rounds<'_> {
             used < DISK_LIMIT_GB,
             "the subjects take {used:.0} GB of disk: lower --scale or --rounds"
         );
-        let (workload, subject) = (self.workload, &self.subjects[index]);
+        let workload = self.workload;
+        let subject = &self.subjects[index];
         let others = self.pids(|other| other.kind != subject.kind);
         if workload.is_cold {
             settle(&self.pids(|_| true));
@@ -133,7 +135,8 @@ impl Rounds<'_> {
         let disk_mb_s = wants_disk.then(|| synced_mb_s(&self.options.dir)).transpose()?;
         let device_before = DeviceWrites::of(&self.options.dir);
         touch(self.options.touch_mib << 20);
-        let (start, cpu_before) = (Instant::now(), total_cpu(&others));
+        let start = Instant::now();
+        let cpu_before = total_cpu(&others);
         let result = subject.load(workload, workload.mode, self.records());
         let cores = (total_cpu(&others) - cpu_before) / start.elapsed().as_secs_f64();
         if workload.mode.kills() {

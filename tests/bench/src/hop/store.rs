@@ -70,7 +70,8 @@ impl Store {
 
     /// Creates the workload's topic, and writes the records that a consumer needs.
     pub fn prepare(&self, workload: &Workload) -> Result<()> {
-        let (topic, partitions) = (workload.topic(), workload.partitions);
+        let topic = workload.topic();
+        let partitions = workload.partitions;
         self.script(0, &format!("DEFINE TOPIC {topic} PARTITIONS {partitions} BY id"))?;
         if workload.mode == Mode::Consume {
             let fill = Workload {

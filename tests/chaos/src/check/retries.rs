@@ -20,7 +20,8 @@ fn order_in(history: &[Event], checked: i32) -> BTreeSet<HistoryViolation> {
     let mut wrong = BTreeSet::new();
     // By record number: the highest offset that a copy may have.
     let mut limits = HashMap::new();
-    let (mut sent, mut previous) = (0, None);
+    let mut sent = 0;
+    let mut previous = None;
     for event in history {
         if let Event::Acknowledged {
             at,
@@ -42,7 +43,8 @@ fn order_in(history: &[Event], checked: i32) -> BTreeSet<HistoryViolation> {
             if !timed_out_on_slow_link(history, sent, at) {
                 limits.insert(number, offset);
             }
-            (sent, previous) = (at, Some((number, offset)));
+            sent = at;
+            previous = Some((number, offset));
         }
     }
     for event in history {

@@ -44,7 +44,8 @@ fn first_use(s: &mut Session) -> Result<()> {
         &DescribeConfigsRequest::default().with_resources(vec![keys]),
     )?;
 
-    let (group, topic) = (s.group("g"), topic_name("auto_create.v0"));
+    let group = s.group("g");
+    let topic = topic_name("auto_create.v0");
     s.call("commit", 8, &commit(&group, &topic, &[(0, 0)]))?;
     s.call("all offsets", 7, &offsets(&group, None, 7))?;
     s.look(Projection::own());

@@ -188,7 +188,8 @@ fn lies() -> Vec<InvalidBatch> {
         (
             "the greatest count and delta",
             Box::new(|b| {
-                (b.count, b.last_offset_delta) = (Some(i32::MAX), Some(i32::MAX - 1));
+                b.count = Some(i32::MAX);
+                b.last_offset_delta = Some(i32::MAX - 1);
             }),
         ),
         ("last offset delta 1 of 2", Box::new(|b| b.last_offset_delta = Some(1))),

@@ -206,7 +206,8 @@ fn alter(s: &mut Session) -> Result<()> {
 pub fn wait_for(s: &mut Session, topic: &TopicName, key: &str, value: Option<&str>) -> Result<()> {
     const OF_THE_TOPIC: i8 = 1;
     let request = DescribeConfigsRequest::default().with_resources(vec![wanted(TOPIC, topic, Some(&[key]))]);
-    let (key, value) = (text(key), value.map(text));
+    let key = text(key);
+    let value = value.map(text);
     s.until("a config is changed", |s| {
         let response = s.quiet(4, &request)?;
         let mut all = response.results.iter().flat_map(|result| &result.configs);

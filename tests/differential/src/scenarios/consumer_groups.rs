@@ -76,7 +76,8 @@ fn life(s: &mut Session) -> Result<()> {
         let delete = DeleteGroupsRequest::default().with_groups_names(vec![group.clone().into()]);
         s.call(format!("v{v} described before it exists"), v, &describe(&group))?;
         let joined = s.call(format!("v{v} join"), v, &joining(&group, member, &topic))?;
-        let (id, epoch) = (joined.member_id.clone().unwrap_or_default(), joined.member_epoch);
+        let id = joined.member_id.clone().unwrap_or_default();
+        let epoch = joined.member_epoch;
         s.call(format!("v{v} acknowledge"), v, &acknowledge(&group, &joined))?;
         s.call(format!("v{v} heartbeat"), v, &plain(&group, &id, epoch))?;
         let full = joining(&group, &id, &topic)
@@ -184,7 +185,8 @@ fn two(s: &mut Session) -> Result<()> {
     }
     for (member, epoch) in [("a", new), ("a", old), ("c", new)] {
         let mut request = offsets(&group, None, 9);
-        (request.groups[0].member_id, request.groups[0].member_epoch) = (Some(text(member)), epoch);
+        request.groups[0].member_id = Some(text(member));
+        request.groups[0].member_epoch = epoch;
         s.call(
             format!("{member} fetches offsets in epoch {:+}", epoch - new),
             9,

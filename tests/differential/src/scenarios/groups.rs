@@ -48,7 +48,9 @@ fn none() -> StrBytes {
 fn life(s: &mut Session) -> Result<()> {
     for version in 0..=9 {
         let group = s.group(&format!("v{version}"));
-        let (heartbeat_version, syncs, leaves) = (version.min(4), version.min(5), version.min(5));
+        let heartbeat_version = version.min(4);
+        let syncs = version.min(5);
+        let leaves = version.min(5);
         let joined = enter(
             s,
             "main",
@@ -56,7 +58,8 @@ fn life(s: &mut Session) -> Result<()> {
             version,
             &join(&group, &none(), b"subscription"),
         )?;
-        let (member, generation) = (joined.member_id.clone(), joined.generation_id);
+        let member = joined.member_id.clone();
+        let generation = joined.generation_id;
         s.call(
             format!("v{version} heartbeat before sync"),
             heartbeat_version,
@@ -203,7 +206,9 @@ fn joins(s: &mut Session) -> Result<()> {
 fn two(s: &mut Session) -> Result<()> {
     for version in 0..=9 {
         let group = s.group(&format!("v{version}"));
-        let (heartbeat_version, syncs, leaves) = (version.min(4), version.min(5), version.min(5));
+        let heartbeat_version = version.min(4);
+        let syncs = version.min(5);
+        let leaves = version.min(5);
         let first = enter(
             s,
             "first",
@@ -211,7 +216,8 @@ fn two(s: &mut Session) -> Result<()> {
             version,
             &join(&group, &none(), b"first"),
         )?;
-        let (one, generation) = (first.member_id.clone(), first.generation_id);
+        let one = first.member_id.clone();
+        let generation = first.generation_id;
         let request = for_version(sync(&group, &one, generation, &[(&one, b"all")]), syncs);
         s.call_on("first", format!("v{version} first syncs"), syncs, &request)?;
         // The second member waits until the first has rejoined.
@@ -262,7 +268,8 @@ fn two(s: &mut Session) -> Result<()> {
             &join(&group, &one, b"first"),
         )?;
         let second = s.receive_on::<JoinGroupRequest>("second")?;
-        let (other, generation) = (second.member_id.clone(), first.generation_id);
+        let other = second.member_id.clone();
+        let generation = first.generation_id;
         // A follower waits for the leader's assignment.
         let request = for_version(sync(&group, &other, generation, &[]), syncs);
         s.send_on("second", format!("v{version} second syncs"), syncs, &request)?;
@@ -608,7 +615,8 @@ fn generations(s: &mut Session) -> Result<()> {
     let topic = s.topic("t", 1)?;
     let group = s.group("g");
     let joined = enter(s, "main", "member", 5, &join(&group, &none(), b"m"))?;
-    let (member, generation) = (joined.member_id.clone(), joined.generation_id);
+    let member = joined.member_id.clone();
+    let generation = joined.generation_id;
     let request = sync(&group, &member, generation, &[(&member, b"a")]);
     s.call("sync", 5, &request)?;
     for (what, member, generation) in [

@@ -318,7 +318,9 @@ fn topic_gone(s: &mut Session) -> Result<()> {
 
 fn described(s: &mut Session) -> Result<()> {
     let topic = s.topic("t", 1)?;
-    let (offsets_only, live, nothing) = (s.group("offsets"), s.group("live"), s.group("nothing"));
+    let offsets_only = s.group("offsets");
+    let live = s.group("live");
+    let nothing = s.group("nothing");
     s.call("commit", 7, &commit(&offsets_only, &topic, &[(0, 5)]))?;
     let everything = Bytes::from((0..=255).collect::<Vec<u8>>());
     let requested = s.call("join", 5, &join(&live, &StrBytes::default(), &everything))?;
@@ -367,7 +369,9 @@ fn described(s: &mut Session) -> Result<()> {
 
 fn listed(s: &mut Session) -> Result<()> {
     let topic = s.topic("t", 1)?;
-    let (offsets_only, live, empty) = (s.group("offsets"), s.group("live"), s.group("empty"));
+    let offsets_only = s.group("offsets");
+    let live = s.group("live");
+    let empty = s.group("empty");
     s.call("commit", 7, &commit(&offsets_only, &topic, &[(0, 5)]))?;
     let mut members = Vec::new();
     for group in [&live, &empty] {
@@ -433,11 +437,9 @@ fn listed(s: &mut Session) -> Result<()> {
 fn groups_deleted(s: &mut Session) -> Result<()> {
     let topic = s.topic("t", 1)?;
     for version in 0..=2 {
-        let (empty, live, nothing) = (
-            s.group(&format!("empty_{version}")),
-            s.group(&format!("live_{version}")),
-            s.group("nothing"),
-        );
+        let empty = s.group(&format!("empty_{version}"));
+        let live = s.group(&format!("live_{version}"));
+        let nothing = s.group("nothing");
         s.call(format!("v{version} commit"), 7, &commit(&empty, &topic, &[(0, 5)]))?;
         let requested = s.call(format!("v{version} join"), 5, &join(&live, &StrBytes::default(), b"m"))?;
         let joined = s.call(

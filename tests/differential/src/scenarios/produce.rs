@@ -162,7 +162,9 @@ fn sizes(s: &mut Session) -> Result<()> {
     };
     let batch = |size: usize| Batch::of(time, &[&"x".repeat(size)]).encode();
     let overhead = batch(1_500)?.len() - 1_500;
-    let (fits, over, far) = (batch(2_000 - overhead)?, batch(2_001 - overhead)?, batch(100_000)?);
+    let fits = batch(2_000 - overhead)?;
+    let over = batch(2_001 - overhead)?;
+    let far = batch(100_000)?;
     for version in [3, 7, 9, 12] {
         for (what, records) in [
             ("just fits", &fits),

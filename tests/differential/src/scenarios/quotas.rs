@@ -53,7 +53,8 @@ fn until_values(s: &mut Session, count: usize) -> Result<()> {
 }
 
 fn set(s: &mut Session) -> Result<()> {
-    let (ada, app) = ((USER, Some("quotas_ada")), (CLIENT, Some("quotas_app")));
+    let ada = (USER, Some("quotas_ada"));
+    let app = (CLIENT, Some("quotas_app"));
     let entities: [Entity; 4] = [&[ada], &[app], &[ada, app], &[ada, (CLIENT, None)]];
     for version in 0..=1 {
         let only_checked = alter(&[(USER, None)], &[(WRITE, Some(5.0))]).with_validate_only(true);

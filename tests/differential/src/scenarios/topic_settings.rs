@@ -75,7 +75,8 @@ const VALUES: [(&str, &[&str]); 33] = [
 ];
 
 fn settings(s: &mut Session) -> Result<()> {
-    let (topic, marker) = (s.topic("t", 1)?, s.topic("marker", 1)?);
+    let topic = s.topic("t", 1)?;
+    let marker = s.topic("marker", 1)?;
     let mut step = 0;
     for (key, values) in VALUES {
         for value in values {

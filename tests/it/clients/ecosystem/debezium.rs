@@ -16,7 +16,8 @@ fn changes_of_a_table_arrive_on_three_nodes() {
 }
 
 fn scenario(members: usize) {
-    let (store, database) = (TestStore::start(members), Postgres::start());
+    let store = TestStore::start(members);
+    let database = Postgres::start();
     install::run(&mut database.psql(
         "CREATE SCHEMA inventory; CREATE TABLE inventory.customers (id int PRIMARY KEY, name text,
          debt numeric, credit numeric(8, 2), born date, seen timestamp);

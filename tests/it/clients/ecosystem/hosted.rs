@@ -63,8 +63,11 @@ struct HostedCluster {
 
 impl HostedCluster {
     fn start() -> Self {
-        let (certificates, sasl_port, tls_port) = (Certificates::make(), free_port(), free_port());
-        let (keystore, ca) = (certificates.path("keystore.pem"), certificates.path("ca.pem"));
+        let certificates = Certificates::make();
+        let sasl_port = free_port();
+        let tls_port = free_port();
+        let keystore = certificates.path("keystore.pem");
+        let ca = certificates.path("ca.pem");
         let read = |name| std::fs::read_to_string(certificates.path(name)).expect("a file");
         std::fs::write(&keystore, read("node.key") + &read("node.pem")).expect("a file");
         let module = "org.apache.kafka.common.security";
@@ -87,7 +90,8 @@ impl HostedCluster {
         };
         let users = [256, 512].map(|bits| format!("--add-scram=SCRAM-SHA-{bits}=[name=fraud,password={PASSWORD}]"));
         let kafka = Kafka::start_with(Setup::Plain, configure, &[&users[0], &users[1]]).expect("Kafka starts");
-        let (runtime, tokens) = (Runtime::new().expect("a runtime"), Arc::default());
+        let runtime = Runtime::new().expect("a runtime");
+        let tokens = Arc::default();
         Self {
             token_url: runtime.block_on(start_provider(Arc::clone(&tokens))),
             certificates,
@@ -141,10 +145,8 @@ impl HostedCluster {
         let _running = connector.start("run", &[]);
         run.accepted(1);
         // A token comes at each half of a lifetime. After three more, those of the first record have expired.
-        let (tokens, before) = (
-            || self.tokens.load(Ordering::Relaxed),
-            self.tokens.load(Ordering::Relaxed),
-        );
+        let tokens = || self.tokens.load(Ordering::Relaxed);
+        let before = self.tokens.load(Ordering::Relaxed);
         until("tokens are refreshed", tokens, |now| *now >= before + 3);
         publish();
         run.accepted(2);

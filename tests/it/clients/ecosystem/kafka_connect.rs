@@ -109,7 +109,8 @@ struct ConnectWorker {
 
 impl ConnectWorker {
     fn start(store: &TestStore) -> Self {
-        let (port, bootstrap) = (free_port(), store.bootstrap());
+        let port = free_port();
+        let bootstrap = store.bootstrap();
         let overrides = format!("{FAST_CONNECT}bootstrap.servers={bootstrap}\nlisteners=http://127.0.0.1:{port}");
         Self {
             port,

@@ -41,7 +41,8 @@ fn mirroring_resumes_after_kills_on_three_nodes() {
 }
 
 fn scenario(members: usize) {
-    let (mut main, mut backup) = (TestStore::start(members), TestStore::start(members));
+    let mut main = TestStore::start(members);
+    let mut backup = TestStore::start(members);
     main.topic("payments").create(3);
     pay(&main, 0..100);
     // The offsets of a compacted topic differ from those of its copy, so MirrorMaker must translate the group's offset.
@@ -88,7 +89,8 @@ fn scenario(members: usize) {
     main.topic("payments").set("retention.ms", "86400000");
     backup.topic("payments").until_setting("retention.ms", "86400000");
 
-    let (customers, copy) = (main.topic("customers"), backup.topic("customers"));
+    let copy = backup.topic("customers");
+    let customers = main.topic("customers");
     customers.produce([("c-0".to_owned(), None)]);
     let expected = customers.table();
     assert_eq!(expected.len(), 4, "{expected:?}");
@@ -107,7 +109,8 @@ fn scenario(members: usize) {
 
 fn start(main: &TestStore, backup: &TestStore) -> Worker {
     let worker: String = FAST_CONNECT.lines().map(|line| format!("new.{line}\n")).collect();
-    let (main, backup) = (main.bootstrap(), backup.bootstrap());
+    let main = main.bootstrap();
+    let backup = backup.bootstrap();
     let settings = format!("{SETTINGS}{worker}old.bootstrap.servers={main}\nnew.bootstrap.servers={backup}");
     Worker::with_files("org.apache.kafka.connect.mirror.MirrorMaker", &[&settings])
 }

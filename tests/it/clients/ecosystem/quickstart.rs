@@ -35,7 +35,8 @@ fn scenario(members: usize) {
     assert_eq!(tool("consumer.ConsoleConsumer", read, ""), EVENTS);
 
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let (input, output) = (dir.path().join("test.txt"), dir.path().join("test.sink.txt"));
+    let input = dir.path().join("test.txt");
+    let output = dir.path().join("test.sink.txt");
     std::fs::write(&input, "foo\nbar\n").expect("a file");
     let source = "name=local-file-source\nconnector.class=FileStreamSource\ntopic=connect-test";
     let sink = "name=local-file-sink\nconnector.class=FileStreamSink\ntopics=connect-test";

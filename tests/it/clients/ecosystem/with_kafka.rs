@@ -27,10 +27,12 @@ fn kafkas_sample_file_mirrors_in_both_directions_on_three_nodes() {
 }
 
 fn scenario(members: usize) {
-    let (kafka, store) = (TestStore::apache_kafka(), TestStore::start(members));
+    let kafka = TestStore::apache_kafka();
+    let store = TestStore::start(members);
     kafka.topic("orders.v1").produce([record("from Kafka")]);
     store.topic("orders.v1").produce([record("from the store")]);
-    let (a, b) = (kafka.bootstrap(), store.bootstrap());
+    let a = kafka.bootstrap();
+    let b = store.bootstrap();
     let properties = format!("{SAMPLE}A.bootstrap.servers={a}\nB.bootstrap.servers={b}\nplugin.discovery=service_load");
     let _mirror = Worker::with_files("org.apache.kafka.connect.mirror.MirrorMaker", &[&properties]);
     store.topic("A.orders.v1").until_values(&["from Kafka"]);

@@ -157,13 +157,17 @@ pub struct LocalClient {
 
 impl LocalClient {
     fn start(reporter: Reporter, task: &Task) -> Self {
-        let (enough, end) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
+        let enough = Arc::<AtomicBool>::default();
+        let end = Arc::<AtomicBool>::default();
         let producing = {
-            let (reporter, task, enough) = (reporter.clone(), task.clone(), enough.clone());
+            let reporter = reporter.clone();
+            let task = task.clone();
+            let enough = enough.clone();
             std::thread::spawn(move || produce(reporter, &task, &enough))
         };
         let consuming = {
-            let (task, end) = (task.clone(), end.clone());
+            let task = task.clone();
+            let end = end.clone();
             std::thread::spawn(move || consume(reporter, &task, &end))
         };
         Self {
@@ -323,7 +327,8 @@ fn consume(reporter: Reporter, task: &Task, end: &AtomicBool) {
             }
             Some(Err(error)) => reporter.failed(format!("consuming: {error}")),
             Some(Ok(message)) => {
-                let (partition, offset) = (message.partition(), message.offset());
+                let partition = message.partition();
+                let offset = message.offset();
                 let value = String::from_utf8_lossy(message.payload().unwrap_or_default()).into_owned();
                 let next = &consumer.context().next;
                 next.lock().expect("lock").insert(partition, offset + 1);

@@ -23,7 +23,8 @@ fn write(producers: &[BaseProducer], number: u64) {
 
 /// Three members, their balancer, and its address.
 fn balanced_cluster() -> (Cluster, Balancer, String) {
-    let (command, port) = (haproxy::command(), free_port());
+    let command = haproxy::command();
+    let port = free_port();
     let address = format!("127.0.0.1:{port}");
     let arguments = ["--kafka-advertise", &address, "--proxy-protocol-from", haproxy::SOURCE];
     let cluster = Cluster::form_with_arguments(3, &arguments);

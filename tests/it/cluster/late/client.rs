@@ -54,7 +54,8 @@ pub fn value(number: u64) -> String {
 }
 
 pub fn append_request(number: u64) -> ProduceRequest {
-    let (mut builder, value) = (BatchBuilder::new(), value(number));
+    let mut builder = BatchBuilder::new();
+    let value = value(number);
     let record = NewRecord {
         timestamp: UNIX_EPOCH.elapsed().expect("a clock").as_millis() as i64,
         value: Some(value.as_bytes()),
@@ -85,7 +86,8 @@ pub fn append_and_read(node: &Process, last: u64) -> Vec<u64> {
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![start]);
     let response = call(node, &request, |response| response.topics[0].partitions[0].error_code);
-    let (start, mut numbers) = (response.topics[0].partitions[0].offset, Vec::new());
+    let start = response.topics[0].partitions[0].offset;
+    let mut numbers = Vec::new();
     eventually("the last record is read", || {
         let next = fetch_partition(0, start + numbers.len() as i64, 1 << 20);
         let request = fetch_request(vec![fetch_topic(TOPIC, vec![next])]);

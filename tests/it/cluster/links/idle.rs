@@ -14,7 +14,8 @@ fn network_bytes() -> f64 {
 }
 
 fn measure_gb_per_day() -> f64 {
-    let (start, before) = (Instant::now(), network_bytes());
+    let start = Instant::now();
+    let before = network_bytes();
     std::thread::sleep(Duration::from_secs(6));
     (network_bytes() - before) / start.elapsed().as_secs_f64() * 86_400.0 / 1e9
 }

@@ -31,7 +31,8 @@ impl Network {
         let (haproxy, ..) = (haproxy::command(), install::python(), install::java());
         let firewall = Firewall::enter();
         let scripts = ALL.map(|member| {
-            let (script, port) = (Firewall::script(member), OUTSIDE_PORTS[member]);
+            let script = Firewall::script(member);
+            let port = OUTSIDE_PORTS[member];
             format!("{script} --kafka outside=127.0.0.1:{port}")
         });
         let advertised = format!("outside={BALANCER}");

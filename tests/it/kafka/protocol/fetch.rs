@@ -328,7 +328,8 @@ fn stored_bytes_come_back_from_files() {
         assert_eq!(produce_one(&mut wire, "t", batch.clone()), (0, offset));
     }
     let read = |wire: &mut Wire| {
-        let (mut out, mut offset) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut offset = 0;
         while offset < 40 {
             let partition = fetch_one(wire, "t", offset);
             assert_eq!(partition.error_code, 0);

@@ -15,7 +15,8 @@ fn each_alert_fires_when_it_should() {
 
 #[test]
 fn each_alert_links_to_a_section_that_explains_it() {
-    let (alerts, docs) = (text("deploy/alerts.yml"), text("docs/operate/operations.md"));
+    let alerts = text("deploy/alerts.yml");
+    let docs = text("docs/operate/operations.md");
     let anchors = anchors(&docs);
     let rules: Vec<&str> = alerts.split("- alert: ").skip(1).collect();
     assert!(rules.len() > 10, "{}", rules.len());

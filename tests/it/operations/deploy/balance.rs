@@ -28,7 +28,8 @@ fn every_member_is_reached_and_checked_at_the_usual_ports() {
         .collect();
     assert_eq!(servers.len(), 6, "three members, for Kafka clients and for TessariQL");
     for words in servers {
-        let (name, address) = (words[1], words[2]);
+        let name = words[1];
+        let address = words[2];
         let kafka = address.ends_with(&format!("_KAFKA-{name}:9094}}\""));
         let http = address.ends_with(&format!("_HTTP-{name}:9080}}\""));
         assert!(kafka || http, "{words:?}");

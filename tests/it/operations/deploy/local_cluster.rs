@@ -55,10 +55,8 @@ impl LocalCluster {
             .current_dir(std::env::temp_dir())
             .output()
             .expect("bash runs");
-        let (text, error) = (
-            String::from_utf8_lossy(&out.stdout),
-            String::from_utf8_lossy(&out.stderr),
-        );
+        let text = String::from_utf8_lossy(&out.stdout);
+        let error = String::from_utf8_lossy(&out.stderr);
         assert!(out.status.success(), "{pasted:#?}: {text}{error}");
         text.into_owned()
     }

@@ -37,7 +37,8 @@ fn the_quickstart_runs_from_the_archive() {
         assert!(root.join(file).exists(), "{file} in {listed}");
     }
 
-    let (http, kafka) = (free_port(), free_port());
+    let http = free_port();
+    let kafka = free_port();
     let mut quickstart = Command::new(root.join("deploy/quickstart"));
     quickstart
         .arg("--once")

@@ -29,7 +29,8 @@ fn node(arguments: &[&str]) -> Process {
 }
 
 fn request(line: &str, body: &str) -> String {
-    let (basic, length) = (BASE64_STANDARD.encode(format!("app:{PASSWORD}")), body.len());
+    let basic = BASE64_STANDARD.encode(format!("app:{PASSWORD}"));
+    let length = body.len();
     format!(
         "{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {basic}\r\nConnection: close\r\n\
          Content-Length: {length}\r\n\r\n{body}"

@@ -55,7 +55,8 @@ impl Terminal {
         }
         let child = command.spawn().expect("tessaridb starts");
         let screen = Arc::<Screen>::default();
-        let (shown, output) = (screen.clone(), keyboard.try_clone().expect("a descriptor"));
+        let shown = screen.clone();
+        let output = keyboard.try_clone().expect("a descriptor");
         std::thread::spawn(move || show(output, &shown));
         Self {
             child,
@@ -127,7 +128,8 @@ fn open() -> (File, File) {
         ws_xpixel: 0,
         ws_ypixel: 0,
     };
-    let (mut ours, mut theirs) = (0, 0);
+    let mut ours = 0;
+    let mut theirs = 0;
     // SAFETY: the descriptors are new, and belong to the files from here on.
     let ends = unsafe {
         let opened = libc::openpty(&mut ours, &mut theirs, std::ptr::null_mut(), std::ptr::null(), &size);

@@ -109,7 +109,8 @@ fn continue_producer(wire: &mut Wire, topic: &str) -> Outcome {
 fn fetch(wire: &mut Wire, topic: &str) -> Outcome {
     let (error_code, start, _) = list_offset(wire, topic, EARLIEST);
     check(error_code)?;
-    let (mut next, mut batches) = (start, Vec::new());
+    let mut next = start;
+    let mut batches = Vec::new();
     loop {
         let fetched = fetch_one(wire, topic, next);
         check(fetched.error_code)?;

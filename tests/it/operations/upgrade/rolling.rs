@@ -152,7 +152,8 @@ fn assert_restores(program: &Path, store: &Process, bucket: &Path) {
 }
 
 fn assert_refuses_directory(program: &Path, node: &mut Process) {
-    let (files, log_bytes) = (file_checksums(&node.data()), node.log().len());
+    let files = file_checksums(&node.data());
+    let log_bytes = node.log().len();
     node.set_program(program);
     node.begin();
     assert!(!node.ended().success());

@@ -6,7 +6,8 @@ use super::*;
 #[test]
 fn waiting_joins_and_syncs_are_authorized_again_before_their_response() {
     let mut node = Node::start();
-    let (mut owner, mut reader) = (node.wire(Owner), node.wire(Reader));
+    let mut owner = node.wire(Owner);
+    let mut reader = node.wire(Reader);
     let permissions = |node: &Node, how: &str| {
         node.own(&format!("{how} reader"));
     };

@@ -84,7 +84,9 @@ fn lists_contain_only_visible_topics_and_groups() {
         offset_commit(&mut owner, "@bank:bank_group", "bank.accounts.accounts"),
         0
     );
-    let (orders, kept, accounts) = (TOPIC, "shop.orders.kept", "bank.accounts.accounts");
+    let orders = TOPIC;
+    let kept = "shop.orders.kept";
+    let accounts = "bank.accounts.accounts";
     for (caller, topics, seen, read) in [
         (
             Owner,
@@ -125,7 +127,8 @@ fn lists_contain_only_visible_topics_and_groups() {
 #[test]
 fn authorized_operations_are_returned_if_requested() {
     let mut node = Node::start();
-    let (read, write) = (1 << 3, 1 << 4);
+    let read = 1 << 3;
+    let write = 1 << 4;
     let describe = 1 << 8 | 1 << 10;
     let declare = 1 << 5 | 1 << 6 | 1 << 7 | 1 << 11;
     let idempotent_write = 1 << 12;
@@ -172,7 +175,8 @@ fn authorized_operations_are_returned_if_requested() {
 fn a_group_belongs_to_the_namespace_of_its_users() {
     let mut node = Node::start();
     // Two tenants with groups of the same name.
-    let (mut shop, mut bank) = (node.wire(Viewer), node.wire(Tenant));
+    let mut shop = node.wire(Viewer);
+    let mut bank = node.wire(Tenant);
     assert_eq!(offset_commit(&mut shop, "billing", TOPIC), 0);
     assert_eq!(offset_commit(&mut bank, "billing", "bank.accounts.accounts"), 0);
     assert_eq!(offset_fetch(&mut shop, "billing", TOPIC), 0);
@@ -211,7 +215,8 @@ fn a_group_belongs_to_the_namespace_of_its_users() {
 fn members_of_other_databases_are_not_described() {
     let mut node = Node::start();
     node.own("USE NAMESPACE shop; DEFINE DATABASE other; USE DATABASE other; DEFINE TOPIC t");
-    let (mut viewer, mut editor) = (node.wire(Viewer), node.wire(Editor));
+    let mut viewer = node.wire(Viewer);
+    let mut editor = node.wire(Editor);
     assert_eq!(join(&mut viewer, "wide", "shop.other.t"), 0);
     let describe = |wire: &mut Wire| {
         let request = DescribeGroupsRequest::default().with_groups(vec![group("wide")]);

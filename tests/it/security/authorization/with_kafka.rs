@@ -78,7 +78,8 @@ fn verdicts(mut admin: Wire, port: u16) -> BTreeMap<(String, String), &'static s
     assert_eq!(create_topic(&mut admin, TOPIC), 0);
     until_led(&mut admin, TOPIC);
     until("the topic takes records", || produce(&mut admin, TOPIC) == 0);
-    let (id, mut verdicts) = (topic_id(&mut admin, TOPIC), BTreeMap::new());
+    let id = topic_id(&mut admin, TOPIC);
+    let mut verdicts = BTreeMap::new();
     for user in users().iter().map(|permissions| user_name(permissions)) {
         assert_eq!(offset_commit(&mut admin, &user, TOPIC), 0);
         let mut wire = Wire::authenticated(port, &user, PASSWORD);

@@ -65,7 +65,8 @@ fn each_change_is_logged_once_with_its_user_and_the_full_name() {
 #[test]
 fn a_client_can_not_forge_a_line() {
     let store = SharedStore::start(&[]);
-    let (mut wire, id) = (store.wire("root"), "g\nforged");
+    let mut wire = store.wire("root");
+    let id = "g\nforged";
     let joined: JoinGroupResponse = wire.call(ApiKey::JoinGroup, 3, &join_request(id, "shop.db.t", ""));
     let leave = LeaveGroupRequest::default()
         .with_group_id(group(id))

@@ -26,10 +26,8 @@ struct Tenants {
 impl Tenants {
     fn start() -> Self {
         let store = SharedStore::start(&["--kafka-plain-names", "--kafka-auto-create"]);
-        let (mut wire, other) = (
-            store.user(BIG, "ON legacy.db ROLE owner"),
-            store.user("other", "ON shop.db ROLE editor"),
-        );
+        let mut wire = store.user(BIG, "ON legacy.db ROLE owner");
+        let other = store.user("other", "ON shop.db ROLE editor");
         store.user("clerk", "ON legacy.db ROLE none");
         let declarations: String = (0..500)
             .map(|n| format!("DEFINE TOPIC t{n}; GRANT read ON GROUP '{n:1000}' TO clerk;"))
@@ -103,7 +101,8 @@ fn filling(key: ApiKey, text: &str, code: u8) -> Filling<'_> {
 #[test]
 #[ignore = "slow"]
 fn no_kafka_request_exhausts_the_node() {
-    let (mut tenants, longest) = (Tenants::start(), "x".repeat(i16::MAX as usize));
+    let mut tenants = Tenants::start();
+    let longest = "x".repeat(i16::MAX as usize);
     let mut apis = Vec::from_iter(TABLE);
     // The others need the stored state.
     apis.sort_by_key(|api| {
@@ -161,7 +160,8 @@ fn statements(form: &str) -> Vec<String> {
 #[test]
 #[ignore = "slow"]
 fn no_statement_exhausts_the_node() {
-    let (mut tenants, longest) = (Tenants::start(), "x".repeat(ql::MAX_SCRIPT / 4));
+    let mut tenants = Tenants::start();
+    let longest = "x".repeat(ql::MAX_SCRIPT / 4);
     for statement in shell::statement_forms("").flat_map(statements) {
         let parts = statement.split('\'').enumerate();
         let long: Vec<&str> = parts.map(|(at, part)| if at == 1 { &longest } else { part }).collect();
@@ -213,7 +213,8 @@ fn arguments(command: &str) -> (&'static str, &'static [&'static str]) {
 #[test]
 #[ignore = "slow"]
 fn no_redis_command_exhausts_the_node() {
-    let (mut tenants, longest) = (Tenants::start(), "x".repeat((repeats() * 4000).min(99 << 20)));
+    let mut tenants = Tenants::start();
+    let longest = "x".repeat((repeats() * 4000).min(99 << 20));
     let connect = |store: &SharedStore| {
         let mut wire = crate::resp::wire::Wire::connect(store.node.resp);
         assert_eq!(wire.ask(&["AUTH", BIG, PASSWORD]), "+OK");

@@ -62,7 +62,8 @@ fn write(clients: &[BaseProducer<Errors>]) {
 #[test]
 #[ignore = "needs apt"]
 fn fifty_clients_behind_a_balancer_notice_no_change_of_their_password() {
-    let (command, port) = (haproxy::command(), free_port());
+    let command = haproxy::command();
+    let port = free_port();
     let address = format!("127.0.0.1:{port}");
     let cluster = Cluster::form_with_arguments(3, &["--proxy-protocol-from", haproxy::SOURCE]);
     cluster.define_topic("t", 3);

@@ -67,7 +67,8 @@ fn leaked_redis_connections_lock_no_other_team_of_their_address_out() {
 }
 
 fn request(user: &str, line: &str, body: &str) -> String {
-    let (basic, length) = (BASE64_STANDARD.encode(format!("{user}:{PASSWORD}")), body.len());
+    let basic = BASE64_STANDARD.encode(format!("{user}:{PASSWORD}"));
+    let length = body.len();
     format!(
         "{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {basic}\r\nConnection: close\r\n\
          Content-Length: {length}\r\n\r\n{body}"

@@ -106,9 +106,11 @@ impl Store {
     /// Appends records. One whose outcome is unknown is sent again, so it may be stored twice.
     pub fn append(&mut self, count: usize) {
         let mut wire = Wire::connect(self.nodes()[self.running()[0]].kafka);
-        let (end, start) = (self.acknowledged.len() + count, Instant::now());
+        let end = self.acknowledged.len() + count;
+        let start = Instant::now();
         while self.acknowledged.len() < end {
-            let (number, mut builder) = (self.acknowledged.len(), BatchBuilder::new());
+            let number = self.acknowledged.len();
+            let mut builder = BatchBuilder::new();
             let record = NewRecord {
                 value: Some(&value(number)),
                 ..NewRecord::default()
@@ -143,7 +145,8 @@ impl Store {
     pub fn release_log_files(&mut self, member: usize) {
         self.append(30);
         self.script("DEFINE TOPIC IF NOT EXISTS shop.orders.filler");
-        let (mut wire, filler) = (Wire::connect(self.nodes()[member].kafka), large(1_000_000));
+        let mut wire = Wire::connect(self.nodes()[member].kafka);
+        let filler = large(1_000_000);
         for _ in 0..600 {
             until("a write", || {
                 produce_one(&mut wire, "shop.orders.filler", filler.clone()).0 == 0
@@ -214,7 +217,8 @@ impl Store {
 
     /// Reads through a member, without checking any checksum, until it has all acknowledged records.
     pub fn assert_records(&self, member: usize) {
-        let (mut wire, start) = (Wire::connect(self.nodes()[member].kafka), Instant::now());
+        let mut wire = Wire::connect(self.nodes()[member].kafka);
+        let start = Instant::now();
         let mut unread = self.acknowledged.clone();
         while let Some((&offset, _)) = unread.first_key_value() {
             let fetched = fetch_from(&mut wire, TOPIC, 0, offset);
@@ -272,7 +276,8 @@ impl Store {
     pub fn until_scrubbed(&self, member: usize) {
         let series = ["tessaridb_scrub_rounds_total", "tessaridb_data_dir_scrub_rounds_total"];
         let rounds = || series.map(|series| self.nodes()[member].try_metric(series).unwrap_or(0));
-        let (mut first, start) = (rounds(), Instant::now());
+        let mut first = rounds();
+        let start = Instant::now();
         loop {
             // The node may restart, which resets them.
             let now = rounds();
@@ -321,7 +326,8 @@ pub fn files(data_dir: &Path, suffix: &str) -> Vec<PathBuf> {
 
 /// Flips a bit of a byte, in place.
 pub fn flip(path: &Path, at: u64) {
-    let (file, mut byte) = (File::options().read(true).write(true).open(path).expect("a file"), [0]);
+    let file = File::options().read(true).write(true).open(path).expect("a file");
+    let mut byte = [0];
     file.read_exact_at(&mut byte, at).expect("a byte");
     file.write_all_at(&[byte[0] ^ 1], at).expect("written");
 }

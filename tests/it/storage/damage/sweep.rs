@@ -95,10 +95,8 @@ fn damage(
         // Unused parts of files are zeros, and damage there would prove little.
         let mut places = (0..10_000).map(|_| random.random_range(0..before.len().max(1)));
         let at = places.find(|at| before.get(*at).is_some_and(|byte| *byte != 0))?;
-        let (file, len) = (
-            File::options().write(true).open(&path).ok()?,
-            (before.len() - at).min(512),
-        );
+        let file = File::options().write(true).open(&path).ok()?;
+        let len = (before.len() - at).min(512);
         match damage {
             Damage::Flipped => flip(&path, at as u64),
             Damage::Zeroed => file.write_all_at(&vec![0; len], at as u64).expect("written"),
@@ -171,7 +169,8 @@ fn three_members_heal_any_damage_to_one_file() {
         if !runs {
             store.kill(member);
         }
-        let (start, logged) = (Instant::now(), store.nodes()[member].log().len());
+        let start = Instant::now();
+        let logged = store.nodes()[member].log().len();
         let damaged = damage(&store.nodes()[member].data(), case, &earlier, &mut random);
         println!("{case:?}: {damaged:?} of member {member}");
         if !runs {
@@ -184,7 +183,8 @@ fn three_members_heal_any_damage_to_one_file() {
         store.assert_records((member + 1) % 3);
         until_handled(&store, member, case);
         store.until_in_sync();
-        let (seconds, log) = (start.elapsed().as_secs(), store.nodes()[member].log().split_off(logged));
+        let seconds = start.elapsed().as_secs();
+        let log = store.nodes()[member].log().split_off(logged);
         store.assert_whole(member);
         let outcomes = [(super::REJOINS, "copied"), ("repaired a damaged segment", "repaired")];
         let outcome = outcomes
@@ -209,7 +209,8 @@ fn rebuild_index(data_dir: &Path) {
 fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
     let (mut store, mut random) = filled(1);
     for (case @ Case(kind, how, runs), _) in cases(4) {
-        let (data_dir, earlier) = (store.nodes()[0].data(), age(&mut store, 0, case));
+        let data_dir = store.nodes()[0].data();
+        let earlier = age(&mut store, 0, case);
         if runs {
             store.until_scrubbed(0);
         } else {

@@ -36,7 +36,8 @@ impl Connection {
 
     /// Returns an outcome for each request. After [`Failure::NoResponse`], the connection must be dropped.
     pub async fn exchange<R: ModelRequest>(&mut self, requests: &[R], limit: Duration) -> Vec<Outcome<R>> {
-        let (began, first) = (self.history.now(), self.next);
+        let began = self.history.now();
+        let first = self.next;
         let mut outcomes = Vec::new();
         let all = async {
             for request in requests {
@@ -50,7 +51,8 @@ impl Connection {
         // A timeout and the end of the connection mean the same.
         let _ = timeout(limit, all).await;
         outcomes.resize_with(requests.len(), || Err(Failure::NoResponse));
-        let (client, node) = (&self.client, self.socket.node.0 - 1);
+        let client = &self.client;
+        let node = self.socket.node.0 - 1;
         for outcome in &outcomes {
             let outcome = outcome.as_ref().map(drop);
             self.history.note(format_args!(

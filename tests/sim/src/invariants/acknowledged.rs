@@ -38,7 +38,8 @@ impl Acknowledged {
 
     /// Checks the records of producers without idempotence, once all is read.
     pub fn check_attempts(&self) -> Checked {
-        let (mut seen, mut last_acknowledged) = (BTreeSet::new(), BTreeMap::new());
+        let mut seen = BTreeSet::new();
+        let mut last_acknowledged = BTreeMap::new();
         for (partition, read) in &self.read {
             for (offset, producer, number) in read {
                 let record = (*partition, *producer, *number);

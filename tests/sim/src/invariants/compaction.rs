@@ -45,7 +45,8 @@ pub fn replica(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checke
 }
 
 fn offsets(log: &PartitionLog) -> anyhow::Result<Vec<i64>> {
-    let (mut offsets, mut at) = (Vec::new(), Offset(0));
+    let mut offsets = Vec::new();
+    let mut at = Offset(0);
     while at < log.log_end() {
         let slice = log.read(at, 1 << 20)?;
         for batch in split_batches(slice.load()?) {

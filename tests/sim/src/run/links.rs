@@ -78,7 +78,8 @@ pub fn befall(world: &mut World, pattern: &LinkPattern, clients: &Clients) -> Re
     };
     let catalog = world.open(*node).expect("no node ends").broker.catalog().view();
     for range in &ranges {
-        let (before, after) = (before[range], after[range]);
+        let before = before[range];
+        let after = after[range];
         let preferred = catalog.range(*range).and_then(|row| row.leader);
         // Among three nodes, a connected leader always keeps a direct majority.
         let preferred = preferred.filter(|_| clients.plan.nodes > 3);

@@ -63,7 +63,8 @@ impl Object {
 pub async fn run(clients: Clients, object: Object) {
     let endpoints = &clients.endpoints;
     let mut client = Client::new(&clients, format!("admin{object:?}"));
-    let (mut previous, mut value) = (None, None);
+    let mut previous = None;
+    let mut value = None;
     let mut shared_end = 0;
     if object == Object::ShareOffset {
         let batch = producer::batch(BatchBuilder::new(), 0, 0..SHARED_RECORDS as u64);
@@ -136,7 +137,8 @@ pub async fn alter_around_absence(clients: Clients, absent: usize, at: u64) {
 }
 
 async fn write(client: &mut Client, object: Object, value: Option<i64>) {
-    let (topic, group) = (client.clients.administered.clone(), group_id(GROUP));
+    let topic = client.clients.administered.clone();
+    let group = group_id(GROUP);
     let coordinator = Route::Coordinator(group.clone());
     let takes_first_way = client.clients.endpoints.any(2) == 0;
     match (object, value) {
@@ -198,7 +200,8 @@ async fn write(client: &mut Client, object: Object, value: Option<i64>) {
 }
 
 async fn read(client: &mut Client, object: Object) -> Option<i64> {
-    let (topic, group) = (client.clients.administered.clone(), group_id(GROUP));
+    let topic = client.clients.administered.clone();
+    let group = group_id(GROUP);
     match object {
         Object::Retention => retention(client, topic_name(&topic)).await,
         Object::Topic => retention(client, TopicName(TEMPORARY_TOPIC.into())).await,
@@ -227,7 +230,8 @@ async fn read(client: &mut Client, object: Object) -> Option<i64> {
 }
 
 async fn set_share_offset(client: &mut Client, topic: TopicName, offset: Option<i64>) {
-    let (group, route) = (group_id(SHARE_GROUP), Route::Coordinator(group_id(SHARE_GROUP)));
+    let group = group_id(SHARE_GROUP);
+    let route = Route::Coordinator(group_id(SHARE_GROUP));
     let Some(offset) = offset else {
         let topic = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic);
         let request = DeleteShareGroupOffsetsRequest::default()
@@ -282,7 +286,8 @@ async fn retention(client: &mut Client, topic: TopicName) -> Option<i64> {
 
 /// Creates the topic with one partition, and adds a second one.
 async fn create_topic(client: &mut Client, retention: i64) {
-    let (name, timeout) = (TopicName(TEMPORARY_TOPIC.into()), client.broker_timeout_ms());
+    let name = TopicName(TEMPORARY_TOPIC.into());
+    let timeout = client.broker_timeout_ms();
     let config = CreatableTopicConfig::default()
         .with_name(RETENTION.into())
         .with_value(Some(retention.to_string().into()));

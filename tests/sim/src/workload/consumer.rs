@@ -165,7 +165,8 @@ impl Consumer {
     }
 
     fn take(&mut self, expected: Expected, response: &PartitionData) {
-        let (history, partition) = (&self.client.clients.endpoints.history, expected.partition);
+        let history = &self.client.clients.endpoints.history;
+        let partition = expected.partition;
         let position = &mut self.committed_offsets[partition as usize];
         match ResponseError::try_from_code(response.error_code) {
             None => *position = check_response(&self.client, expected, *position, response),

@@ -25,9 +25,11 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 3] {
     declare_members(&endpoints, &plan, if plan.grows { 1 } else { plan.nodes }).await;
     let topics = declare_topics(&endpoints, &plan).await;
     declare_members(&endpoints, &plan, plan.nodes).await;
-    let (id, replicas) = (topics[2].id, FIRST_MEMBERS);
+    let id = topics[2].id;
+    let replicas = FIRST_MEMBERS;
     let is_ready = move |life: Life| async move {
-        let (view, routes) = (life.node().broker.catalog().view(), life.node().broker.routes().table());
+        let view = life.node().broker.catalog().view();
+        let routes = life.node().broker.routes().table();
         let is_whole = |row: &Arc<RangeRow>| {
             routes.range(row.id).is_some()
                 && row.voters.len() == replicas

@@ -74,7 +74,8 @@ fn has_deposed_leader(clients: &Clients, partition: u32) -> bool {
 
 /// Checks a response without an error, for a partition of the plain topic. Returns the next offset to fetch.
 pub fn check_response(client: &Client, expected: Expected, from: i64, response: &PartitionData) -> i64 {
-    let (history, partition) = (&client.clients.endpoints.history, expected.partition);
+    let history = &client.clients.endpoints.history;
+    let partition = expected.partition;
     let mut next = from;
     for batch in split_batches(response.records.clone().unwrap_or_default()) {
         let (header, batch) = batch.expect("whole batches");

@@ -14,7 +14,9 @@ pub async fn run(clients: Clients, number: u32) {
         endpoints, plan, topic, ..
     } = &clients;
     let mut client = Client::new(&clients, format!("group{number}"));
-    let (group, partition, history) = (group_id(&client.name), number % plan.partitions, &endpoints.history);
+    let group = group_id(&client.name);
+    let partition = number % plan.partitions;
+    let history = &endpoints.history;
     for offset in (1..).take_while(|_| !clients.is_over()) {
         let mut request = commit(&group, topic, partition, offset);
         // Like a pipeline, it commits after records were written. A restore with this position must have them.

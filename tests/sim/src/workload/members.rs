@@ -65,7 +65,8 @@ pub async fn run(clients: Clients, group_type: GroupType, number: u32) {
             Ok(()) => member.work().await,
             Err(Failure::Error(RebalanceInProgress)) => member.release(),
             Err(Failure::Error(error)) if REJOIN.contains(&error) => {
-                let (who, now) = (member.who(), endpoints.history.now());
+                let who = member.who();
+                let now = endpoints.history.now();
                 endpoints.history.report(|i| i.owners.lose(who, now));
                 member.restart();
             }
@@ -164,10 +165,8 @@ impl Member {
         }
         let joined = self.send(join.with_member_id(self.id.clone())).await?;
         self.generation = joined.generation_id;
-        let (members, partitions) = (
-            joined.members.len() as i32,
-            0..self.client.clients.plan.partitions as i32,
-        );
+        let members = joined.members.len() as i32;
+        let partitions = 0..self.client.clients.plan.partitions as i32;
         let shares = joined.members.into_iter().zip(0..).map(|(member, at)| {
             let own = partitions
                 .clone()
@@ -226,7 +225,8 @@ impl Member {
 
     /// Commits once. Each attempt has an offset of its own, so that a read shows which one was stored.
     async fn commit(&mut self, index: u32) {
-        let (history, key) = (self.client.clients.endpoints.history.clone(), self.committed(index));
+        let history = self.client.clients.endpoints.history.clone();
+        let key = self.committed(index);
         let offset = history
             .report(|i| Ok(i.committed_offsets.try_next(key)))
             .unwrap_or_default();
@@ -245,7 +245,8 @@ impl Member {
 
     /// If the request fails, the member's session ends.
     async fn leave(&mut self) {
-        let (group, id) = (self.group.clone(), self.id.clone());
+        let group = self.group.clone();
+        let id = self.id.clone();
         self.restart();
         if self.group_type == GroupType::Classic {
             let _ = self

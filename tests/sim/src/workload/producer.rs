@@ -70,7 +70,8 @@ pub async fn run(clients: Clients, number: u32) {
         let mut id = id;
         while !clients.is_over() {
             if producer.client.may_restart(200) {
-                (id, producer.first) = (producer_id(&mut producer.client).await, producer.next);
+                id = producer_id(&mut producer.client).await;
+                producer.first = producer.next;
             }
             let counts: Vec<u64> = (0..=endpoints.any(4)).map(|_| 1 + endpoints.any(3)).collect();
             producer.send(id, &counts).await;
@@ -83,7 +84,8 @@ pub async fn run(clients: Clients, number: u32) {
 /// Sends without idempotence until the faults are over and the last record is acknowledged.
 pub async fn run_plain(clients: Clients, partition: u32) {
     let mut producer = Producer::new(&clients, PLAIN + partition, partition);
-    let (route, history) = (Route::leader(&clients.topic, partition), &clients.endpoints.history);
+    let route = Route::leader(&clients.topic, partition);
+    let history = &clients.endpoints.history;
     for number in 0.. {
         let record = (partition, producer.number, number);
         let request = producer.request(BatchBuilder::new(), number..number + 1);
@@ -174,7 +176,8 @@ impl Producer {
     }
 
     fn acknowledge(&self, numbers: Range<u64>, response: &ProduceResponse) {
-        let (history, base) = (&self.client.clients.endpoints.history, base_offset(response));
+        let history = &self.client.clients.endpoints.history;
+        let base = base_offset(response);
         history.note(format_args!("{}: {numbers:?} at {base}", self.client.name));
         for (number, offset) in numbers.zip(base..) {
             history.report(|i| {

@@ -9,7 +9,8 @@ use cluster::catalog::{Acknowledge, CatalogCommand, MemberCommand};
 pub async fn split(endpoints: Endpoints, which: usize) {
     let begin = move |life: Life| async move {
         let broker = life.node().broker.clone();
-        let (view, members) = (broker.catalog().view(), broker.routes().members());
+        let view = broker.catalog().view();
+        let members = broker.routes().members();
         let rows = view
             .ranges()
             .filter(|row| row.partitions > 1 && !members.reassignments.contains_key(&row.id));
@@ -17,7 +18,9 @@ pub async fn split(endpoints: Endpoints, which: usize) {
         let Some(row) = rows.get(which % rows.len().max(1)) else {
             return false;
         };
-        let (range, voters, partitions) = (row.id, row.voters.clone(), row.partitions / 2);
+        let range = row.id;
+        let voters = row.voters.clone();
+        let partitions = row.partitions / 2;
         let command = MemberCommand::BeginSplit {
             range,
             voters,

@@ -70,10 +70,8 @@ pub async fn ask_twice(clients: Clients, node: usize, partition: u32, idle: u64)
         .history
         .report(|i| Ok(i.watermarks.acknowledged(partition)))
     {
-        let (route, request) = (
-            Route::leader(&clients.topic, partition),
-            fetch_request(&clients.topic, -1, BYTES, [(partition, end)]),
-        );
+        let route = Route::leader(&clients.topic, partition);
+        let request = fetch_request(&clients.topic, -1, BYTES, [(partition, end)]);
         if let Err(Failure::Error(OffsetOutOfRange)) = client.send(&route, &request, &[OffsetOutOfRange]).await {
             clients
                 .endpoints
@@ -102,7 +100,8 @@ pub async fn list_offset(client: &mut Client, topic: &Topic, partition: u32, bou
 }
 
 async fn check_bound(client: &mut Client, partition: u32, bound: Bound) -> Option<i64> {
-    let (history, topic) = (client.clients.endpoints.history.clone(), client.clients.topic.clone());
+    let history = client.clients.endpoints.history.clone();
+    let topic = client.clients.topic.clone();
     let least = history.report(|i| Ok(i.watermarks.least(partition, bound)))?;
     let offset = list_offset(client, &topic, partition, bound).await?;
     history.report(|i| i.watermarks.list(partition, bound, least, offset));
@@ -153,7 +152,8 @@ impl Reader {
             shared,
             ..
         } = self.client.clients.clone();
-        let (history, partition) = (&endpoints.history, self.partition);
+        let history = &endpoints.history;
+        let partition = self.partition;
         let expected = expected(&self.client.clients, partition);
         // Some fetches repeat what was read already.
         let from = (self.position - endpoints.pick(&[0, 0, 0, 10])).max(0);
@@ -185,7 +185,8 @@ impl Reader {
     }
 
     fn take(&mut self, batches: Bytes) -> anyhow::Result<()> {
-        let (history, partition) = (&self.client.clients.endpoints.history, self.partition);
+        let history = &self.client.clients.endpoints.history;
+        let partition = self.partition;
         for batch in split_batches(batches) {
             let (header, batch) = batch?;
             let mut records = RecordReader::new(&batch, 1 << 20)?;
@@ -193,9 +194,11 @@ impl Reader {
                 if record.offset.0 >= self.position {
                     let text = str::from_utf8(record.value.unwrap_or_default())?;
                     let (producer, number) = text.split_once(' ').context("a record of no producer")?;
-                    let (producer, number) = (producer.parse()?, number.parse()?);
+                    let producer = producer.parse()?;
+                    let number = number.parse()?;
                     history.report(|i| i.acknowledged.read(partition, record.offset.0, producer, number));
-                    (self.position, self.read_epoch) = (record.offset.0 + 1, Some(header.leader_epoch));
+                    self.position = record.offset.0 + 1;
+                    self.read_epoch = Some(header.leader_epoch);
                 }
             }
         }

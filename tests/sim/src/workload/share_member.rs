@@ -18,13 +18,16 @@ const ACCEPT: i8 = 1;
 
 /// Works until the faults are over.
 pub async fn run(clients: &Clients, group: &str) {
-    let (mut client, group) = (Client::new(clients, MEMBER), group_id(group));
+    let mut client = Client::new(clients, MEMBER);
+    let group = group_id(group);
     let mut heartbeat = ShareGroupHeartbeatRequest::default()
         .with_group_id(group.clone())
         .with_member_id(MEMBER.into())
         .with_subscribed_topic_names(Some(vec![topic_name(&clients.topic)]));
-    let (coordinator, removed) = (Route::Coordinator(group.clone()), [UnknownMemberId, FencedMemberEpoch]);
-    let (history, who) = (&clients.endpoints.history, (MEMBER, 0));
+    let coordinator = Route::Coordinator(group.clone());
+    let removed = [UnknownMemberId, FencedMemberEpoch];
+    let history = &clients.endpoints.history;
+    let who = (MEMBER, 0);
     while !clients.is_over() {
         let sent = history.now();
         match client.send(&coordinator, &heartbeat, &removed).await {
@@ -46,8 +49,10 @@ pub async fn run(clients: &Clients, group: &str) {
 }
 
 async fn work(client: &mut Client, group: &GroupId, index: u32) {
-    let (topic, history) = (client.clients.topic.clone(), client.clients.endpoints.history.clone());
-    let (route, requested) = (Route::leader(&topic, index), history.now());
+    let topic = client.clients.topic.clone();
+    let history = client.clients.endpoints.history.clone();
+    let route = Route::leader(&topic, index);
+    let requested = history.now();
     let wanted = FetchPartition::default().with_partition_index(index as i32);
     let request = ShareFetchRequest::default()
         .with_group_id(Some(group.clone()))

@@ -14,7 +14,8 @@ use record::{BatchBuilder, NewRecord, RecordReader, split_batches};
 pub async fn run(clients: Clients) {
     let endpoints = &clients.endpoints;
     let mut client = Client::new(&clients, "table");
-    let (id, mut next) = (producer_id(&mut client).await, 0);
+    let id = producer_id(&mut client).await;
+    let mut next = 0;
     while !clients.is_over() {
         if clients.plan.compacted_records.is_some_and(|records| next >= records)
             && clients.shared.kept_from.lock().is_none()
@@ -73,7 +74,8 @@ pub async fn read(clients: Clients) {
 
 /// Reports the records and the gaps in the response to a fetch from `next`. Returns the offset after them.
 fn check_records(clients: &Clients, mut next: i64, batches: Bytes, sent: u64) -> anyhow::Result<i64> {
-    let (history, promised) = (&clients.endpoints.history, clients.plan.promised_tombstone_ms());
+    let history = &clients.endpoints.history;
+    let promised = clients.plan.promised_tombstone_ms();
     let skip = |offset| {
         history.report(|i| i.tombstones.skip(offset, history.now(), promised));
     };

@@ -56,7 +56,8 @@ async fn read_batch(client: &mut Client, partition: u32, from: i64) -> bool {
 
 /// Empties a partition again and again. The record that it writes after each purge must stay until the next one.
 pub async fn purge(clients: Clients) {
-    let (endpoints, topic) = (&clients.endpoints, &clients.administered);
+    let endpoints = &clients.endpoints;
+    let topic = &clients.administered;
     let mut client = Client::new(&clients, "purger");
     while !clients.is_over() {
         let start = delete(&mut client, topic, 0, END).await;

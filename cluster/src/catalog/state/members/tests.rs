@@ -327,10 +327,8 @@ fn a_range_has_what_its_most_demanding_namespace_wants() {
     let mut s = three();
     s.apply(namespace("n", Some(1))).unwrap();
     s.apply(namespace("m", Some(1))).unwrap();
-    let (n, m) = (
-        s.namespace("n").unwrap().coordinator,
-        s.namespace("m").unwrap().coordinator,
-    );
+    let n = s.namespace("n").unwrap().coordinator;
+    let m = s.namespace("m").unwrap().coordinator;
     assert_eq!(s.replicas_wanted()[&n], 1);
     let more = CatalogCommand::AlterNamespace {
         name: "n".into(),

@@ -27,7 +27,8 @@ impl Store {
     fn new(partitions: u32) -> Self {
         let mut state = store(1);
         namespace(&mut state, "n", None);
-        let (namespace, name) = ("n".to_owned(), "d".to_owned());
+        let namespace = "n".to_owned();
+        let name = "d".to_owned();
         let database = CatalogCommand::DefineDatabase {
             namespace: namespace.clone(),
             name: name.clone(),
@@ -37,7 +38,9 @@ impl Store {
             partitions,
             ..TopicSpec::default()
         };
-        let (uuid, now_ms, if_not_exists) = (uuid::Uuid::from_u128(1), 0, false);
+        let uuid = uuid::Uuid::from_u128(1);
+        let now_ms = 0;
+        let if_not_exists = false;
         let topic = CatalogCommand::DefineTopic {
             namespace,
             database: name.clone(),
@@ -306,14 +309,17 @@ fn nothing_is_placed_on_a_member_that_is_down_or_full() {
 fn the_replicas_of_an_absent_member_are_made_again_if_there_is_capacity() {
     let mut store = Store::new(24);
     store.add(2..=4).settle();
-    (store.live, store.absent, store.free) = (nodes(1..=3), nodes([4]), (1..=3).map(|node| (node, 1)).collect());
+    store.live = nodes(1..=3);
+    store.absent = nodes([4]);
+    store.free = (1..=3).map(|node| (node, 1)).collect();
     let before = store.bytes();
     store.settle();
     assert_eq!(store.bytes(), before);
     store.free.clear();
     store.settle();
     assert_eq!(store.bytes(), [24 * GB, 24 * GB, 24 * GB, 0]);
-    (store.live, store.absent) = (nodes(1..=4), nodes([]));
+    store.live = nodes(1..=4);
+    store.absent = nodes([]);
     store.settle();
     store.assert_even();
 }

@@ -101,8 +101,11 @@ async fn a_member_lives_at_any_node_in_every_version() {
     let cluster = KafkaCluster::new().await;
     for version in 0..=9 {
         let group = &format!("life-{version}");
-        let (heartbeat_version, syncs, leaves) = (version.min(4), version.min(5), version.min(5));
-        let (commits, fetches) = (version.clamp(2, 9), version.clamp(1, 9));
+        let heartbeat_version = version.min(4);
+        let syncs = version.min(5);
+        let leaves = version.min(5);
+        let commits = version.clamp(2, 9);
+        let fetches = version.clamp(1, 9);
         let mut at = [
             cluster.client(1).await,
             cluster.client(3).await,
@@ -166,7 +169,8 @@ async fn offsets_of_the_group_without_a_name_are_taken_at_any_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_at_two_nodes_are_one_group_and_one_that_goes_is_missed() {
     let cluster = KafkaCluster::new().await;
-    let (mut one, mut three) = (cluster.client(1).await, cluster.client(3).await);
+    let mut one = cluster.client(1).await;
+    let mut three = cluster.client(3).await;
     let first = one.enter(9, "g").await.member_id.to_string();
     one.call(5, &sync(5, "g", &first, 1)).await;
     let id = three.call(9, &join("g", "")).await;

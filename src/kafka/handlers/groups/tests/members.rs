@@ -8,8 +8,10 @@ async fn a_members_life_in_every_version() {
     let mut client = node.client().await;
     for version in 0..=9 {
         let group = &format!("life-{version}");
-        let (heartbeat_version, syncs, leaves, describes) =
-            (version.min(4), version.min(5), version.min(5), version.min(6));
+        let heartbeat_version = version.min(4);
+        let syncs = version.min(5);
+        let leaves = version.min(5);
+        let describes = version.min(6);
         let joined = client.enter(version, group).await;
         assert_eq!((joined.error_code, joined.generation_id), (0, 1), "v{version}");
         assert_eq!(joined.leader, joined.member_id);
@@ -85,7 +87,8 @@ async fn members_with_too_many_protocols_or_too_much_metadata_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_members_share_a_generation() {
     let node = Node::start(None).await;
-    let (mut one, mut two) = (node.client().await, node.client().await);
+    let mut one = node.client().await;
+    let mut two = node.client().await;
     for version in 0..=9 {
         let group = &format!("two-{version}");
         let syncs = version.min(5);

@@ -72,7 +72,8 @@ async fn commits_of_a_live_group() {
     let node = Node::start(None).await;
     let mut client = node.client().await;
     let joined = client.enter(5, "g").await;
-    let (id, generation) = (joined.member_id.to_string(), joined.generation_id);
+    let id = joined.member_id.to_string();
+    let generation = joined.generation_id;
     let mine = |generation| commit("g", &id, generation, &[(TOPIC, 0, 5), ("shop.orders.none", 0, 1)]);
     assert_eq!(committed(&client.call(5, &mine(generation)).await), [27, 3]);
     client.call(5, &sync(5, "g", &id, generation)).await;
