@@ -68,7 +68,7 @@ pub fn npm_package(package: &str) -> PathBuf {
 pub fn unpacked(packages: &[&str]) -> PathBuf {
     installed(packages[0], &packages.join(" "), |root| {
         run(Command::new("apt-get").arg("download").args(packages).current_dir(root));
-        let files: Vec<_> = std::fs::read_dir(root).expect("a folder").collect();
+        let files: Vec<_> = std::fs::read_dir(root).expect("a directory").collect();
         for file in files {
             run(Command::new("dpkg")
                 .arg("-x")

@@ -177,7 +177,7 @@ impl Server {
             self.link.lock().received_bytes += bytes.len() as u64;
             draft.write_all(&bytes)?;
         }
-        fs::create_dir_all(path.parent().expect("a folder"))?;
+        fs::create_dir_all(path.parent().expect("a directory"))?;
         if headers.contains_key(header::IF_NONE_MATCH) {
             draft.persist_noclobber(path)?;
         } else {

@@ -17,7 +17,7 @@ fn read(file: impl AsRef<Path>) -> String {
 /// The Rust files below a directory, relative to the repository.
 fn sources_in(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for entry in Path::new(ROOT).join(directory).read_dir().expect("a folder") {
+    for entry in Path::new(ROOT).join(directory).read_dir().expect("a directory") {
         let entry = entry.expect("an entry");
         let path = directory.join(entry.file_name());
         if entry.path().is_dir() {

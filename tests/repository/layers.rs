@@ -121,7 +121,7 @@ fn sources(root: &str) -> Vec<Source> {
     let mut directories = vec![root.clone()];
     let mut found = Vec::new();
     while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(&directory).expect("a folder") {
+        for entry in fs::read_dir(&directory).expect("a directory") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
                 directories.push(path);

@@ -109,7 +109,7 @@ fn python() -> PathBuf {
 /// Runs an encoder against a registry of its own and decodes what it prints. Returns the number of records.
 async fn check(mut command: Command) -> usize {
     let server = RegistryServer::start().await;
-    let temporary = tempfile::tempdir().expect("a folder");
+    let temporary = tempfile::tempdir().expect("a directory");
     let descriptors = temporary.path().join("descriptors");
     let known = Path::new(env!("CARGO_MANIFEST_DIR")).join("registry/src/protobuf/known");
     let set = protox::compile(["types.proto"], [directory("data"), known]).expect("the test's schema");

@@ -132,7 +132,7 @@ fn kafkas_tools_list_live_members_only() {
     let left = &cluster.nodes[2];
     let start = Instant::now();
     loop {
-        let (status, reported) = left.get("/ready").expect("an answer");
+        let (status, reported) = left.get("/ready").expect("a response");
         if status == 503 {
             assert!(
                 reported.contains("2 of 3 members are unreachable: m0, m1"),

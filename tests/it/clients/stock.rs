@@ -64,7 +64,7 @@ impl Client {
             Self::Kcat => each(kcat_consume),
             _ => {
                 let response = self.exchange("consume", bootstrap, &serde_json::to_vec(tasks).expect("a task"));
-                serde_json::from_slice(&response).expect("an answer")
+                serde_json::from_slice(&response).expect("a response")
             }
         }
     }

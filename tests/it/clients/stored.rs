@@ -63,9 +63,9 @@ fn fetch(stream: &mut TcpStream, topic: &str, partition: i32, offset: i64) -> (V
     frame.append(&mut body);
     stream.write_all(&frame).expect("sent");
     let mut len = [0; 4];
-    stream.read_exact(&mut len).expect("an answer");
+    stream.read_exact(&mut len).expect("a response");
     let mut frame = vec![0; u32::from_be_bytes(len) as usize];
-    stream.read_exact(&mut frame).expect("an answer");
+    stream.read_exact(&mut frame).expect("a response");
     // Response header v0: the correlation id.
     let response = FetchResponse::decode(&mut &frame[4..], VERSION).expect("a fetch response");
     let data = &response.responses[0].partitions[0];

@@ -194,7 +194,7 @@ pub(crate) fn declare(port: u16) {
     );
     let start = Instant::now();
     loop {
-        let (status, response) = http(port, &request).expect("an answer");
+        let (status, response) = http(port, &request).expect("a response");
         if status == 200 {
             return;
         }

@@ -98,7 +98,7 @@ fn a_member_without_a_majority_responds_to_health_checks() {
     }
     cluster.nodes[0].begin();
     until("it runs", || matches!(cluster.nodes[0].get("/health"), Some((200, _))));
-    assert_eq!(cluster.nodes[0].get("/ready").expect("an answer").0, 503);
+    assert_eq!(cluster.nodes[0].get("/ready").expect("a response").0, 503);
     let (status, reported) = cluster.nodes[0].try_script("INFO FOR NODE");
     assert_eq!((status, reported.contains("starting")), (503, true), "{reported}");
     until("it says what it waits for", || {

@@ -129,7 +129,7 @@ impl Broker {
         let mut topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(-1));
         topic.config.extend(settings);
         let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
-        let results = block_on(admin.create_topics([&topic], &options)).expect("an answer");
+        let results = block_on(admin.create_topics([&topic], &options)).expect("a response");
         for result in results {
             assert!(
                 matches!(result, Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists))),
@@ -142,7 +142,7 @@ impl Broker {
     pub fn delete_topic(&self, topic: &str) {
         let admin: AdminClient<DefaultClientContext> = self.client().create().expect("an admin client");
         let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
-        let results = block_on(admin.delete_topics(&[topic], &options)).expect("an answer");
+        let results = block_on(admin.delete_topics(&[topic], &options)).expect("a response");
         assert_eq!(results, [Ok(topic.to_owned())]);
     }
 
@@ -152,7 +152,7 @@ impl Broker {
         let mut offsets = TopicPartitionList::new();
         let added = offsets.add_partition_offset(topic, 0, Offset::Offset(offset));
         added.expect("an offset");
-        block_on(admin.delete_records(&offsets, &AdminOptions::new())).expect("an answer");
+        block_on(admin.delete_records(&offsets, &AdminOptions::new())).expect("a response");
     }
 
     /// Raises the number of a topic's partitions to `count`.
@@ -160,7 +160,7 @@ impl Broker {
         let admin: AdminClient<DefaultClientContext> = self.client().create().expect("an admin client");
         let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
         let results = block_on(admin.create_partitions([&NewPartitions::new(topic, count as usize)], &options));
-        assert_eq!(results.expect("an answer"), [Ok(topic.to_owned())]);
+        assert_eq!(results.expect("a response"), [Ok(topic.to_owned())]);
     }
 
     /// Writes records with keys and values, and waits until they are durable.

@@ -24,7 +24,7 @@ fn node(runtime: &Runtime) -> (Process, RegistryServer) {
 
 fn info(node: &Process, subject: &str) -> Value {
     let request = ureq::post(format!("http://127.0.0.1:{}/script", node.http));
-    let mut response = request.send(format!("INFO FOR {subject}")).expect("an answer");
+    let mut response = request.send(format!("INFO FOR {subject}")).expect("a response");
     let body: Value = serde_json::from_reader(response.body_mut().as_reader()).expect("JSON");
     body["results"][0]["value"].clone()
 }
@@ -108,7 +108,7 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
             .send(body.to_string())
             .map(|mut response| response.body_mut().read_to_string().expect("text"))
     };
-    let response: Value = serde_json::from_str(&decode("owner").expect("an answer")).expect("JSON");
+    let response: Value = serde_json::from_str(&decode("owner").expect("a response")).expect("JSON");
     let parts = &response["parts"];
     assert_eq!(
         [0, 1, 2].map(|at| &parts[at]["json"]),

@@ -44,7 +44,7 @@ impl ConnectorFile {
     /// Lets the commands see a system whose only certificate authority is in this file. Needs user namespaces.
     pub fn with_system_ca(mut self, ca: &str) -> Self {
         let store = self.dir.path().join("certs");
-        std::fs::create_dir(&store).expect("a folder");
+        std::fs::create_dir(&store).expect("a directory");
         std::fs::copy(ca, store.join("ca-certificates.crt")).expect("the authority");
         self.by = r#"unset SSL_CERT_FILE SSL_CERT_DIR
             exec unshare --map-root-user --mount sh -c 'mount --bind certs /etc/ssl/certs && exec "$0" "$@"' "$0" "$@""#

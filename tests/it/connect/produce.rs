@@ -45,7 +45,7 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let mut response = request.send(body).expect("an answer");
+        let mut response = request.send(body).expect("a response");
         let status = response.status().as_u16();
         (status, response.body_mut().read_to_string().expect("a body"))
     }
@@ -145,7 +145,7 @@ fn each_refusal_has_its_status() {
 
     let address = format!("{}/payments", client.address);
     let stranger = client.agent.post(&address).header("content-type", "application/json");
-    assert_eq!(stranger.send(record).expect("an answer").status(), 401);
+    assert_eq!(stranger.send(record).expect("a response").status(), 401);
     assert_eq!(read(&node, "payments").len(), 0);
 }
 
@@ -239,7 +239,7 @@ fn an_interrupted_input_ends_after_its_last_whole_line() {
     // After the response to the first record, the connector reads the second one.
     let mut responses = BufReader::new(running.child.stdout.take().expect("a pipe"));
     let mut response = String::new();
-    responses.read_line(&mut response).expect("an answer");
+    responses.read_line(&mut response).expect("a response");
     assert!(response.contains("\"offset\":0"), "{response}");
     running.interrupt();
     let status = running.child.wait().expect("an end");

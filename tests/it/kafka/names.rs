@@ -24,10 +24,10 @@ fn create(node: &Process) {
         .expect("an admin client");
     let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
     let topic = NewTopic::new(CREATED, 1, TopicReplication::Fixed(1));
-    let created = block_on(admin.create_topics(&[topic], &options)).expect("an answer");
+    let created = block_on(admin.create_topics(&[topic], &options)).expect("a response");
     assert_eq!(created, [Ok(CREATED.to_owned())]);
     let described = block_on(admin.describe_configs(&[ResourceSpecifier::Topic(CREATED)], &options));
-    let described = described.expect("an answer").remove(0).expect("the topic's settings");
+    let described = described.expect("a response").remove(0).expect("the topic's settings");
     assert!(described.get("retention.ms").is_some());
 }
 
@@ -107,7 +107,7 @@ fn the_log_says_once_how_to_allow_short_names() {
         .expect("an admin client");
     for name in [CREATED, "my-shop.payment-events"] {
         let topic = NewTopic::new(name, 1, TopicReplication::Fixed(1));
-        let created = block_on(admin.create_topics(&[topic], &AdminOptions::new())).expect("an answer");
+        let created = block_on(admin.create_topics(&[topic], &AdminOptions::new())).expect("a response");
         let refused = (name.to_owned(), rdkafka::types::RDKafkaErrorCode::InvalidTopic);
         assert_eq!(created, [Err(refused)]);
     }

@@ -59,7 +59,11 @@ fn listed(wire: &mut Wire) -> Vec<String> {
 fn redis(node: &Process, command: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", node.resp)).expect("a connection");
     stream.write_all(format!("{command}\r\n").as_bytes()).expect("sent");
-    BufReader::new(stream).lines().next().expect("an answer").expect("text")
+    BufReader::new(stream)
+        .lines()
+        .next()
+        .expect("a response")
+        .expect("text")
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn node() -> Process {
 
 fn wipe(node: &mut Process) {
     node.kill();
-    std::fs::remove_dir_all(node.data()).expect("a folder");
+    std::fs::remove_dir_all(node.data()).expect("a directory");
     node.restart();
     node.script(
         "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC t;",
@@ -64,7 +64,7 @@ fn librdkafka_goes_on_in_a_store_that_was_wiped() {
         for offset in 0..RECORDS {
             let record = BaseRecord::<(), str>::to("t").payload("x");
             producer.send(record).map_err(|(error, _)| error).expect("taken");
-            producer.flush(TIMEOUT).expect("an answer");
+            producer.flush(TIMEOUT).expect("a response");
             assert_eq!(delivered.recv(), Ok(Ok(offset)), "store {store}");
         }
     }
@@ -92,7 +92,7 @@ fn java_goes_on_in_a_store_that_was_wiped() {
         }
         for offset in 0..RECORDS {
             input.write_all(b"x\n").expect("it reads");
-            let reported = output.next().expect("an answer").expect("a line");
+            let reported = output.next().expect("a response").expect("a line");
             assert_eq!(reported, offset.to_string(), "store {store}");
         }
     }

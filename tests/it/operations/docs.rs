@@ -11,7 +11,7 @@ fn pages() -> Vec<PathBuf> {
     let entries = |directory: PathBuf| {
         directory
             .read_dir()
-            .expect("a folder")
+            .expect("a directory")
             .map(|entry| entry.expect("an entry").path())
     };
     let (directories, mut files): (Vec<_>, Vec<_>) =

@@ -59,7 +59,7 @@ fn recipe(section: &str) -> (&'static str, &'static str, &'static [&'static str]
 #[ignore = "needs Python, Java, kcat, root"]
 fn every_recipe_works_as_it_stands() {
     let tools = programs::kafka_tools();
-    let python = install::python().parent().expect("a folder");
+    let python = install::python().parent().expect("a directory");
     let page = page("use/jobs.md");
     let recipes = sections(&page).map(|(title, text)| (title, code(text, "sh")));
     let recipes: Vec<_> = recipes.filter(|(_, commands)| !commands.is_empty()).collect();
@@ -96,7 +96,7 @@ fn each_program_reads_what_it_wrote() {
         expected.push(format!("{name} reads c-17 from {name}"));
     }
     script += "wait";
-    let python = install::python().parent().expect("a folder");
+    let python = install::python().parent().expect("a directory");
     let mut sandbox = Sandbox::start(&script, &[python]);
     let expected: Vec<&str> = expected.iter().map(String::as_str).collect();
     sandbox.program.until_all(&expected);

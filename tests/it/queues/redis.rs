@@ -158,7 +158,7 @@ fn a_blocked_consumer_learns_that_its_group_was_destroyed() {
         redis.ask(&["XINFO", "CONSUMERS", "jobs", "g"]) != "[]"
     });
     assert_eq!(redis.ask(&["XGROUP", "DESTROY", "jobs", "g"]), ":1");
-    let response = blocked.next().expect("an answer");
+    let response = blocked.next().expect("a response");
     assert!(response.starts_with("-NOGROUP"), "{response}");
 }
 
@@ -195,7 +195,7 @@ fn a_blocked_consumer_goes_on_through_the_loss_of_the_leader() {
             cluster.nodes[leader].kill();
         }
         cluster.anywhere(&[other], &format!("CREATE {key} = {{ n: 1 }}"));
-        let mut response = blocked.next().expect("an answer");
+        let mut response = blocked.next().expect("a response");
         // The kill may have met the request before it began to wait.
         if response.starts_with("-ERR it is not known") {
             response = blocked.ask(&read);

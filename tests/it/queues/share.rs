@@ -33,7 +33,7 @@ impl Workers {
         let workers = Self {
             bootstrap,
             topic,
-            logs: tempfile::tempdir().expect("a folder"),
+            logs: tempfile::tempdir().expect("a directory"),
             started: 0,
         };
 
@@ -172,7 +172,7 @@ fn both_clients_and_kafkas_tool_work_behind_one_address() {
     let mut workers = Workers::new(format!("127.0.0.1:{port}"), balancer::TOPIC);
     workers.produce(RECORDS);
     for is_java in [true, false] {
-        workers.logs = tempfile::tempdir().expect("a folder");
+        workers.logs = tempfile::tempdir().expect("a directory");
         workers.started = 0;
         let worker = workers.start(is_java);
         workers.assert_finished(node, RECORDS);

@@ -33,7 +33,7 @@ fn acknowledged_xadds_survive_kill_9() {
                 sent.push_back(next);
                 next += 1;
             }
-            let id = wire.next().expect("an answer");
+            let id = wire.next().expect("a response");
             assert!(!id.starts_with('-'), "{id}");
             responded.push((id, sent.pop_front().expect("sent")));
         }

@@ -36,7 +36,7 @@ fn restart_without_indexes(node: &mut Process, key: &str) {
         until("a checkpoint", || anchor() != before);
     }
     assert!(node.terminate().success());
-    let files = node.data().join("topics").read_dir().expect("a folder");
+    let files = node.data().join("topics").read_dir().expect("a directory");
     let paths = files.map(|file| file.expect("a file").path());
     let indexes: Vec<_> = paths
         .filter(|path| path.extension() == Some("index".as_ref()))

@@ -210,7 +210,7 @@ fn a_read_that_waits_is_woken_by_an_append_of_any_port() {
                 }
                 std::thread::sleep(std::time::Duration::from_millis(20));
             }
-            reading.join().expect("an answer")
+            reading.join().expect("a response")
         });
         assert!(response["ok"].to_string().contains(what), "{response}");
     }

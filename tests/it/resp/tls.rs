@@ -50,7 +50,7 @@ fn tls_and_http_clients_on_a_plain_port_are_recognised_and_closed() {
     http.stream
         .write_all(b"POST / HTTP/1.1\r\nHost: h\r\n\r\nXADD t * a 1\r\n")
         .expect("taken");
-    let response = http.next().expect("an answer");
+    let response = http.next().expect("a response");
     assert_eq!(response, "-ERR Protocol error: an HTTP client on the RESP port");
     assert!(http.is_closed());
     assert_eq!(Wire::connect(node.resp).ask(&["XLEN", "t"]), ":0");

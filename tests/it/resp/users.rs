@@ -226,7 +226,7 @@ fn passwords_are_never_logged_and_users_are() {
         wire.stream
             .write_all(format!("AUTH {user} \"{password}\n").as_bytes())
             .expect("taken");
-        reported += &wire.next().expect("an answer");
+        reported += &wire.next().expect("a response");
     }
     let mut reader = authenticated(&node, "reader", ADAS);
     reported += &reader.ask(&["XADD", "t", "*", "a", "1"]);

@@ -87,7 +87,7 @@ impl<S: Read + Write> Wire<S> {
 
     pub(crate) fn ask(&mut self, arguments: &[&str]) -> String {
         self.send(arguments).expect("the node takes it");
-        self.next().expect("an answer")
+        self.next().expect("a response")
     }
 
     /// Asks a command whose arguments are separated by spaces.

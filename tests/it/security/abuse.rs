@@ -252,7 +252,7 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
         node.script_as("later", password, "INFO FOR STORE");
         println!("two over HTTP: {:.0?}", start.elapsed());
         measure("500 wrong passwords at once", &mut good);
-        let reported = flood.into_iter().map(|one| one.join().expect("an answer"));
+        let reported = flood.into_iter().map(|one| one.join().expect("a response"));
         reported.collect::<Vec<String>>()
     });
     let wrong = reported.iter().filter(|why| why.contains("wrong")).count();
@@ -336,7 +336,7 @@ fn a_page_whose_name_was_pointed_at_an_open_store_runs_nothing() {
         let head =
             format!("POST /script HTTP/1.1\r\nHost: {name}:9080\r\nOrigin: http://{name}:9080\r\nConnection: close");
         let response = harness::process::http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
-        response.expect("an answer").0
+        response.expect("a response").0
     };
     assert_eq!(
         ["attacker.example", "store.example", "localhost"].map(status),

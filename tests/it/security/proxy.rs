@@ -53,7 +53,7 @@ fn limits_and_the_audit_log_see_the_real_client() {
         script.len()
     );
     assert_eq!(
-        http(node.http, &(version_1(2) + &head + script)).expect("an answer").0,
+        http(node.http, &(version_1(2) + &head + script)).expect("a response").0,
         200
     );
     let mut kafka = connect(&node, &version_2(3)).expect("another client");
@@ -62,7 +62,7 @@ fn limits_and_the_audit_log_see_the_real_client() {
     redis
         .write_all((version_1(4) + "*3\r\n$4\r\nAUTH\r\n$3\r\nbob\r\n$1\r\nx\r\n").as_bytes())
         .expect("sent");
-    redis.read_exact(&mut [0]).expect("an answer");
+    redis.read_exact(&mut [0]).expect("a response");
     for client in ["192.0.2.2", "192.0.2.3", "192.0.2.4"] {
         until(client, || {
             node.log()

@@ -219,7 +219,7 @@ fn a_node_that_must_encrypt_does_not_start_in_the_clear() {
     let pem = certificates.path("node.pem");
     let key = certificates.path("node.key");
     let other = certificates.path("other.key");
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     for (wrong, says) in [
         (&["--require-client-tls"][..], "needs --tls-cert"),
         (&["--tls-cert", &pem], "--tls-key"),
@@ -244,7 +244,7 @@ fn a_node_that_must_encrypt_does_not_start_in_the_clear() {
 #[test]
 fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
     let node = node();
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let stranger = Certificates::make();
     let ours = node.certificates().path("ca.pem");
     let strange = stranger.path("ca.pem");
@@ -274,7 +274,7 @@ fn the_shell_speaks_tls_to_a_node_its_ca_vouches_for() {
 
 #[test]
 fn certs_needs_no_store_and_says_what_it_wrote() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let out = Command::new(paths::broker())
         .args(["certs", "pki", "--node", "one", "two.example"])
         // Like in a container with a node's variables.

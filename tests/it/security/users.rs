@@ -51,7 +51,7 @@ fn refused(node: &Process, user: &str, password: &str, script: &str) -> String {
 
 /// Finds all files below a directory that contain the text.
 fn holding(dir: &Path, text: &str, found: &mut Vec<String>) {
-    for entry in std::fs::read_dir(dir).expect("a folder") {
+    for entry in std::fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             holding(&path, text, found);
@@ -269,7 +269,7 @@ fn passwords_are_never_logged_but_their_changes_are() {
     ] {
         // `ada:` and her password.
         let request = request.replace("{}", "YWRhOlpxNy1hZGEtcEw5bQ==");
-        let (status, body) = http(node.http, &request).expect("an answer");
+        let (status, body) = http(node.http, &request).expect("a response");
         assert_eq!(status, 200, "{body}");
         reported += &body;
     }

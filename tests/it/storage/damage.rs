@@ -157,7 +157,7 @@ fn a_single_node_without_its_log_changes_nothing_and_goes_on_when_it_is_back() {
     fs::rename(&wal, &away).expect("the log");
     fs::create_dir(&wal).expect("an empty folder");
     assert!(store.refusal(0).contains("wal has no file with segment 1"));
-    assert!(segments().eq(before) && wal.read_dir().expect("a folder").count() == 0);
+    assert!(segments().eq(before) && wal.read_dir().expect("a directory").count() == 0);
     fs::rename(&away, &wal).expect("the log");
     store.restart(0);
     store.assert_whole(0);

@@ -50,7 +50,7 @@ fn offsets(node: &Process, topic: &str, end: i64) -> Vec<i64> {
 
 /// Bytes on the disk of the files in one of the node's directories.
 fn allocated(node: &Process, directory: &str) -> usize {
-    let files = std::fs::read_dir(node.data().join(directory)).expect("a folder");
+    let files = std::fs::read_dir(node.data().join(directory)).expect("a directory");
     files
         .filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() as usize * 512))
         .sum()

@@ -30,7 +30,7 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
     let mut wire = Wire::connect(node.kafka);
     let mut send = || produce(&mut wire, "t", &[(0, batch(1))]).swap_remove(0);
     until("the topic is led", || send().error_code == 0);
-    let ready = || node.get("/ready").expect("an answer");
+    let ready = || node.get("/ready").expect("a response");
     assert!(!ready().1.contains("warning"), "{:?}", ready());
 
     let ballast = format!("/proc/{}/root{}/ballast", node.pid(), node.data().display());

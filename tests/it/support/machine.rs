@@ -55,7 +55,7 @@ impl Machine {
         let directories = self
             .programs
             .iter()
-            .map(|program| program.parent().expect("a folder").display());
+            .map(|program| program.parent().expect("a directory").display());
         let path: String = directories.map(|directory| format!("{directory}:")).collect();
         let mut command = Command::new("unshare");
         command

@@ -97,6 +97,6 @@ impl Drop for Postgres {
 /// A program of the newest PostgreSQL, where Debian keeps it.
 pub fn program(name: &str) -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is installed");
-    let programs = versions.map(|version| version.expect("a folder").path().join("bin").join(name));
+    let programs = versions.map(|version| version.expect("a directory").path().join("bin").join(name));
     programs.filter(|program| program.exists()).max().expect("the program")
 }

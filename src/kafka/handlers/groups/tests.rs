@@ -91,7 +91,7 @@ impl Client {
             self.0.read_exact(&mut frame).await?;
             std::io::Result::Ok(frame)
         });
-        let mut frame = Bytes::from(frame.await.expect("an answer").expect("a connection"));
+        let mut frame = Bytes::from(frame.await.expect("a response").expect("a connection"));
         let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version)).unwrap();
         assert_eq!(header.correlation_id, 7);
         let response = R::Response::decode(&mut frame, version).unwrap();

@@ -71,10 +71,10 @@ fn a_store_writes_only_to_its_own_prefix() {
     assert_fails(&second, "ALTER STORE BACKUP", "another store");
     assert_fails(&Process::start(&[]), "ALTER STORE BACKUP", "without --bucket");
 
-    fs::remove_dir_all(bucket.0.path().join("manifest")).expect("a folder");
-    fs::remove_dir_all(bucket.0.path().join("mirror")).expect("a folder");
+    fs::remove_dir_all(bucket.0.path().join("manifest")).expect("a directory");
+    fs::remove_dir_all(bucket.0.path().join("mirror")).expect("a directory");
     assert_fails(&second, "ALTER STORE BACKUP", "the prefix is in use");
-    fs::remove_dir_all(bucket.0.path().join("data")).expect("a folder");
+    fs::remove_dir_all(bucket.0.path().join("data")).expect("a directory");
     second.script("ALTER STORE BACKUP; BACKUP STORE");
     assert_fails(&first, "BACKUP STORE", "another store");
     second.script("CHECK BACKUP");
@@ -86,7 +86,7 @@ fn retention_and_starts_go_on_without_the_bucket_and_the_backup_resumes() {
     let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     let [data, aside] = ["data", "aside"].map(|name| bucket.0.path().join(name));
-    fs::rename(&data, &aside).expect("a folder");
+    fs::rename(&data, &aside).expect("a directory");
     fs::write(&data, "no folder").expect("a file");
     node.script("ALTER STORE BACKUP EVERY 100ms; CREATE paid = { n: 4 }; DEFINE TOPIC brief RETAIN 1ms; CREATE brief = { n: 1 }");
     until("the record expires", || offsets(&node, "brief") == [1, 1]);
@@ -98,7 +98,7 @@ fn retention_and_starts_go_on_without_the_bucket_and_the_backup_resumes() {
     assert_eq!(node.metric("tessaridb_backup_late"), 1);
 
     fs::remove_file(&data).expect("a file");
-    fs::create_dir_all(&data).expect("a folder");
+    fs::create_dir_all(&data).expect("a directory");
     run(Command::new("cp").arg("-r").arg(aside.join(".")).arg(&data));
     until_says(&node, "INFO FOR BACKUP", "state: 'ok'");
     node.script("RESTORE TOPIC paid AS copy");
@@ -137,7 +137,7 @@ fn a_store_on_an_old_directory_does_not_continue_its_backup() {
     node.script("CREATE paid = { n: 'lost' }; ALTER STORE BACKUP");
     let point = save(&node);
     node.wipe();
-    fs::rename(old, node.data()).expect("a folder");
+    fs::rename(old, node.data()).expect("a directory");
     node.restart();
 
     // The same offset, in the same term.

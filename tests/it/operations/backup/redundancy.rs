@@ -66,7 +66,7 @@ fn a_check_repairs_a_dropped_topic_from_a_merged_run_and_else_keeps_failing() {
     other.script(&format!("CHECK BACKUP; RESTORE STORE AT {point}"));
     assert_eq!(offsets(&other, "paid"), [0, 3]);
 
-    fs::remove_dir_all(bucket.0.path().join("data")).expect("a folder");
+    fs::remove_dir_all(bucket.0.path().join("data")).expect("a directory");
     for _ in 0..2 {
         assert_fails(&node, "CHECK BACKUP", "until they expire");
     }

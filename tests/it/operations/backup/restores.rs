@@ -181,7 +181,7 @@ fn the_partitions_in_an_object_share_its_requests() {
     let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);
     let before = bucket.requests("GET", "data/");
     assert_says(&node, "RESTORE STORE", "state: 'done'");
-    let objects = bucket.path().join("data").read_dir().expect("a folder").count();
+    let objects = bucket.path().join("data").read_dir().expect("a directory").count();
     assert_eq!(bucket.requests("GET", "data/") - before, objects as u64);
     assert_eq!(node.script("READ FROM wide PARTITION 49").lines().count(), 3);
 }

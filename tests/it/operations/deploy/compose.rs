@@ -164,10 +164,10 @@ fn certificates_are_made_once_and_the_authoritys_key_stays_behind() {
     assert_eq!(strings(&service["entrypoint"]), ["sh", "-euc"]);
     let root = tempfile::tempdir().expect("a temporary folder");
     for directory in ["authority", "pki"] {
-        std::fs::create_dir(root.path().join(directory)).expect("a folder");
+        std::fs::create_dir(root.path().join(directory)).expect("a directory");
     }
     let script = strings(&service["command"])[0].replace("/etc/tessaridb", root.path().to_str().expect("UTF-8"));
-    let program = paths::broker().parent().expect("a folder");
+    let program = paths::broker().parent().expect("a directory");
     let path = format!("{}:{}", program.display(), std::env::var("PATH").expect("a path"));
     let run = || {
         super::output(Command::new("sh").args(["-euc", &script]).env("PATH", &path));
@@ -176,7 +176,7 @@ fn certificates_are_made_once_and_the_authoritys_key_stays_behind() {
     let first = run();
     assert_eq!(run(), first, "the second time nothing is made");
     let mut made: Vec<String> = std::fs::read_dir(root.path().join("pki"))
-        .expect("a folder")
+        .expect("a directory")
         .map(|entry| entry.expect("a file").file_name().into_string().expect("UTF-8"))
         .collect();
     made.sort();

@@ -129,7 +129,7 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
         .map(|m| m["mountPath"].as_str().expect("a path"))
         .collect();
     assert_eq!(mounts, ["/var/lib/tessaridb", "/etc/tessaridb/pki"]);
-    let path = config.path.expect("a folder");
+    let path = config.path.expect("a directory");
     assert!(path.starts_with(mounts[0]), "{}", path.display());
 }
 

@@ -11,7 +11,9 @@ fn run(script: &str, scenario: &str, tools: &[PathBuf]) {
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "--net", "--pid", "--fork", "--kill-child"]);
     command.arg(python()).arg("-B").arg(file("tests/deploy").join(script));
-    command.arg(scenario).arg(paths::broker().parent().expect("a folder"));
+    command
+        .arg(scenario)
+        .arg(paths::broker().parent().expect("a directory"));
     output(command.args(tools).current_dir(directory.path()));
 }
 

@@ -155,7 +155,7 @@ fn a_local_cluster_names_a_port_that_is_in_use() {
 #[ignore = "needs Python"]
 fn a_directory_whose_members_run_is_left_alone() {
     let root = tempfile::tempdir().expect("a temporary folder");
-    std::fs::create_dir(root.path().join("cluster")).expect("a folder");
+    std::fs::create_dir(root.path().join("cluster")).expect("a directory");
     let held = std::fs::File::create(root.path().join("cluster/lock")).expect("a lock");
     held.lock().expect("the lock");
     let out = Command::new(file("deploy/local-cluster"))

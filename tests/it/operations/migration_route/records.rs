@@ -171,7 +171,7 @@ fn a_migration_causes_no_election() {
 
 #[test]
 fn the_backup_restores_a_migrated_topic_while_another_one_migrates() {
-    let bucket = tempfile::tempdir().expect("a folder");
+    let bucket = tempfile::tempdir().expect("a directory");
     let url = format!("file://{}", bucket.path().display());
     let node = Process::start(&["--kafka-plain-names", "--bucket", &url]);
     let migrator = Migrator::at(&node);

@@ -312,7 +312,7 @@ fn compare(unread: &mut BTreeMap<i64, usize>, fetched: PartitionData) {
 /// The files below a data directory whose names end so, in order.
 pub fn files(data_dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in data_dir.read_dir().expect("a folder") {
+    for entry in data_dir.read_dir().expect("a directory") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             found.extend(files(&path, suffix));

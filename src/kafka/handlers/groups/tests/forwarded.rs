@@ -277,7 +277,7 @@ async fn a_new_coordinator_keeps_offsets_and_members() {
             }
         }
     });
-    assert_eq!(reported.await.expect("an answer"), 100);
+    assert_eq!(reported.await.expect("a response"), 100);
     cluster.known(cluster.coordinator_range, 3).await;
     // The unfinished rebalance is forgotten, and the member goes on.
     assert_eq!(client.call(4, &heartbeat("g", &id, 1)).await.error_code, 0);
