@@ -1,4 +1,4 @@
-//! Makes the peer protocol's types from `proto/`, without a protoc to install.
+//! Generates the types of the peer protocol from `proto/`. It does not need `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     const FILES: [&str; 7] = [
@@ -13,9 +13,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=../proto");
     let files = protox::compile(FILES, ["../proto"])?;
     tonic_prost_build::configure()
-        // Payloads stay slices of the buffer they came in.
+        // Decoded payloads are slices of the receive buffer, so they are not copied.
         .bytes(".")
-        // Equal states have equal encodings.
+        // Sorted maps ensure that equal states have equal encodings.
         .btree_map(".tessaridb.peer.v1.AppendClockRow")
         .btree_map(".tessaridb.peer.v1.LogRow")
         .btree_map(".tessaridb.peer.v1.ProducerRow")

@@ -32,7 +32,6 @@ use zeroize::Zeroizing;
 #[derive(Clone, Debug, Parser)]
 #[command(name = "tessaridb", version, max_term_width = 100)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-#[allow(missing_docs)]
 pub struct Config {
     #[command(subcommand)]
     pub task: Option<Task>,
@@ -356,7 +355,7 @@ pub struct Script {
     #[arg(long, value_name = "NAME", env = "TESSARIDB_USER", value_parser = user)]
     pub user: Option<String>,
 
-    /// Output format. Default: tables on a terminal, and TessariQL elsewhere.
+    /// Output format. Default: tables on a terminal, and TessariQL otherwise.
     #[arg(long, value_enum, value_name = "FORM")]
     pub format: Option<shell::Format>,
 
@@ -368,16 +367,15 @@ pub struct Script {
 /// A user name and its password.
 #[derive(Clone, derive_more::Debug)]
 pub struct Credentials {
-    /// The user.
     pub name: String,
-    /// Never a command-line argument: other users of the machine could read it.
+    /// Never taken from a command-line argument, which other users of the machine could read.
     #[debug(skip)]
     pub password: Zeroizing<String>,
 }
 
 impl Config {
-    /// The first owner of a new store, from TESSARIDB_INITIAL_USER and TESSARIDB_INITIAL_PASSWORD. Created if the store
-    /// has no users.
+    /// The first owner of a new store, from TESSARIDB_INITIAL_USER and TESSARIDB_INITIAL_PASSWORD. This user is created
+    /// if the store has no users.
     pub fn initial_user() -> anyhow::Result<Option<Credentials>> {
         first_user(
             variable("TESSARIDB_INITIAL_USER")?,
@@ -397,7 +395,7 @@ impl Config {
 /// The password from TESSARIDB_PASSWORD, if there is a user.
 ///
 /// # Errors
-/// The variable is not set, and `can_ask` is false: there is no terminal to ask for the password.
+/// The variable is not set, and `can_ask` is false, which means that there is no terminal for a password prompt.
 pub fn password(user: Option<&str>, can_ask: bool) -> anyhow::Result<Option<Zeroizing<String>>> {
     if user.is_none() {
         return Ok(None);
@@ -410,7 +408,7 @@ pub fn password(user: Option<&str>, can_ask: bool) -> anyhow::Result<Option<Zero
     Ok(password)
 }
 
-/// Reads an environment variable. An empty one counts as missing.
+/// Reads an environment variable. An empty value counts as missing.
 fn variable(name: &str) -> anyhow::Result<Option<Zeroizing<String>>> {
     match std::env::var(name) {
         Ok(value) => Ok(Some(Zeroizing::new(value)).filter(|value| !value.is_empty())),

@@ -27,11 +27,11 @@ const REFUSED: u8 = 2;
 /// Exit status of a member that was dropped from its store. A service manager should not restart it.
 const DROPPED: u8 = 3;
 
-/// Exit status after a panic in a background task. Rust uses the same for a panic of the main thread.
+/// Exit status after a panic in a background task. Rust uses the same status for a panic of the main thread.
 const PANICKED: i32 = 101;
 
 fn main() -> ExitCode {
-    // A reload must not end a node that has only just started. `node::run` installs the handler.
+    // Ignore SIGHUP until `node::run` installs its handler, so that a request to reload can't end a starting node.
     let inherited = set_hangup_action(libc::SIG_IGN);
     storage::tasks::on_panic(stop_after_panic);
     #[cfg(target_os = "linux")]
@@ -129,7 +129,7 @@ fn become_connector(connect: &Connect) -> anyhow::Error {
 
 /// Sets the action of SIGHUP to `SIG_IGN` or `SIG_DFL`, and returns the previous one.
 fn set_hangup_action(action: libc::sighandler_t) -> libc::sighandler_t {
-    // SAFETY: neither action runs code, and a process can inherit no other.
+    // SAFETY: `SIG_IGN` and `SIG_DFL` run no code of this process, and a process can inherit no other action.
     unsafe { libc::signal(libc::SIGHUP, action) }
 }
 
@@ -153,7 +153,8 @@ fn fail(status: u8, why: &str) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// Reduces a command-line error to one line, without usage. Its only tip is a similar flag or value.
+/// Reduces a command-line error to one line, without the usage text. Of clap's tips, keeps only the suggestion of a
+/// similar flag or value.
 fn one_line(e: &clap::Error) -> String {
     let text = e.to_string();
     let first: Vec<&str> = text
@@ -171,7 +172,7 @@ fn one_line(e: &clap::Error) -> String {
 }
 
 fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
-    // A client's output belongs to the user, so log only warnings and errors.
+    // The shell's and the subcommands' output is for the user, so they log only warnings and errors.
     let filter = if config.is_node() {
         &config.log
     } else {
@@ -191,8 +192,8 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes each event to standard error as one line. Else a client could forge lines of the audit log by a name that it
-/// chooses.
+/// Writes each log event to standard error as one line. Otherwise a client could forge lines of the audit log by
+/// choosing a name with a line break.
 struct OneLine;
 
 impl Write for OneLine {
@@ -202,7 +203,7 @@ impl Write for OneLine {
             .replace('\n', r"\n")
             .replace('\r', r"\r")
             + "\n";
-        // The log's disk may be full, or its terminal closed. The logger would panic while it reports that.
+        // Ignore errors, such as a full disk or a closed terminal. The logger would panic while it reports them.
         let _ = std::io::stderr().write_all(line.as_bytes());
         Ok(event.len())
     }

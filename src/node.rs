@@ -66,7 +66,8 @@ struct Node {
 }
 
 impl Node {
-    /// Opens the store, and connects to the other members if `port` is given. `reason` says what it waits for.
+    /// Opens the store, and connects to the other members if `port` is given. While the start waits, it reports why in
+    /// `reason`.
     async fn open(
         config: &Config,
         data_dir: &DataDir,
@@ -109,7 +110,8 @@ impl Node {
         }
         let engine = Engine::new(broker.clone(), auth.clone(), groups.clone(), settings)
             .with_backup(store.backup.clone())
-            // The other half stays free for scripts that do not wait, and for health checks.
+            // Only half of the HTTP connections may wait in a read. The rest stays free for other scripts and health
+            // checks.
             .with_max_waiting_reads(config.limits.max_http_connections.div_ceil(2));
         Ok(Self {
             store,

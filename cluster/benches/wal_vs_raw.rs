@@ -1,13 +1,15 @@
-//! The write-ahead log against a bare pwritev + fdatasync on the same disk, side by side in one run.
+//! Compares the write-ahead log with a bare pwritev + fdatasync on the same disk, in one run.
 //!
 //! ```text
 //! cargo bench -p cluster --bench wal_vs_raw -- [dir] [MiB per figure]
 //! ```
 //!
-//! Each figure alternates short turns of both and takes medians, so that what else the machine does meets both alike.
-//! `raw appended` grows a file, `raw overwritten` writes over blocks written before; the log does the latter once its
-//! segments have been used. With more than one entry in flight the raw side writes them with one call and one sync, and
-//! the log is kept at that many, each waiting for its own answer. At the end: what three resting ranges cost.
+//! Each figure is the median of short rounds that alternate between both methods, so other load on the machine affects
+//! both alike. `raw appended` grows a file. `raw overwritten` overwrites existing blocks, as the log does once it
+//! reuses its segments.
+//!
+//! With several entries in flight, the raw side writes them with one call and one sync. The log gets the same number of
+//! concurrent entries, and each entry waits for its own result. The last figure is the cost of three idle ranges.
 
 use bytes::Bytes;
 use cluster::raft::{HostConfig, RangeHost, Start};

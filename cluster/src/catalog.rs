@@ -1,4 +1,5 @@
-//! The catalog: everything that is declared. It is the state of the system range; every member holds a copy.
+//! The catalog: the store's metadata, such as topics, users and members. It is the state of the system range, and every
+//! member holds a replica.
 //!
 //! ```text
 //!   Catalog::propose(command) --> system range --> CatalogMachine::apply --> CatalogState::apply --> view published

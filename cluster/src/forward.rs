@@ -1,23 +1,24 @@
-//! Forwards commands and requests to the member that must answer them, so that clients may ask any member.
+//! Forwards commands and requests to the member that must serve them, so that clients may use any member.
 //!
 //! ```text
 //!   Forward::submit(range, command) --+--> local leader: Range::submit, without detour
 //!                                     +--> remote leader: forwarding stream --Propose--> the leader's Range::submit
-//!   Forward::request(node, request) --Request--> the module that answers such requests on the other node
+//!   Forward::request(node, request) --Request--> the module that serves such requests on the other node
 //! ```
 //!
 //! Guarantees for commands, per range and per member that they are submitted at:
 //!
-//! * Commands are proposed in the order of submission. All unanswered ones are in one place: the local range, or one
-//!   forwarding stream to one leader. If one command is refused, all commands behind it are refused, too. Only those
+//! * Commands are proposed in the order of submission. Commands in flight take one route: the local range, or one
+//!   forwarding stream to one leader. If one command is refused, all later commands are refused, too. Only commands
 //!   that the leader has proposed already can overtake it, see [`Range::submit`].
 //! * A command is sent over a connection once. If the connection breaks before the response, the outcome is `Unknown`,
 //!   and only the client may send the command again.
 //! * Only commands with a `Rejected` outcome are retried at another member, and only if no command was submitted behind
 //!   them ([`Forward::propose`]).
-//! * Each forwarded command has a [ticket](crate::lease). The leader does not propose one that its sender has given up.
+//! * Each forwarded command has a [ticket](crate::lease). The leader does not propose an abandoned command.
 //!
-//! Memory is bounded: a stream holds [`STREAM_BYTES`] of unanswered commands on either side, or one larger command.
+//! Memory is bounded: on either side, a stream holds up to [`STREAM_BYTES`] of commands in flight, or one larger
+//! command.
 
 mod forward_stream;
 mod hand_over;
@@ -53,10 +54,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
-/// Most bytes of unanswered commands in one forwarding stream.
-// In tests, more than the operating system buffers for a receiver that does not read.
+/// The maximum bytes of commands in flight in one forwarding stream.
+// In tests, the limit must exceed what the operating system buffers for a receiver that does not read.
 pub const STREAM_BYTES: usize = if cfg!(test) { 16 << 20 } else { 8 << 20 };
-/// The longest message: the longest command plus its envelope.
+/// The maximum size of a message: the largest command plus its envelope.
 const MAX_MESSAGE: usize = MAX_COMMAND + (2 << 20);
 /// Pause before a refused command is tried again, unless the leaders change earlier.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -66,15 +67,14 @@ pub type CommandCheck = Arc<dyn Fn(RangeId, &Payload) -> Result<(), ProposeError
 
 /// The dependencies of [`Forward`].
 pub struct ForwardParts {
-    /// This node.
     pub node: NodeId,
-    /// Its ranges.
+    /// The ranges that run on this node.
     pub host: RangeHost,
     /// The leaders of all ranges.
     pub leaders: Routes,
     /// Connections to other members, if there are any.
     pub peers: Option<Peers>,
-    /// Where the client ports find the node's tenure.
+    /// The tenures of this node, shared with the client ports.
     pub tenures: Tenures,
     /// Called before a command is accepted for a range of this node.
     pub check_command: CommandCheck,
@@ -88,9 +88,9 @@ pub struct Forward {
 
 struct Inner {
     parts: ForwardParts,
-    /// Identifies this run of the process.
+    /// A random id for this run of the process.
     run: Uuid,
-    /// Number of streams opened in this run.
+    /// The number of forwarding streams that this process has opened.
     opened: AtomicU64,
     /// The latest stream for each range.
     streams: Mutex<HashMap<RangeId, Arc<ForwardStream>>>,
@@ -98,7 +98,7 @@ struct Inner {
     sessions: Mutex<HashMap<(NodeId, RangeId), ForwardSession>>,
     handlers: RwLock<HashMap<ForwardEndpoint, Handler>>,
     leases: Arc<Leases>,
-    /// Ends the renewals of leases, in both directions.
+    /// Stops the renewal of the leases that this node holds and grants.
     stop: DropGuard,
 }
 
@@ -107,7 +107,7 @@ struct Inner {
 pub struct WeakForward(Weak<Inner>);
 
 impl WeakForward {
-    /// The strong handle, if one still exists.
+    /// Returns a strong handle, or `None` if all strong handles were dropped.
     pub fn upgrade(&self) -> Option<Forward> {
         self.0.upgrade().map(|inner| Forward { inner })
     }
@@ -156,12 +156,11 @@ impl Forward {
         self.inner.stop.token().cancel();
     }
 
-    /// A weak handle.
     pub fn downgrade(&self) -> WeakForward {
         WeakForward(Arc::downgrade(&self.inner))
     }
 
-    /// Whether this node is connected to other members.
+    /// Whether this node has a network layer for calls to other members. The members need not be reachable now.
     pub fn reaches_others(&self) -> bool {
         self.inner.parts.peers.is_some()
     }
@@ -176,8 +175,8 @@ impl Forward {
         server.with(serve::server(self.clone()))
     }
 
-    /// Whether commands of the range are being forwarded. Further commands must then follow them, even if this node has
-    /// become the leader meanwhile.
+    /// Whether forwarded commands of the range are in flight. Further commands must then use the same stream, even if
+    /// this node has become the leader meanwhile.
     pub fn is_busy(&self, range: RangeId) -> bool {
         let is_busy = || {
             self.inner
@@ -190,8 +189,10 @@ impl Forward {
     }
 
     /// Sends a command to the range's leader. Waits for a leader until `deadline`, and waits while too many bytes are
-    /// in flight. When this returns `Ok`, the command's position among the submissions of this caller is fixed; the
-    /// answer follows later. Dropping it gives up a forwarded command, unless the leader has proposed it already.
+    /// in flight.
+    ///
+    /// When this returns `Ok`, the command's order among this caller's submissions is fixed, and the returned future
+    /// gives the outcome. Dropping that future abandons a forwarded command, unless the leader has proposed it already.
     pub async fn submit(
         &self,
         range: RangeId,
@@ -224,14 +225,15 @@ impl Forward {
             let refused = ProposeError::NotLeader { range, leader: None };
             match remote {
                 Some((ticket, stream)) => match stream.submit(command, ticket).await {
-                    Ok(response) => return Ok(response),
-                    // The stream ended before it took the command. The commands in it get their outcomes now.
-                    Err(back) => {
-                        command = back;
+                    Ok(outcome) => return Ok(outcome),
+                    // The stream ended before it took the command. Yield, so that the stream can fail its commands in
+                    // flight.
+                    Err(unsent) => {
+                        command = unsent;
                         tokio::task::yield_now().await;
                     }
                 },
-                // No election can end the wait, so the client must turn to another member.
+                // Without a majority no leader can be elected, so the client must turn to another member.
                 None if !self.has_majority() => return Err(refused),
                 None if Origin::current().is_late() => return Err(ProposeError::Late),
                 None => tokio::select! {
@@ -248,20 +250,21 @@ impl Forward {
         Ok(range.submit(command).await?.boxed())
     }
 
-    /// Like [`Forward::submit`], but waits for the response. If another member has become the leader and the command
-    /// was surely not applied, it is tried again until `deadline`. Don't submit further commands of the same caller
+    /// Like [`Forward::submit`], but waits for the outcome. If another member has become the leader and the command was
+    /// certainly not applied, the command is retried until `deadline`. The caller must not submit further commands
     /// before this returns.
     pub async fn propose(&self, range: RangeId, command: Payload, deadline: Instant) -> Result<Applied, ProposeError> {
         let mut changed = self.inner.parts.leaders.changed();
         loop {
             changed.borrow_and_update();
             let outcome = match self.submit(range, command.clone(), deadline).await {
-                Ok(response) => response.await,
+                Ok(pending) => pending.await,
                 Err(error) => Err(error),
             };
             match outcome {
                 Err(ProposeError::NotLeader { .. }) if Instant::now() < deadline && self.has_majority() => {
-                    // The refusing member may be the first to know the new leader.
+                    // Retry after a pause even if the routes don't change: the refusing member may learn of the new
+                    // leader first.
                     let _ = timeout_at(deadline.min(Instant::now() + RETRY_DELAY), changed.changed()).await;
                 }
                 outcome => return outcome,
@@ -273,7 +276,7 @@ impl Forward {
         self.inner.parts.leaders.members().no_majority.is_none()
     }
 
-    /// The destination of a command now; `None` while no leader is known.
+    /// The current destination for commands of a range; `None` while no leader is known.
     fn route(&self, range: RangeId) -> Result<Option<CommandRoute>, ProposeError> {
         let Inner { parts, streams, .. } = &*self.inner;
         let mut streams = streams.lock();
@@ -301,7 +304,7 @@ impl Forward {
             return forwarded(stream);
         }
         if leader.node == parts.node {
-            // The table may not know yet that the range has handed over.
+            // The routing table may not know yet that this node has transferred the leadership.
             let serves = |local: &Range| leader.serves_here && local.leadership().borrow().serves_here;
             return Ok(local.filter(serves).map(CommandRoute::Local));
         }

@@ -1,16 +1,17 @@
 //! Leases between members. They detect a silent member, and keep late requests from being executed.
 //!
 //! A client that gets no response repeats its request at another member, and continues. The first request may still be
-//! in a frozen process or on a stuck connection. If it were executed later, it would undo or reorder newer changes.
+//! in a frozen process or on a stuck connection. If that request were executed later, it would undo or reorder newer
+//! changes.
 //!
 //! ```text
 //!   client --connection of one Tenure--> member --change with a Ticket--> leader
 //!                                          '---- renewal, with the open tickets ---->'
 //! ```
 //!
-//! Each member holds a lease from every other one, and renews it several times within its duration.
+//! Each member holds a lease from every other member, and renews each lease several times within its duration.
 //!
-//! * A [`Tenure`] lasts while a majority answers the renewals. Client connections of an ended tenure change nothing.
+//! * A [`Tenure`] lasts while a majority confirms the renewals. Client connections of an ended tenure change nothing.
 //! * A forwarded change has a ticket. The receiver refuses it once the lease has expired, or a renewal has omitted it.
 //! * An [`Origin`] connects a task to its tenure or ticket. It is checked right before a change is proposed.
 //!
@@ -50,9 +51,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-/// A stream is opened again after this many renewals without a reply.
+/// A stream of renewals is reopened after this many renewals without a response.
 const MAX_IN_FLIGHT: usize = 12;
-/// With a long lease, a member that returns must still get a new one soon.
+/// The upper limit on the interval between renewals. Even with a long lease, a member that returns must get a new lease
+/// soon.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between two renewals. A member can stall for the rest of the lease without harm.
@@ -60,22 +62,22 @@ pub(crate) fn renewal_interval(lease: Duration) -> Duration {
     MAX_RENEWAL_INTERVAL.min(lease / 5)
 }
 
-/// How long a renewal keeps tickets valid, counted from the reply to the renewal before it. If the time counted from
-/// its arrival, the holder could not tell when a delayed renewal stops having an effect.
+/// How long a renewal keeps tickets valid, counted from the response to the previous renewal. If the time were counted
+/// from a renewal's arrival, the holder could not tell when a delayed renewal stops having an effect.
 fn validity(lease: Duration) -> Duration {
     lease + renewal_interval(lease)
 }
 
-/// The leases that this node holds and grants: one of each for every other member.
+/// The leases of this node. It holds a lease from every other member, and grants a lease to every other member.
 pub struct Leases {
     me: NodeId,
-    /// Tells this process from earlier ones of the same node.
+    /// A random number that distinguishes this process from earlier processes of the same node.
     run: u64,
     duration: Duration,
     by_grantor: RwLock<BTreeMap<NodeId, Arc<AcquiredLease>>>,
     granted: Arc<GrantedLeases>,
     keeper: Mutex<TenureKeeper>,
-    /// Signals that this node has got a lease which it lacked.
+    /// Signals that this node has acquired a lease that was missing or had expired.
     acquired: watch::Sender<()>,
     silent: watch::Sender<BTreeSet<NodeId>>,
 }
@@ -98,7 +100,7 @@ impl Leases {
         self.duration
     }
 
-    /// The longest time from giving up a forwarded change until its receiver surely refuses it.
+    /// The longest time from abandoning a forwarded change until its receiver is certain to refuse the change.
     pub fn longest_fence(&self) -> Duration {
         validity(self.duration)
     }
@@ -113,7 +115,8 @@ impl Leases {
         self.acquired.subscribe()
     }
 
-    /// A ticket for a change of the current task. `None` without a lease from `to`, or if the change is late.
+    /// Issues a ticket for a change that the current task forwards to `to`. Returns `None` if there is no lease from
+    /// `to`, or if the task's origin is late.
     pub(crate) fn ticket(&self, to: NodeId) -> Option<Ticket> {
         self.lease_from(to)?.ticket(Origin::current())
     }
@@ -124,7 +127,8 @@ impl Leases {
         self.lease_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
-    /// Reports that a member's process has ended. It executes no more tickets, and its clients continue elsewhere.
+    /// Reports that a member's process has ended. That process executes no more forwarded changes, and its clients
+    /// continue at other members.
     pub(crate) fn member_ended(&self, node: NodeId) {
         self.granted.end_tickets(node);
         if let Some(lease) = self.lease_from(node) {
@@ -141,7 +145,7 @@ impl Leases {
         self.granted.state_of(from, ticket)
     }
 
-    /// Answers a renewal of another member.
+    /// Handles a renewal from the member `to`, and returns the response.
     pub(crate) fn grant(&self, to: NodeId, request: RenewRequest) -> RenewResponse {
         let known = request.lease;
         let (lease, clock_ms) = self.granted.renew(to, request);
@@ -160,11 +164,11 @@ impl Leases {
         self.by_grantor.read().get(&node).cloned()
     }
 
-    /// Renews the leases from all members and watches all expiries, until it is dropped. `voters`: those of the
-    /// catalog.
+    /// Renews the leases from all members and watches all expiries, until the future is dropped. `voters` returns the
+    /// voters of the catalog.
     pub(crate) async fn run(self: Arc<Self>, peers: Peers, voters: impl Fn() -> Vec<NodeId>) {
         let mut addresses = peers.addresses();
-        // The task for a former member ends when its set is dropped.
+        // The task for a former member ends when its `JoinSet` is dropped.
         let mut renewals: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
         loop {
             let members = addresses.borrow_and_update().clone();
@@ -193,7 +197,7 @@ impl Leases {
         self.by_grantor.write().entry(node).or_insert_with(new).clone()
     }
 
-    /// Acts on all that has expired. Returns the time of the next check.
+    /// Handles the leases and the tenure that have expired. Returns the time of the next check.
     fn check_expiries(&self) -> Instant {
         self.update_tenure();
         self.publish_silent();
@@ -230,12 +234,13 @@ impl Leases {
         loop {
             let Err(error) = self.renew_on_stream(&peers, node, &lease).await;
             tracing::debug!(%node, %error, "a stream of renewals has ended");
-            // A member that has started is called at once.
+            // Pause before reconnecting, but reconnect at once if the member has just started.
             let _ = timeout(renewal_interval(self.duration), lease.until_hurried()).await;
         }
     }
 
-    /// A renewal does not wait for the reply to the last one, so a round trip may take most of the lease.
+    /// Renews a lease over one stream, until the stream fails. A renewal does not wait for the response to the previous
+    /// renewal, so a round trip may take most of the lease's duration.
     async fn renew_on_stream(
         &self,
         peers: &Peers,
@@ -266,7 +271,8 @@ impl Leases {
         Err(silent())
     }
 
-    /// Takes the reply to a renewal. A tenure ends before the lease can be used, so its requests get no new tickets.
+    /// Handles the response to a renewal. If the tenure must end, it ends before the lease becomes usable, so that the
+    /// old tenure's requests get no new tickets.
     fn accept(&self, lease: &AcquiredLease, sequence: u64, sent: Instant, reply: RenewResponse) {
         let was_expired = lease.check_expiry().is_none();
         if lease.shows_stopped_clock(reply) {

@@ -1,5 +1,5 @@
 //! The clustering layer: consensus, the catalog, membership, routing and forwarding. It replicates commands without
-//! reading them. Of Kafka it knows the settings of topics, and the requests that members forward.
+//! reading them. Its only knowledge of Kafka is the settings of topics, and the requests that members forward.
 //!
 //! ```text
 //!   broker

@@ -1,4 +1,5 @@
-//! The members of the store, the replicas that each holds, and the process that gets them there.
+//! The members of the store, the replicas that each member should hold, and the control loop that reaches this
+//! placement.
 //!
 //! ```text
 //!   TessariQL --> catalog rows (members, ranges)          the desired state; every member has it
@@ -10,10 +11,10 @@
 //! ```
 //!
 //! * [`Membership`]: the control loop, and the overview for operators.
-//! * [`Identity`]: what peers know of this node, and the addresses of the others.
+//! * [`Identity`]: what peers know of this node, and the addresses of the other members.
 //! * `placement`: the desired voters and leader of each range.
 //! * `redundancy`: whether a replica may be given up.
-//! * `in_sync`: whether this member has caught up, so that the next one may stop.
+//! * `in_sync`: whether this member has caught up, so that a rolling restart may stop the next member.
 
 mod adoption;
 mod cadence;

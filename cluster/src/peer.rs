@@ -7,12 +7,12 @@
 //!   one connection per peer and class  ---- TLS ---->  server: checks the caller, its store, and the intended node
 //! ```
 //!
-//! Trust: a node that holds a key certified by the store's CA is a node of the store. It states its own node id
-//! in the metadata of every call, so the CA must serve this store only. A caller also names the node that it
-//! wants to reach, and any other node refuses. An address that was reassigned to a new node therefore does no harm.
-//! `proto/` has the other rules.
+//! Trust: a node that holds a key certified by the store's CA is a node of the store. The node states its own id in the
+//! metadata of every call, so the CA must serve this store only. A caller also names the node that it wants to reach,
+//! and any other node refuses the call. An address that now belongs to a new node therefore does no harm. `proto/` has
+//! the other rules.
 //!
-//! * [`Peers`]: the client side. It probes its links, and calls through other members if one is down.
+//! * [`Peers`]: the client side. It probes its links, and calls through other members if a link is down.
 //! * [`PeerServer`]: the server side; other modules add their services.
 //! * [`NodeStatus`]: the node's status in its store, watched by both sides.
 

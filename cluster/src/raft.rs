@@ -5,13 +5,13 @@
 //!                         ^                                        |
 //!                         +------------- durable ------------------+
 //!                         |--> net --> the range's other members (`peer`)
-//!                         +--> state machine (Machine::apply, in log order) --> answer
+//!                         +--> state machine (Machine::apply, in log order) --> result
 //!
 //!   every `checkpoint_bytes` or 30 s: Machine::checkpoint --> job on a blocking thread --> purge --> segments are reused
 //! ```
 //!
-//! [`RangeHost`] opens the log and starts ranges. [`Range`] is the handle of one of them: it submits commands and
-//! publishes leadership. openraft's types stay inside this module.
+//! [`RangeHost`] opens the log and starts ranges. [`Range`] is the handle of one range: it submits commands and
+//! publishes the range's leadership. openraft's types stay inside this module.
 
 mod change;
 mod checkpoint;

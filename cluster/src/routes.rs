@@ -9,8 +9,8 @@
 //! the leaders in client responses and of the targets of forwarding. [`MemberStatus`] adds which members are alive and
 //! in sync.
 //!
-//! (range, term) has one leader for ever, because Raft elects at most one candidate per term. Any member's report of a
-//! leader can therefore be trusted, and a later term always replaces an earlier one.
+//! A range never has two leaders in the same term, because Raft elects at most one candidate per term. Any member's
+//! report of a leader can therefore be trusted, and a later term always replaces an earlier one.
 
 mod members;
 
@@ -27,14 +27,13 @@ use storage::tasks;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The member that answers for a range.
+/// The member that leads a range, and serves its requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// The member.
     pub node: NodeId,
     /// Raft term of the range, which is the leader epoch of its partitions.
     pub epoch: u64,
-    /// Whether it is this node and may answer.
+    /// Whether the leader is this node, and is ready to serve requests.
     pub serves_here: bool,
 }
 
@@ -43,7 +42,7 @@ pub struct Leader {
 struct LatestTerm {
     term: u64,
     leader: Option<NodeId>,
-    /// Whether this node leads and may answer.
+    /// Whether this node leads the range, and is ready to serve requests.
     serves_here: bool,
     /// Whether the leader's process has ended, or its lease has expired.
     ended: bool,
@@ -68,7 +67,7 @@ impl LatestTerm {
         }
     }
 
-    /// Merges the leadership of this node's own range.
+    /// Merges the leadership that this node's own replica of the range reports.
     fn merge_local(&mut self, now: Leadership) {
         self.merge(now.term, now.leader);
         let serves_here = now.serves_here && now.term == self.term;
@@ -173,20 +172,21 @@ impl Routes {
         self.inner.elections_won.load(Relaxed)
     }
 
-    /// Handles a report of another member: the leader of `range` in `term`, if it knows one.
+    /// Handles another member's report that `leader` leads `range` in `term`. `leader` is `None` if that member knows
+    /// no leader.
     pub fn hear(&self, range: RangeId, term: u64, leader: Option<NodeId>) {
         self.change(|terms| terms.entry(range).or_default().merge(term, leader));
     }
 
-    /// Handles the end of a member's process or lease: its ranges have no leader until one is reported or the member
-    /// answers again.
+    /// Handles the end of a member's process or lease. The ranges that it led have no leader until a new leader is
+    /// reported, or until the member responds again.
     pub fn member_is_down(&self, node: NodeId) {
         if node != self.inner.node {
             self.set_ended(node, true);
         }
     }
 
-    /// Handles a sign that a member is alive.
+    /// Handles a sign that a member is alive: it counts as the leader of its ranges again.
     pub fn member_responds(&self, node: NodeId) {
         self.set_ended(node, false);
     }
@@ -211,7 +211,6 @@ impl Routes {
 }
 
 impl Table {
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -230,8 +229,8 @@ impl Table {
         led.filter_map(|(_, known)| known.served_until).max()
     }
 
-    /// The leader of a range. `None` if it is unknown: there is an election, no member reported one, its process has
-    /// ended, or this node can't call it.
+    /// The leader of a range. `None` during an election, if no member has reported a leader, if the leader's process
+    /// has ended, or if this node can't reach the leader.
     pub fn range(&self, range: RangeId) -> Option<Leader> {
         let known = self.terms.get(&range).filter(|known| !known.ended)?;
         Some(Leader {
@@ -255,7 +254,8 @@ mod tests {
         }
     }
 
-    /// A table of node 1 after reports about range 1. Their order does not matter.
+    /// The leader of range 1 as node 1 knows it after a local and a remote report. The order of the reports does not
+    /// matter.
     fn known(local: Leadership, heard: (u64, Option<u128>)) -> Option<(u128, u64, bool)> {
         let [one, other] = [true, false].map(|first| {
             let routes = Routes::new(NodeId(1));
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(known(lead, (4, Some(2))), Some((1, 5, true)));
         // This node led once and has not noticed the new leader yet.
         assert_eq!(known(lead, (6, Some(2))), Some((2, 6, false)));
-        // During an election.
+        // No leader is known during an election.
         assert_eq!(known(lead, (6, None)), None);
         assert_eq!(known(local(7, None, false), (6, Some(2))), None);
     }
@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn any_member_may_report_the_leader_of_a_term() {
         assert_eq!(known(local(6, None, false), (6, Some(2))), Some((2, 6, false)));
-        // Other members learn that this node leads before it may answer.
+        // Other members learn that this node leads before it is ready to serve.
         assert_eq!(known(local(6, None, false), (6, Some(1))), Some((1, 6, false)));
         // This node stops.
         assert_eq!(known(Leadership::default(), (6, Some(1))), Some((1, 6, false)));
@@ -304,7 +304,7 @@ mod tests {
         hear(2, 4, 3);
         routes.member_is_down(NodeId(2));
         assert_eq!((leader(&routes, 1), leader(&routes, 2)), (None, Some((3, 4, false))));
-        // A report from a member that has not noticed the end changes nothing.
+        // A report from a member that has not noticed that the leader is down changes nothing.
         hear(1, 4, 2);
         assert_eq!(leader(&routes, 1), None);
         hear(1, 5, 3);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     proptest! {
-        /// A term has one leader, whichever members know it.
+        /// A term has only one leader, no matter which members report it.
         #[test]
         fn the_order_of_reports_does_not_matter(
             news in proptest::collection::vec((1..6u64, any::<bool>()), 1..12),

@@ -1,7 +1,8 @@
 //! An anchor is a small file that says how far the write-ahead log or the metadata store had been written.
 //!
-//! Neither can tell by itself that its end is missing: a shorter log and an older database are both valid. So the
-//! writer advances the anchor after each sync, before it acknowledges anything. Recovery must then reach the anchor.
+//! Neither the log nor the store can tell by itself that its end is missing: a shorter log and an older database are
+//! both valid. So the writer advances the anchor after each sync, before it acknowledges anything. Recovery must then
+//! reach the anchor.
 //!
 //! ```text
 //!   0 magic "TSDB-ANC" | 8 owner u64 | 16 sequence u64 | 24 offset u32 | 28 checksum u32 (over 0..28)
@@ -19,19 +20,20 @@ use std::sync::Arc;
 const MAGIC: &[u8; 8] = b"TSDB-ANC";
 const LEN: usize = 32;
 
-/// What an anchor says.
+/// The content of an anchor: the owner of the anchored files, and how far they had been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AnchorPoint {
-    /// A random number that the anchored files have, too. It reveals files of another member.
+    /// A random number that the anchored files contain, too. A mismatch reveals files of another member.
     pub owner: u64,
-    /// The log's newest segment, or the number of writes to the metadata store. 0 before the first write.
+    /// The sequence number of the log's newest segment, or the number of writes to the metadata store. 0 before the
+    /// first write.
     pub sequence: u64,
-    /// The end of the log within that segment.
+    /// The offset at which the log ends within its newest segment. Always 0 for the metadata store.
     pub offset: u32,
 }
 
 impl AnchorPoint {
-    /// The point of files that are about to be created.
+    /// The anchor's content for files that are about to be created: a new owner, and nothing written.
     pub fn first() -> Self {
         Self {
             owner: rand::random(),
@@ -63,7 +65,6 @@ impl AnchorPoint {
     }
 }
 
-/// An open anchor.
 #[derive(Debug)]
 pub(crate) struct Anchor {
     file: Arc<dyn File>,
@@ -73,7 +74,8 @@ pub(crate) struct Anchor {
 }
 
 impl Anchor {
-    /// The anchor's path for a file or directory. It lies outside of the directory, so it stays if that is not mounted.
+    /// The anchor's path for a file or directory. The anchor lies outside of the directory, so it remains if the
+    /// directory is not mounted.
     pub fn path(anchored: &Path) -> PathBuf {
         anchored.with_extension("anchor")
     }
@@ -88,7 +90,7 @@ impl Anchor {
     /// Opens the anchor of a file or directory. `None` if it is missing.
     ///
     /// # Errors
-    /// `InvalidData` if it is damaged.
+    /// `InvalidData` if the anchor is damaged.
     pub fn open(files: &dyn FileSystem, anchored: &Path) -> io::Result<Option<Self>> {
         let path = Self::path(anchored);
         let bytes = match fs::read(files, &path, LEN as u64) {
@@ -108,9 +110,10 @@ impl Anchor {
         }
     }
 
-    /// Writes the file again, unless it has the current point.
+    /// Repairs the anchor's file: writes it again if it is missing, damaged or outdated.
     pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
-        // A copy with the same content may have replaced the file that is open. Then it lags at the next call.
+        // A file with the same content may have replaced the open file. Such a file misses later writes, so the next
+        // call finds it outdated.
         if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
             tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;
@@ -122,8 +125,9 @@ impl Anchor {
         self.point
     }
 
-    /// Records that the anchored files are durable up to here. A new sequence is durable when this returns. A new
-    /// offset costs no sync: it survives the end of the process, but a power cut may leave an earlier one.
+    /// Records that the anchored files are durable up to `sequence` and `offset`. A new sequence is durable when this
+    /// returns. A new offset is not synced: it survives the end of the process, but a power cut may leave an earlier
+    /// offset.
     ///
     /// # Errors
     /// If the disk is full, the call may be repeated. Any other error is fatal.

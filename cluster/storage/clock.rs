@@ -16,24 +16,25 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
-/// Clocks agree if they differ by less than this. Milliseconds.
+/// Two clocks agree if they differ by less than this many milliseconds.
 const FAR_MS: i64 = 60_000;
 
-/// How long the first comparison after a start is waited for. Members report at least once a second.
+/// How long a starting node waits for the first comparison of clocks. Members report their clocks at least once a
+/// second.
 const FIRST_COMPARISON: Duration = Duration::from_secs(2);
 
 /// The node's clock, regularly compared with those of the other members.
 ///
-/// Between two comparisons the system clock is checked against the monotonic clock: a change of the system clock counts
-/// only after the others have confirmed it.
+/// Between two comparisons, the system clock is checked against the monotonic clock. A jump of the system clock counts
+/// only after the other members have confirmed it.
 #[derive(Debug, Default)]
 pub struct Clock {
-    /// Whether this node's clock is wrong.
+    /// Whether the last comparison found this node's system clock to be wrong.
     is_wrong: AtomicBool,
     /// Whether no other member has confirmed or corrected this node's clock since the start.
     is_unconfirmed: AtomicBool,
     confirmed: Notify,
-    /// Whether the store may have other members, whose clocks have a say.
+    /// Whether the store may have other members, whose clocks must then be taken into account.
     has_peers: AtomicBool,
     compared: Mutex<Option<ClockComparison>>,
 }
@@ -44,11 +45,11 @@ struct ClockComparison {
     times: Times,
 }
 
-/// Milliseconds since the epoch.
+/// The result of a comparison of clocks, in milliseconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {
     now: i64,
-    /// A time that has surely passed.
+    /// A time that has surely passed. It is earlier than `now` only if two clocks disagree and neither can be trusted.
     passed: i64,
 }
 
@@ -62,8 +63,8 @@ impl Clock {
         }
     }
 
-    /// Waits until the clock was compared once, but no longer than `FIRST_COMPARISON`. A node that starts with a
-    /// wrong clock must not stamp records before.
+    /// Waits until the clock was compared with another member's clock, but no longer than `FIRST_COMPARISON`. Until
+    /// then, the clock may be wrong, so the node must not stamp records.
     pub async fn confirmed(&self) {
         if self.is_unconfirmed.load(Ordering::Acquire) {
             let confirmed = self.confirmed.notified();
@@ -74,7 +75,7 @@ impl Clock {
         }
     }
 
-    /// Whether this node's clock differs from those of the other members, which are used instead.
+    /// Whether this node's clock differs from the clocks of the other members. Their time is then used instead.
     pub fn is_wrong(&self) -> bool {
         self.is_wrong.load(Ordering::Relaxed)
     }
@@ -84,8 +85,8 @@ impl Clock {
         self.checked(|times| times.now)
     }
 
-    /// The latest time that has surely passed. Used to decide which data has expired. It is 0 on a member that has not
-    /// heard the clock of another since its start.
+    /// The latest time that has surely passed, in milliseconds since the epoch. It decides which data has expired. It
+    /// is 0 on a member that has not yet compared its clock with another member's clock since its start.
     pub fn surely_passed_ms(&self) -> i64 {
         if self.has_peers.load(Ordering::Acquire) && self.compared.lock().is_none() {
             return 0;
@@ -93,7 +94,8 @@ impl Clock {
         self.checked(|times| times.passed)
     }
 
-    /// The system clock if it agrees with the last comparison plus the time since then; otherwise that sum.
+    /// Returns the system clock if it agrees with the expected time, and the expected time otherwise. The expected time
+    /// is the result of the last comparison, plus the time that has elapsed since.
     fn checked(&self, time: impl FnOnce(Times) -> i64) -> i64 {
         let own = own_ms();
         let Some(compared) = *self.compared.lock() else {
@@ -107,12 +109,12 @@ impl Clock {
         }
     }
 
-    /// Says whether other nodes have joined the store.
+    /// Sets whether the store has other members.
     pub fn set_has_peers(&self, has_peers: bool) {
         self.has_peers.store(has_peers, Ordering::Release);
     }
 
-    /// Believes this node's clock: the store has no other member.
+    /// Trusts this node's clock without a comparison, because the store has no other member.
     pub fn believe(&self) {
         *self.compared.lock() = None;
         self.confirm();
@@ -123,7 +125,8 @@ impl Clock {
         self.confirmed.notify_waiters();
     }
 
-    /// Compares this node's clock with the current clocks of the other members. Without any, the last comparison stays.
+    /// Compares this node's clock with the current clocks of the other members. If `others` is empty, the last
+    /// comparison stays in effect.
     pub fn compare(&self, others: &[i64]) {
         if others.is_empty() {
             return;
@@ -156,7 +159,8 @@ impl Clock {
     }
 }
 
-/// `expected`: the time by the last comparison, if that was clear.
+/// Chooses the trusted times from this node's clock and the clocks of the other members. `expected` is the time
+/// according to the last comparison, if that comparison had a clear result.
 fn choose_times(own: i64, others: &[i64], expected: Option<i64>) -> Times {
     let agree = |one: i64, other: i64| one.abs_diff(other) < FAR_MS.unsigned_abs();
     let believed = |time| Times {
@@ -178,7 +182,8 @@ fn choose_times(own: i64, others: &[i64], expected: Option<i64>) -> Times {
         _ => {
             let mut clocks = [others, &[own]].concat();
             clocks.sort_unstable();
-            // The lower of two medians: deleting too late does less harm than too early.
+            // An even number of clocks has two medians. The lower one is used, because deleting too late does less harm
+            // than deleting too early.
             let middle = clocks[(clocks.len() - 1) / 2];
             believed(if agree(own, middle) { own } else { middle })
         }
@@ -195,10 +200,12 @@ pub fn own_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The next time at which the system clock shows a multiple of `period`. Periodic work that starts there wakes a member
-/// when the messages of other members do, and waking up is most of what an idle member costs.
+/// The next instant at which the system clock shows a multiple of `period`. Periodic work that starts at such instants
+/// wakes a member together with the periodic messages of other members. That matters because wake-ups are most of an
+/// idle member's CPU time.
 ///
-/// The multiples count from the full hour, so that a third of a second meets the full seconds despite its rounding.
+/// The multiples count from the full hour, so that a rounded period such as a third of a second stays aligned with full
+/// seconds.
 pub fn next_tick(period: Duration) -> Instant {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let passed = (since.as_nanos() % Duration::from_secs(3600).as_nanos())
@@ -207,7 +214,7 @@ pub fn next_tick(period: Duration) -> Instant {
     Instant::now() + period - Duration::from_nanos(passed as u64)
 }
 
-/// Ticks from [`next_tick`] on. Missed ticks are skipped. Panics if `period` is zero.
+/// An interval timer whose first tick is at [`next_tick`]. Missed ticks are skipped. Panics if `period` is zero.
 pub fn ticks(period: Duration) -> Interval {
     let mut ticks = interval_at(next_tick(period), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -258,7 +265,7 @@ mod tests {
         assert_eq!(now(NOW + 20, NOW + WEEK), NOW + 20);
     }
 
-    /// Regression test: the second of two unclear comparisons believed this node's clock.
+    /// Regression test: after two inconclusive comparisons in a row, this node's clock was trusted.
     #[test]
     fn two_clocks_that_differ_stay_unclear_until_a_third_is_seen() {
         let clock = Clock::default();
@@ -299,7 +306,7 @@ mod tests {
         let clock = Clock::default();
         let others = own_ms();
         clock.compare(&[others, others]);
-        // As if this node's clock had been set back by a week since.
+        // Simulates that this node's clock was set back by a week after the comparison.
         clock.compared.lock().as_mut().unwrap().times = Times {
             now: others + WEEK,
             passed: others + WEEK,

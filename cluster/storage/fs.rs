@@ -36,31 +36,29 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-/// An entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
     /// Name within the directory. Names that are not UTF-8 don't belong to the store and are left out.
     pub name: String,
     /// Length in bytes; 0 for a directory.
     pub len: u64,
-    /// Whether it is a directory.
     pub is_dir: bool,
 }
 
 /// An exclusive lock on a directory, held until dropped.
 pub type Lock = Box<dyn Debug + Send + Sync>;
 
-/// Makes bytes, lengths and names of all files on a volume durable (syncfs), even those of other programs. An error may
-/// concern any of them. For many files this is cheaper than a sync of each, because the file system's journal commits
-/// once.
+/// A function that makes the bytes, lengths and names of all files on a volume durable (syncfs), even files of other
+/// programs. An error may concern any of these files. For many files this is cheaper than a sync of each, because the
+/// file system's journal commits only once.
 pub type VolumeSync = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
 
 /// The space of a volume, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VolumeSpace {
-    /// Available to this process.
+    /// The bytes that are available to this process.
     pub free: u64,
-    /// In total.
+    /// The total size of the volume.
     pub size: u64,
 }
 
@@ -90,17 +88,18 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     /// Makes the names in a directory durable. Must be called after create, rename and remove.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Locks a directory for this process through a file in it. `WouldBlock` while another process holds the lock.
+    /// Locks a directory for this process, by locking the file at `path` in it. `WouldBlock` while another process
+    /// holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Lock>;
 
-    /// A function that syncs the whole volume of `dir`. Get it before the first write, so that it reports all errors.
-    /// `None`: the system can't do that reliably. Sync files one by one.
+    /// Returns a function that syncs the whole volume of `dir`. Get the function before the first write, so that it
+    /// reports all errors. `None` if the system can't sync a volume reliably: the caller must then sync each file.
     fn volume_sync(&self, dir: &Path) -> io::Result<Option<VolumeSync>> {
         let _ = dir;
         Ok(None)
     }
 
-    /// The space of the volume of `dir`.
+    /// The free and the total space of the volume that holds `dir`.
     fn volume_space(&self, dir: &Path) -> io::Result<VolumeSpace>;
 }
 
@@ -109,7 +108,6 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -117,7 +115,8 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Reads up to `buf.len()` bytes. May read fewer, and reads 0 beyond the end of the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Writes a prefix of `bufs` and returns its length. It is empty only if `bufs` is.
+    /// Writes a prefix of `bufs` at `offset`, and returns the number of bytes written. That number is 0 only if `bufs`
+    /// is empty.
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
 
     /// Makes bytes and length durable (fdatasync).
@@ -132,7 +131,8 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Bytes that the file takes on the disk: holes don't count.
     fn allocated(&self) -> io::Result<u64>;
 
-    /// Frees the whole pages `offset .. offset + len`, which then read as zeros. `Unsupported` if the file system can't.
+    /// Frees the whole pages `offset .. offset + len`, which then read as zeros. `Unsupported` if the file system
+    /// can't.
     fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
         let _ = (offset, len);
         Err(io::ErrorKind::Unsupported.into())
@@ -148,14 +148,15 @@ pub trait File: Debug + Send + Sync + 'static {
         let _ = (offset, len);
     }
 
-    /// Whether the bytes can probably be read without waiting for the disk. Checks only the last one.
+    /// Whether the bytes `offset .. offset + len` can probably be read without waiting for the disk. Checks only the
+    /// last byte.
     fn is_cached(&self, offset: u64, len: u64) -> bool {
         let _ = (offset, len);
         true
     }
 
-    /// Fills `buf` from the page cache. Returns `false` if that would wait for the disk. `UnexpectedEof` if the file
-    /// ends before.
+    /// Fills `buf` from the page cache. Returns `false` if the read would wait for the disk. `UnexpectedEof` if the
+    /// file ends before `buf` is full.
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<bool> {
         self.read_exact_at(buf, offset).map(|()| true)
     }
@@ -179,7 +180,7 @@ pub trait File: Debug + Send + Sync + 'static {
         None
     }
 
-    /// Fills `buf`. `UnexpectedEof` if the file ends before.
+    /// Fills `buf` with the bytes at `offset`. `UnexpectedEof` if the file ends before `buf` is full.
     fn read_exact_at(&self, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
         while !buf.is_empty() {
             match self.read_at(buf, offset)? {
@@ -236,7 +237,7 @@ pub fn replace(fs: &dyn FileSystem, path: &Path, content: &[u8]) -> io::Result<(
     let draft = dir.join(name);
     remove_if_exists(fs, &draft)?;
     let file = fs.create(&draft)?;
-    // A full disk needs the space of an incomplete draft.
+    // The incomplete draft is removed after a failed write, because a full disk needs that space.
     file.write_all_at(content, 0).inspect_err(|_| drop(fs.remove(&draft)))?;
     file.sync_data()?;
     fs.rename(&draft, path)?;

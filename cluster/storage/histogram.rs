@@ -8,11 +8,12 @@ const BOUNDS: [u64; 12] = [
     250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000,
 ];
 
-/// How often durations of some length were measured.
+/// Counts measured durations in fixed buckets.
 #[derive(Debug, Default)]
 pub struct DurationHistogram {
     counts: [AtomicU64; BOUNDS.len() + 1],
-    /// The sum of all durations. In nanoseconds it would overflow within weeks on a node where many clients wait.
+    /// The sum of all durations, in microseconds. A sum in nanoseconds would overflow within weeks on a node where many
+    /// clients wait.
     micros: AtomicU64,
 }
 

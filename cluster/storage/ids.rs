@@ -1,4 +1,4 @@
-//! The identities that all modules share. None is ever reused.
+//! The id types that all modules share. No id is ever reused.
 
 use derive_more::{Debug, Display};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use std::str::FromStr;
 #[display("{_0:032x}")]
 pub struct NodeId(pub u128);
 
-/// openraft's test suite needs it.
+/// openraft's test suite needs this conversion.
 #[cfg(feature = "testing")]
 impl From<u64> for NodeId {
     fn from(n: u64) -> Self {
@@ -54,27 +54,26 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// One declaration of a queue. They count from 1.
+/// Identifies one declaration of a queue. Queue ids count from 1.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct QueueId(pub u64);
 
-/// One Raft group. 0 is the system range; data ranges count from 1.
+/// Identifies a range, which is one Raft group. 0 is the system range; data ranges count from 1.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct RangeId(pub u32);
 
-/// A namespace.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct NamespaceId(pub u32);
 
-/// A database, unique over all namespaces.
+/// Identifies a database. The id is unique across all namespaces.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct DatabaseId(pub u32);
 
-/// One incarnation of a topic, unique over all databases. A recreated topic gets a new one.
+/// Identifies one incarnation of a topic, across all databases. A recreated topic gets a new id.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct TopicId(pub u64);
 
-/// One declaration of a user. A user declared again under the same name gets a new one.
+/// Identifies one declaration of a user. A user that is declared again under the same name gets a new id.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct UserId(pub u64);
 
@@ -89,14 +88,13 @@ pub const SYSTEM_RANGE: RangeId = RangeId(0);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Display)]
 #[display("{topic}-{index}")]
 pub struct PartitionId {
-    /// The topic incarnation.
     pub topic: TopicId,
     /// Partition number within the topic, from 0.
     pub index: u32,
 }
 
 impl PartitionId {
-    /// From the numbers in a message or a file.
+    /// Builds the id from the raw numbers in a message or a file.
     pub fn new(topic: u64, index: u32) -> Self {
         let topic = TopicId(topic);
         Self { topic, index }

@@ -1,4 +1,5 @@
-//! A node's durable storage, and the parts that the simulation replaces. It knows neither Raft's algorithm nor the network.
+//! A node's durable storage, and the parts that the simulation replaces. It knows neither Raft's algorithm nor the
+//! network.
 //!
 //! ```text
 //!   wal: one write-ahead log for all ranges      meta: the database of checkpoints
@@ -19,6 +20,6 @@ pub mod threads;
 pub mod version;
 pub mod wal;
 
-/// Whether state machines assert their invariants: in all tests, the simulation included, but not in a release. There,
-/// a failed assertion would stop every replica at the same command, and again at each start.
+/// Whether state machines assert their invariants. They do in all tests, including the simulation, but not in a release
+/// build. In production, a failed assertion would stop every replica at the same command, and again at each start.
 pub const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, feature = "testing"));

@@ -1,7 +1,7 @@
 //! The interface between a range's log and its state machine.
 //!
-//! A machine holds its state in memory, and record data in files behind the page cache. The write-ahead log makes it
-//! durable. A checkpoint advances the position up to which the log is no longer needed:
+//! A machine holds its state in memory, and its record data in files that are not synced at once. The write-ahead log
+//! makes both durable. A checkpoint advances the position up to which the log is no longer needed:
 //!
 //! ```text
 //!   checkpoint <= applied <= committed <= log end
@@ -26,16 +26,16 @@ pub struct Payload {
     pub head: Bytes,
     /// Bulk bytes (record batches), in the order the head names them.
     pub parts: Arc<[Bytes]>,
-    /// Where this node's log has the parts on disk. Set only for [`Machine::apply`], and only if a part is large. It
-    /// differs between replicas.
+    /// Where this node's write-ahead log has the parts on disk. It is set only for [`Machine::apply`], and only if a
+    /// part is large. The location differs between replicas.
     #[serde(skip)]
     pub stored: Option<StoredParts>,
 }
 
-/// The location of a command's parts in the write-ahead log. They follow each other without gaps.
+/// The location of a command's parts in the write-ahead log. The parts follow each other without gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredParts {
-    /// The segment's seq.
+    /// The sequence number of the log segment.
     pub segment: u64,
     /// Position of the first part in the segment.
     pub position: u32,
@@ -56,7 +56,7 @@ impl Payload {
         }
     }
 
-    /// Whether the command appends records. Only those have parts.
+    /// Whether the command appends records. Only such commands have parts.
     pub fn has_records(&self) -> bool {
         !self.parts.is_empty()
     }
@@ -67,27 +67,27 @@ impl Payload {
     }
 }
 
-/// What a command uses disk space for. A disk that fills up refuses the last of these first.
+/// What a command uses disk space for. As a disk fills up, it refuses the variants in reverse order: `Records` first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpaceUse {
-    /// It frees space, or a deletion waits for it.
+    /// The command frees space, or a deletion has to wait for the command.
     Deletion,
-    /// It keeps the store running and secure, and adds little state.
+    /// The command keeps the store running and secure, and adds little state.
     Maintenance,
-    /// It replaces state of clients.
+    /// The command replaces existing state of clients.
     Update,
-    /// It adds state of clients.
+    /// The command adds new state of clients.
     Growth,
-    /// It appends records.
+    /// The command appends records.
     Records,
 }
 
 /// The disk space that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceNeed {
-    /// What it uses the space for.
     pub purpose: SpaceUse,
-    /// Its size, and that of the state which the next checkpoint writes again because of it.
+    /// The size of the command, plus the size of the state that the next checkpoint writes again because of the
+    /// command.
     pub bytes: u64,
 }
 
@@ -107,7 +107,7 @@ impl SpaceNeed {
     }
 }
 
-/// Estimates the need of a command without records, while the machine keeps applying entries.
+/// Estimates the disk space that a command without records needs. It may be called while the machine applies entries.
 pub type SpaceEstimator = Box<dyn Fn(&Payload) -> SpaceNeed + Send + Sync>;
 
 /// The number of an entry in a range's Raft log. It has nothing to do with the offsets of records.
@@ -117,16 +117,15 @@ pub struct LogIndex(pub u64);
 /// The position of an entry in the range's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryPosition {
-    /// Its index.
     pub index: LogIndex,
     /// Raft term of the entry: the leader epoch of what it appends.
     pub term: u64,
-    /// The least number of copies that had the entry when it was committed. The same on all replicas.
+    /// The least number of replicas that had the entry when it was committed. All replicas compute the same value.
     pub quorum: u32,
 }
 
-/// Data that this build is too old to read. It is not damage. If it is a committed command, no later entry may be
-/// applied, or the replica would diverge.
+/// The error for data that this build is too old to read. The data is not damaged. If the data is a committed command,
+/// no later entry may be applied, or the replica would diverge.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("written by a newer version of tessaridb: upgrade this node ({0})")]
 pub struct NewerVersion(pub String);
@@ -135,7 +134,7 @@ pub struct NewerVersion(pub String);
 ///
 /// Contract: `apply` is called once per normal entry, in log order, by one task. It must depend only on the state and
 /// its arguments, never on a clock or randomness, so that all replicas compute the same state. After a restart, entries
-/// behind the last durable checkpoint are applied again to the state of that checkpoint.
+/// after the last durable checkpoint are applied again to the state of that checkpoint.
 pub trait Machine: Send + 'static {
     /// Applies one committed command and returns the proposer's response. Never panics: invalid commands get an encoded
     /// refusal.
@@ -145,14 +144,15 @@ pub trait Machine: Send + 'static {
     /// can continue from it.
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion>;
 
-    /// Whether a command may delete data that the last checkpoint refers to. The log then first notes on disk that the
-    /// command is committed. So a restart repeats it without other members, which may be waiting for this node's data.
+    /// Whether a command may delete data that the last checkpoint refers to. Before such a command is applied, the log
+    /// records on disk that it is committed. A restart can then repeat the command without the other members, which may
+    /// be waiting for this node's data.
     fn deletes(&self, command: &Payload) -> bool {
         let _ = command;
         false
     }
 
-    /// The estimator for this machine's commands. It is called only while a disk is full.
+    /// The space estimator for this machine's commands. The estimator is called only while a disk is full.
     fn space_estimator(&self) -> SpaceEstimator {
         Box::new(|command| SpaceNeed::of(command, SpaceUse::Maintenance))
     }
@@ -163,8 +163,8 @@ pub trait Machine: Send + 'static {
 
     /// The index of the last entry that gave a part of the state to another range; 0 if there is none.
     ///
-    /// The range purges its log up to there. A new copy refuses entries and snapshots from before it, so its machine
-    /// must know the index from elsewhere.
+    /// The range purges its log up to this index. A new replica refuses entries and snapshots from before the index, so
+    /// its machine must report the index even before it has applied that entry.
     fn split_index(&self) -> LogIndex {
         LogIndex(0)
     }
@@ -174,7 +174,7 @@ pub trait Machine: Send + 'static {
         false
     }
 
-    /// A hash of the state, which members compare. It must leave out whatever may differ between copies.
+    /// A hash of the state, which members compare. It must leave out whatever may differ between replicas.
     fn digest(&self) -> Option<u64> {
         None
     }
@@ -203,16 +203,16 @@ pub trait Machine: Send + 'static {
     }
 }
 
-/// How much a copy of a range stores and serves.
+/// How much data a replica of a range stores, and how much traffic it serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RangeUsage {
     /// Bytes of records in all partitions.
     pub bytes: u64,
-    /// The same in the largest one.
+    /// Bytes of records in the largest partition.
     pub largest_bytes: u64,
     /// Bytes per second that clients write and read. `None` until the member has led the range for some time.
     pub traffic: Option<u64>,
-    /// The same in the busiest partition.
+    /// Bytes per second that clients write and read in the busiest partition.
     pub largest_traffic: u64,
 }
 
@@ -222,12 +222,12 @@ pub trait BulkSource: Send + Sync + 'static {
     /// member.
     fn read(&self, chunk: &[u8]) -> io::Result<Bytes>;
 
-    /// How much this copy stores and serves. Must be quick.
+    /// How much data this replica stores, and how much traffic it serves. Must be quick.
     fn usage(&self) -> RangeUsage {
         RangeUsage::default()
     }
 
-    /// Whether any of this copy's data is known to be damaged. Must be quick.
+    /// Whether any of this replica's data is known to be damaged. Must be quick.
     fn is_damaged(&self) -> bool {
         false
     }
@@ -235,15 +235,16 @@ pub trait BulkSource: Send + Sync + 'static {
 
 /// Fetches chunks from other members. Blocks.
 pub trait BulkFetcher: Send {
-    /// Fetches the chunk that `chunk` names from another member. `None`: it must wait, or that member does not have it.
-    /// Call again if the chunk is still needed. The fetcher pauses, and takes the members in turn.
+    /// Fetches the chunk that `chunk` names from another member. Returns `None` if the fetch had to wait, or if that
+    /// member does not have the chunk. Call this again if the chunk is still needed: the fetcher pauses as necessary,
+    /// and tries the members one after another.
     ///
     /// # Errors
     ///
     /// `Interrupted` if the range is stopping, `NotFound` if there is no other member.
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>>;
 
-    /// Rejects the last chunk as invalid: the next one is requested from another member. Errors as above.
+    /// Rejects the last chunk as invalid, so that the next request goes to another member. Fails like [`Self::fetch`].
     fn refuse(&mut self, why: &io::Error) -> io::Result<()>;
 }
 

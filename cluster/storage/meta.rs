@@ -4,7 +4,7 @@
 //!   write(changes) -> Ok   ==>   all changes are on disk;   Err or a crash   ==>   all or none
 //! ```
 //!
-//! It is updated at checkpoints only; the write-ahead log covers the changes since.
+//! The store is updated only at checkpoints. The write-ahead log covers the changes since the last checkpoint.
 //!
 //! The store is verified as a whole when it is opened, and each row again when it is read: see `rows.rs`. An anchor
 //! reveals a file that is missing or older than its last write.
@@ -46,7 +46,7 @@ pub enum MetaError {
 }
 
 impl MetaError {
-    /// A value that could not be decoded.
+    /// The error for stored data that is invalid or can't be decoded.
     pub fn corrupt(e: impl std::fmt::Display) -> Self {
         Self::Corrupt(e.to_string())
     }
@@ -55,9 +55,7 @@ impl MetaError {
 /// One change in a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Table name.
     pub table: &'static str,
-    /// Key.
     pub key: Vec<u8>,
     /// New value; `None` deletes.
     pub value: Option<Vec<u8>>,
@@ -124,14 +122,16 @@ from_redb!(
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// The store. Share it behind an `Arc`.
+/// The node's metadata store, a redb database. Share it behind an `Arc`.
 #[derive(derive_more::Debug)]
 #[debug("MetaStore({})", path.display())]
 pub struct MetaStore {
     files: Arc<dyn FileSystem>,
     path: PathBuf,
-    /// `None` after the disk was full: redb then refuses further use and must be reopened. Locked during every read and
-    /// write. A concurrent user would otherwise see only that the database has failed, and not why.
+    /// The open database. `None` after the disk was full, because redb then refuses further use and must be reopened.
+    ///
+    /// The lock is held during every read and write. A concurrent user would otherwise see only that the database has
+    /// failed, and not why.
     db: Mutex<Option<Database>>,
     /// Used only under the lock of `db`.
     anchor: Mutex<Anchor>,
@@ -157,13 +157,13 @@ impl MetaStore {
         })
     }
 
-    /// The store version of the data directory. Each write makes it durable first.
+    /// The store version of the data directory. Each write first makes this version durable.
     pub fn version(&self) -> &DirectoryVersion {
         &self.version
     }
 
-    /// Closes the file now, although references may live on. redb writes when it is closed, so that must not happen after
-    /// the file was opened again. Blocks.
+    /// Closes the file now, although references to the store may live on. redb writes when it is closed, and those
+    /// writes must not happen after another `MetaStore` has opened the file. Blocks.
     pub fn close(&self) {
         let mut db = self.db.lock();
         self.closed.store(true, Relaxed);
@@ -208,11 +208,11 @@ impl MetaStore {
         Ok(anchor.restore(&**files, path)?)
     }
 
-    /// Replaces a file that has failed [`Self::verify`] by one with the same rows. They come from the cache and from the
-    /// open file, which may have lost its name. Blocks, and other calls wait.
+    /// Replaces a file that has failed [`Self::verify`] by a new file with the same rows. The rows come from redb's
+    /// cache and from the open handle, which works even if the file was deleted. Blocks, and other calls wait.
     ///
     /// # Errors
-    /// A row can't be read any more, or the new file can't be written. The old one then stays.
+    /// A row can't be read any more, or the new file can't be written. The old file then stays.
     pub fn rewrite(&self) -> Result<(), MetaError> {
         let files = &*self.files;
         let mut db = self.lock()?;
@@ -222,9 +222,9 @@ impl MetaStore {
         let copy = copy.inspect_err(|_| drop(files.remove(&draft)))?;
         files.rename(&draft, &self.path)?;
         let damaged = db.replace(copy);
-        // redb reads its pages when it is closed, and asserts that they make sense.
+        // redb reads its pages when it is closed, and may panic if they are damaged.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(damaged)));
-        // Later writes would be lost with the name.
+        // If the rename is not durable, a crash would lose all later writes. So a failed sync closes the store.
         let synced = files.sync_dir(self.path.parent().unwrap_or_else(|| Path::new(".")));
         Ok(synced.inspect_err(|_| self.closed.store(true, Relaxed))?)
     }
@@ -264,8 +264,8 @@ impl MetaStore {
         })
     }
 
-    /// Like [`MetaStore::write`], but waits while the disk is full, until `stop` is cancelled. `what` is named in the
-    /// log.
+    /// Like [`MetaStore::write`], but waits while the disk is full, until `stop` is cancelled. `what` names the owner
+    /// of the checkpoint in the warning.
     pub fn write_when_space(
         &self,
         changes: Vec<Change>,
@@ -275,7 +275,8 @@ impl MetaStore {
         self.when_space(stop, what, || self.write(changes.clone()))
     }
 
-    /// Like [`MetaStore::scan`], but waits in the same way. Reopening the store on a full disk may require writes.
+    /// Like [`MetaStore::scan`], but waits while the disk is full, until `stop` is cancelled. Even a scan may need
+    /// space, because reopening the store may write.
     pub fn scan_when_space(
         &self,
         table: &'static str,
@@ -313,7 +314,8 @@ impl MetaStore {
             self.version.persist()?;
             let mut anchor = self.anchor.lock();
             let writes = rows::apply(db, changes, anchor.point())?;
-            // The changes are applied, so this must not look like a full disk.
+            // The changes are already applied, so an error of the anchor must not look like a full disk, which means
+            // that nothing was applied.
             Ok(anchor.advance(writes, 0).map_err(io::Error::other)?)
         })
     }

@@ -1,10 +1,10 @@
-//! Bugs planted to prove that the simulations detect them (feature `testing`). In the product, [`has`] is constantly
-//! `false`.
+//! Bugs that are planted on purpose, to prove that the simulations detect them (feature `testing`). In the product,
+//! [`has`] always returns `false`.
 
 use crate::ids::{RangeId, SYSTEM_RANGE};
 use crate::machine::{EntryPosition, Payload};
 
-/// A bug.
+/// A deliberate bug that a simulation can switch on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum Bug {
     /// The write-ahead log reports data as durable too early.
@@ -17,21 +17,21 @@ pub enum Bug {
     RepeatsStored,
     /// A replica skips some appends.
     SkippedAppend,
-    /// The stamp on a batch depends on the node.
+    /// The leader epoch that is stamped on a batch differs between replicas.
     UnevenStamp,
-    /// A node that does not lead a partition serves reads from its copy.
+    /// A node that does not lead a partition serves reads from its replica.
     ReadWithoutLeadership,
-    /// A leader answers queries for offsets without a read index.
+    /// A leader serves queries for offsets without a read index.
     UnconfirmedOffsets,
-    /// A member gives final answers from its own catalog without a read index.
+    /// A member gives definitive responses from its own catalog without a read index.
     UnconfirmedCatalog,
-    /// A member acknowledges a topic's new settings without a write, if its own catalog has them.
+    /// A member acknowledges a topic's new settings without a write, if its own catalog already has these settings.
     ComparesLocally,
     /// A checkpoint omits the readers' committed offsets.
     UnsavedOffsets,
     /// A node's catalog skips some commands.
     SkippedDeclaration,
-    /// A member that becomes leader after another one never becomes ready to answer.
+    /// A member that succeeds another leader never becomes ready to serve.
     NeverReady,
     /// A member that lost its disk returns under its old id, although it has forgotten its votes.
     OldIdReturns,
@@ -41,13 +41,13 @@ pub enum Bug {
     KeepsOldest,
     /// Reads don't verify the checksums of batches.
     TrustsDisk,
-    /// A member removes tombstones without asking the others.
+    /// A member removes tombstones without checking with the other replicas.
     DeletesAlone,
     /// A member whose write-ahead log has lost its end goes on under its old id.
     ForgetsQuietly,
     /// A repair leaves out the damaged batches instead of fetching them.
     RepairsWithoutReplica,
-    /// The scrubber reads nothing.
+    /// The scrubber reads nothing, so it finds no damage.
     IdleScrubber,
     /// A classic group's assignments are not stored, so the next coordinator starts without its members.
     UnsavedGroup,
@@ -63,7 +63,7 @@ pub enum Bug {
     AdoptsAnyDataDir,
     /// A member starts from an old copy of its data directory.
     StartsOutdated,
-    /// A copy is given up although the remaining ones are damaged or can't be written.
+    /// A replica is given up although the remaining replicas are damaged or can't be written.
     IgnoresRemainingReplicas,
     /// No member offers to relay calls.
     NeverRelays,
@@ -75,39 +75,40 @@ pub enum Bug {
     WaitsForSilentLeader,
     /// The backup leader confirms a manifest without checking that its predecessor is still in the bucket.
     SkipsFence,
-    /// A round of the backup reads the positions after the records.
+    /// A round of the backup reads the committed offsets after the records.
     ReadsOffsetsLast,
     /// A round of the backup reads the starts of the logs after their ends.
     ReadsStartsLast,
     /// A dropped topic is deleted before the backup has saved it.
     DropsUnsaved,
-    /// An upload that can't be finished loses its runs, and leaves its objects in the bucket.
+    /// An upload that can't be finished forgets the runs that it has uploaded, and leaves its objects in the bucket.
     DiscardsProgress,
-    /// A partial round saves no positions.
+    /// A partial round of the backup saves no committed offsets.
     PartialSavesNoOffsets,
-    /// No point expires while the rounds are partial.
+    /// No restore point expires while the rounds of the backup are partial.
     PartialNeverExpires,
     /// A manifest that is lost or damaged is not read from its mirror.
     TrustsManifests,
     /// A restored topic does not adopt the objects that it was restored from.
     SkipsAdoption,
-    /// A migration from Kafka serves its topics without storing the positions of their groups.
+    /// A migration from Kafka serves its topics without storing the committed offsets of their groups.
     MigratesNoOffsets,
-    /// A queue takes a record whose lock has expired for finished.
+    /// A queue treats a record whose lock has expired as finished.
     SkipsExpired,
     /// The child of a split begins without the progress of its queues.
     SplitForgetsWindows,
-    /// A follower takes each entry that it receives for committed, so its consumers read uncommitted records.
+    /// A follower treats each entry that it receives as committed, so its consumers read uncommitted records.
     AppliesUncommitted,
     /// Some appends wake no waiting fetch.
     SilentAppend,
     /// A fetch session misses a change between two of its fetches.
     LostWakeup,
-    /// A follower takes the end of its copy for the end of the partition.
+    /// A follower treats the end of its own replica as the end of the partition.
     TrustsOwnEnd,
     /// A follower serves records without knowing whether the leader has deleted them.
     TrustsOwnStart,
-    /// A tombstone's time counts from the compaction of one copy, although another one still has the deleted value.
+    /// A tombstone's retention starts with the compaction of one replica, although another replica still has the
+    /// deleted value.
     TombstoneExpiresAlone,
 }
 
@@ -118,7 +119,7 @@ pub const fn has(_bug: Bug) -> bool {
     false
 }
 
-/// 0 for none, else the bug's number plus one.
+/// The bug that this process has: its discriminant plus one, or 0 for no bug.
 #[cfg(feature = "testing")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
@@ -134,7 +135,8 @@ pub fn has(bug: Bug) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8 + 1
 }
 
-/// The command of an entry, with the bugs that change what a state machine gets. `None`: the entry is skipped.
+/// Applies the planted bugs that change an entry before the state machine gets it. Returns `None` if a bug skips the
+/// entry.
 pub fn tamper(range: RangeId, mut at: EntryPosition, command: Payload) -> Option<(EntryPosition, Payload)> {
     let is_declaration = range == SYSTEM_RANGE;
     let is_append = command.has_records();

@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::OnceLock;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Ends the process. It gets the name of the task and the message of its panic.
+/// Ends the process after a panic. The arguments are the name of the task and the panic's message.
 pub type PanicHandler = fn(&str, &str) -> !;
 
 static HANDLER: OnceLock<PanicHandler> = OnceLock::new();
@@ -36,7 +36,7 @@ where
     tokio::spawn(supervise(name, task))
 }
 
-/// Starts a background task that ends with `set`.
+/// Starts a background task in `set`. Dropping the set aborts the task.
 pub fn spawn_in<F>(set: &mut JoinSet<F::Output>, name: &'static str, task: F)
 where
     F: Future<Output: Send + 'static> + Send + 'static,

@@ -1,9 +1,9 @@
 //! Threads and blocking jobs.
 //!
-//! All modules start threads and blocking jobs through this one, and let them wait only through it or for a lock. A
-//! simulation of many nodes (feature `testing`) can therefore run everything on the single thread of its runtime. Each
-//! thread or job becomes a coroutine, in an order that depends only on the seed. The code of the other modules is the
-//! same in both cases.
+//! All other modules start threads and blocking jobs through this module. Those threads and jobs wait only through this
+//! module, or for a lock. A simulation of many nodes (feature `testing`) can therefore run everything on the single
+//! thread of its runtime. Each thread or job becomes a coroutine, and they run in an order that depends only on the
+//! seed. The code of the other modules is the same with and without the simulation.
 //!
 //! * [`spawn`]: a thread; [`blocking`]: a job on the runtime's blocking pool.
 //! * [`block_in_place`]: a blocking job on the caller's thread, so it can borrow the caller's data.
@@ -23,7 +23,6 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
-/// A running thread.
 #[derive(Debug)]
 pub struct Thread(Kind);
 
@@ -79,7 +78,8 @@ where
     })
 }
 
-/// Runs a long or blocking job on this thread. If that is a worker of the runtime, another thread takes its place.
+/// Runs a long or blocking job on this thread. If this thread is a worker of the runtime, another thread takes over its
+/// tasks.
 ///
 /// Without this function, one busy worker could stop all timers and sockets, and the member would lose its leases.
 pub fn block_in_place<T>(job: impl FnOnce() -> T) -> T {
@@ -160,7 +160,7 @@ impl WakeSignal {
         self.real.wait(guard);
     }
 
-    /// The same, with a time limit. Returns whether it was reached.
+    /// Like [`Self::wait`], but waits at most `time`. Returns whether the wait timed out.
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, time: Duration) -> bool {
         #[cfg(feature = "testing")]
         if simulated::is_on() {
@@ -169,7 +169,7 @@ impl WakeSignal {
         self.real.wait_for(guard, time).timed_out()
     }
 
-    /// The same, until `end`. Returns whether it was reached.
+    /// Like [`Self::wait`], but waits at most until `end`. Returns whether the wait timed out.
     pub fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, end: Instant) -> bool {
         self.wait_for(guard, end.saturating_duration_since(Instant::now()))
     }

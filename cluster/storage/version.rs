@@ -18,7 +18,7 @@ pub const SUPPORTED_STORE_VERSION: u32 = 1;
 /// Checks the store version of `what`, such as a file or a snapshot.
 ///
 /// # Errors
-/// This build is too old for it.
+/// This build does not support `version`.
 pub fn check_supported(what: impl Display, version: u32) -> Result<(), NewerVersion> {
     if version > SUPPORTED_STORE_VERSION {
         return Err(NewerVersion(format!(
@@ -33,11 +33,12 @@ type VersionWriter = Box<dyn Fn(u32) -> io::Result<()> + Send>;
 
 /// The store version that a build must support to open this node's data directory.
 ///
-/// It can be ahead of the node's catalog, because a data range may get a command of the new version first. An older
-/// build would silently drop the new fields of that range's rows. So the version is on disk before each checkpoint.
+/// This version can be ahead of the node's catalog, because a data range may get a command of the new version first. An
+/// older build would silently drop the new fields of that range's rows. So the version is written to disk before each
+/// checkpoint.
 pub struct DirectoryVersion {
     required: AtomicU32,
-    /// It changes only under the lock of `writer`.
+    /// The version that is on disk. It changes only under the lock of `writer`.
     written: AtomicU32,
     writer: Mutex<VersionWriter>,
 }
@@ -53,7 +54,8 @@ impl Default for DirectoryVersion {
 }
 
 impl DirectoryVersion {
-    /// Sets the version that the directory has on disk, and how to write another. Call it before any range starts.
+    /// Sets the version that the data directory has on disk, and the function that writes a new version. Call this
+    /// before any range starts.
     pub fn attach(&self, written: u32, write: impl Fn(u32) -> io::Result<()> + Send + 'static) {
         let mut writer = self.writer.lock();
         *writer = Box::new(write);
@@ -76,7 +78,7 @@ impl DirectoryVersion {
     /// Makes the version durable if it has risen. Blocks on files.
     ///
     /// # Errors
-    /// Those of the disk. The call may be repeated.
+    /// The version can't be written to disk. The call may be repeated.
     pub fn persist(&self) -> io::Result<()> {
         if self.get() > self.written.load(SeqCst) {
             self.rewrite()?;

@@ -11,19 +11,19 @@
 //! ```
 //!
 //! A group's log exists twice: in memory, where each call takes effect at once, and on disk, which follows in the order
-//! of the queue. Each job has the group's state after it. Recovery therefore finds the state at some point of that
-//! order, which is not before any job that was reported as durable. Only appends of records to different groups may
-//! change places.
+//! of the queue. Each job carries the group's state after that job. Recovery therefore finds the state after some job,
+//! and that job is not before any job that was reported as durable. Only appends of records to different groups may be
+//! reordered.
 //!
-//! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the buffer for
-//! the disk. They are read back as slices of one buffer, unless it holds mostly entries of other groups. Large parts of
-//! payloads may stay in their segment for good: see [`Extents`].
+//! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the buffer for the
+//! disk. They are read back as slices of one buffer, unless that buffer holds mostly entries of other groups. Large
+//! parts of payloads may stay in their segment for good: see [`Extents`].
 //!
-//! * Large commands wait for their turn, so that small ones find a short queue. See [`WriteScheduler`].
+//! * Large commands wait for a permit, so that small ones find a short queue. See [`WriteScheduler`].
 //! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`]
 //!   for work that was admitted before. An append that meets a full disk nevertheless waits for space.
 //! * An error of a sync is final, and so is an error of a write unless the disk is full. All waiting and later calls
-//!   get it.
+//!   get that error.
 
 mod disk_group;
 mod extents;
@@ -75,16 +75,14 @@ pub const MAX_RECORD: u64 = 1 << 30;
 pub struct LogId {
     /// Term of the leader that created the entry.
     pub term: u64,
-    /// Index of the entry.
     pub index: u64,
 }
 
 /// The node's vote in a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The term.
     pub term: u64,
-    /// The candidate.
+    /// The candidate that got the vote.
     pub node: NodeId,
     /// Whether a quorum granted the same vote.
     pub committed: bool,
@@ -93,16 +91,16 @@ pub struct Vote {
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Nothing.
+    /// An entry without content, such as the first entry of a new leader.
     Blank,
-    /// A command.
+    /// A command for the state machine.
     Normal(Payload),
     /// A membership of the group, in the caller's encoding.
     Membership(Bytes),
 }
 
 impl Body {
-    /// The head, then the parts.
+    /// The body's bytes in their stored order: the head, then the parts.
     fn slices(&self) -> impl Iterator<Item = &[u8]> {
         let (head, parts): (&[u8], &[Bytes]) = match self {
             Body::Blank => (&[], &[]),
@@ -120,9 +118,7 @@ impl Body {
 /// One entry of a group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its position.
     pub id: LogId,
-    /// Its content.
     pub body: Body,
 }
 
@@ -135,14 +131,14 @@ pub struct GroupLogState {
     pub purged: Option<LogId>,
     /// The last entry, or `purged` if the log is empty.
     pub last: Option<LogId>,
-    /// The last committed entry that was reported. After a restart it may be an earlier one.
+    /// The last entry that Raft has reported as committed. After a restart, this may be an earlier entry.
     pub committed: Option<LogId>,
     /// Index of the first entry, or of the next one if the log is empty.
     pub first: u64,
 }
 
 impl GroupLogState {
-    /// Adds an entry to the end of the log. An empty log that nothing was purged from may begin at any index.
+    /// Adds an entry to the end of the log. If the log is empty and was never purged, the entry may have any index.
     fn append(&mut self, id: LogId) {
         if self.last.is_none() {
             self.first = id.index;
@@ -161,15 +157,18 @@ impl GroupLogState {
 pub struct WalConfig {
     /// Length of a segment. Default 16 MiB. At least 64 KiB, below 2 GiB.
     pub segment_bytes: u64,
-    /// Fewest segments kept for reuse. With 0, none is prepared ahead of its use either. Default 4.
+    /// The least number of segments that are kept for reuse. With 0, no segment is prepared ahead of its use either.
+    /// Default 4.
     pub spare_segments: usize,
-    /// With more segments in use, entries of idle groups are copied forward to release old segments. Default 32.
+    /// If more segments than this are in use, entries of idle groups are copied forward to release old segments.
+    /// Default 32.
     pub live_segments: usize,
     /// Bytes of entries cached per group, although they could be read from disk. Default 16 MiB.
     pub cache_bytes: usize,
     /// Free disk space below which new work is refused. Default 256 MiB.
     pub headroom: u64,
-    /// The node's other directories, which may be on other disks. The least free space counts. Default: none.
+    /// The node's other directories, which may be on other disks. The disk with the least free space decides whether
+    /// the node counts as full. Default: none.
     pub other_dirs: Vec<PathBuf>,
     /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 12 KiB.
     pub extent_bytes: usize,
@@ -201,7 +200,7 @@ pub enum WalError {
     /// Fatal: the log was closed.
     #[error("the write-ahead log is closed")]
     Closed,
-    /// Invalid: damaged bytes where data was once durable.
+    /// Invalid: data that was once durable is damaged.
     #[error("the write-ahead log is damaged: {0}")]
     Corrupt(String),
     /// Invalid: the call violates the order of the log, or the entry is too long.
@@ -225,13 +224,14 @@ pub type OnDurable = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 /// How long the log's writes and syncs take. Clones share the measurements.
 #[derive(Clone, Debug, Default)]
 pub struct WalTimes {
-    /// Writes of batches, without their syncs. While the disk is full, they include the wait for space.
+    /// The durations of the writes of batches, without their syncs. While the disk is full, they include the wait for
+    /// space.
     pub writes: Arc<DurationHistogram>,
-    /// Syncs (fdatasync), one for each batch.
+    /// The durations of the syncs (fdatasync), one for each batch.
     pub syncs: Arc<DurationHistogram>,
 }
 
-/// The log of one node.
+/// The write-ahead log that all Raft groups of a node share.
 pub struct Wal {
     shared: Arc<WalShared>,
     thread: Mutex<Option<Thread>>,
@@ -243,7 +243,8 @@ struct WalShared {
     groups: RwLock<BTreeMap<RangeId, SharedLog>>,
     queue: Mutex<WriteQueue>,
     wake: WakeSignal,
-    /// Its thread locks it for each write. It is `None` before the start, after an error and after the end.
+    /// The writer thread takes this lock for each write. `None` before the start, after an error, and once the log is
+    /// closed.
     writer: Mutex<Option<Writer>>,
     scheduler: WriteScheduler,
     /// Notified after each sync.
@@ -254,17 +255,17 @@ struct WalShared {
 }
 
 impl Wal {
-    /// Begins a new log in the empty directory `dir`, durably. From now on, [`Self::check_exists`] notices if all of it
-    /// is lost.
+    /// Creates a new log in the empty directory `dir`, durably. From then on, [`Self::check_exists`] notices if the
+    /// whole log is lost.
     pub fn create(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         files.create_dir(dir)?;
         Anchor::create(files, dir, AnchorPoint::first()).map(drop)
     }
 
-    /// Checks that [`Self::open`] would not take the log in `dir` for a new one.
+    /// Checks that a log exists in `dir`, so that [`Self::open`] will not silently create an empty one.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] if its anchor or its directory is missing.
+    /// [`OpenError::Corrupt`] if the log's anchor or its directory is missing.
     pub fn check_exists(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError> {
         for path in [dir, &Anchor::path(dir)] {
             if !fs::exists(files, path)? {
@@ -296,7 +297,6 @@ impl Wal {
             queue: Mutex::default(),
             wake: WakeSignal::default(),
             writer: Mutex::new(None),
-            // The disk counts as slow until it was measured.
             synced: Notify::new(),
             times: WalTimes::default(),
             timer: WriteTimer::default(),
@@ -311,16 +311,18 @@ impl Wal {
         })
     }
 
-    /// The log of one group; empty if there is no data of it.
+    /// The log of one group. It is empty if this node has no data of the group.
     pub fn group(&self, id: RangeId) -> GroupLog {
         let log = self.shared.groups.write().entry(id).or_default().clone();
         GroupLog::new(id, log, self.shared.clone())
     }
 
-    /// Writes the commit indexes that have moved, and does not wait for it. A copy that loses its vote while its node
-    /// is down hears from no leader again. It can apply its log, and serve repairs, only up to the written index.
+    /// Queues a write of the commit indexes that have advanced, and does not wait for the write.
+    ///
+    /// A replica that is removed from its range while its node is down never hears from a leader again. It can apply
+    /// its log, and serve repairs, only up to the commit index on disk.
     pub fn write_commit_indexes(&self) {
-        // A removal locks the list while it holds the group's lock.
+        // The map is cloned to avoid a deadlock: `GroupLog::remove` locks the map while it holds a group's lock.
         let groups = self.shared.groups.read().clone();
         for (id, log) in groups {
             GroupLog::new(id, log, self.shared.clone()).write_new_commit();
@@ -337,12 +339,12 @@ impl Wal {
         self.shared.segments.full_space().is_none()
     }
 
-    /// The space of a full disk; `None` if it is not full. Cheap in that case.
+    /// The disk's space if the disk is full, and otherwise `None`. The call is cheap while the disk is not full.
     pub fn full_space(&self) -> Option<Space> {
         self.shared.segments.full_space()
     }
 
-    /// Decides when large commands are proposed.
+    /// The scheduler that decides when large commands may be proposed.
     pub fn scheduler(&self) -> &WriteScheduler {
         &self.shared.scheduler
     }
@@ -372,7 +374,8 @@ impl Wal {
         self.shared.times.clone()
     }
 
-    /// Resolves when the disk becomes full next. Unneeded log should then be purged.
+    /// Resolves the next time that the disk becomes full. The caller should then purge the entries that it does not
+    /// need.
     pub async fn filled(&self) {
         self.shared.segments.filled.notified().await;
     }
@@ -387,7 +390,7 @@ impl Wal {
         self.shared.segments.live_bytes()
     }
 
-    /// Writes the queue and ends the writer. Later calls get [`WalError::Closed`].
+    /// Writes all queued jobs, and ends the writer thread. Later calls get [`WalError::Closed`].
     pub fn close(&self) {
         {
             let mut queue = self.shared.queue.lock();

@@ -1,4 +1,4 @@
-//! `connect check`: whether a connector can do its work, without doing any of it.
+//! `connect check`: tests whether a connector could run, without delivering or publishing any record.
 
 mod grants;
 mod reach;
@@ -15,19 +15,19 @@ use rdkafka::error::RDKafkaErrorCode;
 use std::fmt;
 use tessaridb_registry::http_client;
 
-/// One thing that the connector needs, and whether it is there.
+/// The check of one requirement of the connector, with its result.
 struct Probe {
     subject: String,
     finding: Finding,
 }
 
-/// What came of a probe.
+/// The result of a probe.
 enum Finding {
-    /// It works.
+    /// The requirement is met.
     Fine(String),
-    /// The cluster refuses the user.
+    /// The cluster refuses the user's credentials, or a permission is missing.
     Denied(String),
-    /// It does not work.
+    /// The probe failed for a reason other than permissions.
     Failed(String),
 }
 
@@ -57,11 +57,11 @@ impl From<Result<String, String>> for Finding {
     }
 }
 
-/// What the cluster allows of what is needed.
+/// The results of checking the needed permissions at the cluster.
 #[derive(Default)]
 struct Permissions {
     probes: Vec<Probe>,
-    /// Commands that grant what is missing.
+    /// Commands that grant the missing permissions.
     commands: Vec<String>,
 }
 
@@ -99,8 +99,8 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     }
 }
 
-/// Finds out whether missing permissions are behind an error, and adds the commands that grant them. Some refusals
-/// reach the client as a timeout.
+/// Checks whether missing permissions caused `error`, and if so adds the commands that grant them. Client errors are
+/// checked too, because some refusals reach the client as a timeout.
 pub async fn explain(kafka: &KafkaProperties, needs: Needs, error: EngineError) -> ConnectError {
     let commands = permissions(kafka, needs).await.commands;
     match error {
@@ -111,7 +111,7 @@ pub async fn explain(kafka: &KafkaProperties, needs: Needs, error: EngineError) 
     }
 }
 
-/// Commands under a heading.
+/// Formats the grant commands below a heading for the operator.
 fn advice(commands: &[String]) -> String {
     format!(
         "grant what is missing, as an administrator:\n  {}",
@@ -120,7 +120,7 @@ fn advice(commands: &[String]) -> String {
 }
 
 async fn permissions(kafka: &KafkaProperties, needs: Needs) -> Permissions {
-    // A client of its own, on a thread where it may block.
+    // The probes use their own blocking client, so they run on a blocking thread.
     let kafka = kafka.clone();
     let probing = tokio::task::spawn_blocking(move || probe(&kafka, &needs));
     probing.await.unwrap_or_default()

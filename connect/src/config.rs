@@ -1,7 +1,7 @@
 //! The connector file: one TOML file describes one connector.
 //!
-//! [`ConnectorConfig::load`] reads and checks it. Everything that can be judged without a network is judged here, so
-//! that a wrong file ends the process before it joins a group.
+//! [`ConnectorConfig::load`] reads and validates the file. It makes every check that needs no network, so that an
+//! invalid file stops the process before it joins a group.
 
 mod kafka;
 mod migration_file;
@@ -22,13 +22,13 @@ use tessaridb_registry::http_client;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConnectorConfig {
-    /// Client properties of librdkafka, by their own names.
+    /// Client properties, under librdkafka's own names.
     pub kafka: KafkaProperties,
     /// What is consumed. Absent in a file that only publishes.
     pub source: Option<Source>,
     /// The Schema Registry that `value = "registry"` and `key = "registry"` refer to.
     pub registry: Option<RegistryConfig>,
-    /// The run that each record is handed to. Present if and only if `source` is.
+    /// The handler that receives each record. Present if and only if `source` is.
     pub deliver: Option<Deliver>,
     /// The HTTP endpoint that publishes records.
     pub produce: Option<Produce>,
@@ -40,7 +40,7 @@ pub struct ConnectorConfig {
     pub name: String,
 }
 
-/// `[source]`: what is consumed, and in which order it reaches the run.
+/// `[source]`: what is consumed, and in which order it reaches the handler.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Source {
@@ -49,10 +49,10 @@ pub struct Source {
     /// Where the group begins in a topic that it has not read before.
     #[serde(default)]
     pub from: StartFrom,
-    /// Which records wait for each other.
+    /// Which records must be delivered one after another.
     #[serde(default)]
     pub order: Order,
-    /// Deliveries in flight, over all partitions of this process: 1 to 10,000.
+    /// The maximum number of deliveries in flight, over all partitions of this process: 1 to 10,000.
     #[serde(default = "default_concurrency")]
     pub concurrency: usize,
     /// Memory for records that are read and not yet accepted.
@@ -81,24 +81,24 @@ pub enum StartFrom {
     Time(jiff::Timestamp),
 }
 
-/// Which records wait for each other.
+/// Which records must be delivered one after another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Order {
-    /// Records with the same key, within a partition. Records without a key wait for nothing.
+    /// Records with the same key in the same partition are delivered in order. Records without a key are unordered.
     #[default]
     Key,
-    /// All records of a partition.
+    /// All records of a partition are delivered in order.
     Partition,
-    /// None.
+    /// Records are delivered in any order.
     None,
 }
 
-/// How bytes become JSON.
+/// How a record's key or value is decoded into JSON.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// By the schema that the record names: Avro, Protobuf or JSON Schema.
+    /// Decoded with the registry's schema that the record names: Avro, Protobuf or JSON Schema.
     Registry,
     /// JSON without a schema.
     #[default]
@@ -107,32 +107,32 @@ pub enum Format {
     Connect,
     /// UTF-8 text.
     Text,
-    /// Anything, as base64.
+    /// Arbitrary bytes, delivered as base64.
     Bytes,
-    /// Text if it is text, else `{"base64": ..}`.
+    /// A string if the bytes are printable UTF-8, and otherwise `{"base64": ..}`.
     Auto,
 }
 
-/// How the JSON of a key or value that is published becomes bytes.
+/// How the JSON of a published key or value is encoded into bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Encoding {
-    /// As its text. A key that is a string loses its quotes.
+    /// The JSON text is written unchanged. A key that is a JSON string is written without its quotes.
     #[default]
     Json,
-    /// By the latest schema of the topic's subject.
+    /// Encoded with the latest schema of the topic's subject in the Schema Registry.
     Registry,
 }
 
-/// `[deliver]`: the run, and what happens when it does not accept a record.
+/// `[deliver]`: the handler, and what happens when it does not accept a record.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deliver {
     /// HTTP endpoint that gets one POST per record.
     pub url: Option<String>,
-    /// Command that gets one event per line on its standard input, and answers one verdict per line.
+    /// Command that reads one event per line from its standard input, and prints one verdict per line.
     pub exec: Option<Vec<String>>,
-    /// Certificate authorities in PEM form, instead of the system's.
+    /// A PEM file with the CA certificates to trust instead of the system's.
     pub ca: Option<PathBuf>,
     /// Time that one delivery may take.
     #[serde(default = "default_timeout", deserialize_with = "duration")]
@@ -140,26 +140,26 @@ pub struct Deliver {
     /// Additional HTTP request headers.
     #[serde(default)]
     pub headers: BTreeMap<String, Secret>,
-    /// Pauses between attempts, and how many there are.
+    /// The number of delivery attempts, and the pauses between them.
     #[serde(default)]
     pub retry: Retry,
-    /// Topic for records that are refused or cannot be decoded. Without one, such a record waits, and its key with it.
+    /// Topic for records that are refused or cannot be decoded. Without this topic, such a record blocks its key.
     pub dead_letter: Option<String>,
 }
 
-/// `deliver.retry`: pauses between attempts, and how many there are.
+/// `deliver.retry`: the number of delivery attempts, and the pauses between them.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Retry {
-    /// Pause after the first failed attempt. Each further one doubles it.
+    /// The pause after the first failed attempt. It doubles after each further failure.
     #[serde(deserialize_with = "duration")]
     pub base: Duration,
-    /// Longest pause.
+    /// The upper limit of the pause between attempts.
     #[serde(deserialize_with = "duration")]
     pub max: Duration,
     /// Attempts before a record counts as refused: 1 to 1,000. Counted only with a dead-letter topic.
     pub attempts: u32,
-    /// Different records that the run refuses in a row before it counts as broken: 2 or more.
+    /// How many different records the handler must refuse in a row to count as broken: 2 or more.
     pub refusals: u32,
 }
 
@@ -178,7 +178,7 @@ impl Default for Retry {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Produce {
-    /// Address to listen at. Only loopback addresses may go without a token.
+    /// Address to listen on. Any address other than loopback requires `token`.
     #[serde(default = "default_produce_listen")]
     pub listen: SocketAddr,
     /// Topics that may be written to.
@@ -199,7 +199,7 @@ pub struct Produce {
 pub struct Observe {
     /// Address of `/metrics`, `/ready` and `/state`.
     pub listen: Option<SocketAddr>,
-    /// Where the trace goes: `stdout`, or a file. Absent: no trace.
+    /// Where the trace is written: `stdout`, or a file. If absent, tracing is off.
     pub trace: Option<String>,
     /// How the trace shows record keys.
     pub key: KeyTrace,
@@ -209,12 +209,12 @@ pub struct Observe {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyTrace {
-    /// As they are.
+    /// Keys are shown unchanged.
     #[default]
     Plain,
-    /// A hash that is the same for equal keys while the process lives.
+    /// Keys are replaced by a hash, which is stable only within one process.
     Hash,
-    /// Not at all.
+    /// Keys are omitted.
     Off,
 }
 
@@ -236,7 +236,8 @@ fn read_file(path: &Path) -> Result<String, ConfigError> {
     std::fs::read_to_string(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))
 }
 
-/// An error leaves out the line itself, which `toml` would show: it may hold a secret.
+/// Parses a configuration file. Unlike `toml`'s own errors, an error does not quote the offending line, which may hold
+/// a secret.
 fn parse_toml<T: serde::de::DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigError> {
     toml::from_str(text).map_err(|e| {
         let line = e.span().map_or(1, |at| text[..at.start].matches('\n').count() + 1);
@@ -310,7 +311,6 @@ impl ConnectorConfig {
         Ok(())
     }
 
-    /// The dead-letter topic.
     pub fn dead_letter(&self) -> Option<&str> {
         self.deliver.as_ref()?.dead_letter.as_deref()
     }
@@ -350,7 +350,7 @@ impl Source {
 }
 
 impl Deliver {
-    /// The run's name in messages. It leaves out paths and arguments, which may hold secrets.
+    /// The handler's name in messages. It omits URL paths and command arguments, which may hold secrets.
     pub fn name(&self) -> String {
         match &self.url {
             Some(url) => http_client::origin(url),
@@ -358,7 +358,7 @@ impl Deliver {
         }
     }
 
-    /// The run's address. An error does not repeat it: it may hold a secret.
+    /// The handler's URL. An error does not quote the URL, which may hold a secret.
     pub(crate) fn parsed_url(&self) -> Result<reqwest::Url, ConfigError> {
         let url = self.url.as_deref().unwrap_or_default();
         url.parse().map_err(|e| invalid(format!("deliver.url: {e}")))
@@ -439,7 +439,7 @@ fn duration<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Duratio
         .ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a duration: write 500ms, 30s or 5m")))
 }
 
-/// Adds the nearest valid name to serde's sentence about an unknown one.
+/// Appends a suggestion of the most similar valid name to serde's error about an unknown field or variant.
 fn with_hint(message: &str) -> String {
     let names: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
     let nearest = match names.as_slice() {

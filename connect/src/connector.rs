@@ -1,4 +1,4 @@
-//! One connector, from its file to its end.
+//! `connect run`: starts a connector from its configuration, and stops it.
 
 use crate::check::{self, Needs};
 use crate::config::{ConfigError, ConnectorConfig, Deliver, Produce, Source};
@@ -18,7 +18,7 @@ use tessaridb_registry::Registry;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Runs a connector until SIGTERM, SIGINT or an error that it cannot wait out. With a terminal it shows progress there.
+/// Runs a connector until SIGTERM, SIGINT or a permanent error. Shows progress on `terminal`, if given.
 pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<(), ConnectError> {
     let observer = Arc::new(Observer::new(Trace::new(&config.observe)?));
     let mut helpers = tokio::task::JoinSet::new();
@@ -39,7 +39,7 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
         None => None,
     };
     let Some(engine) = engine else {
-        // No group to wait for.
+        // A connector that only publishes joins no group, so it is ready at once.
         observer.show(observe::Snapshot {
             assigned: true,
             ..Default::default()
@@ -80,7 +80,7 @@ async fn publish(
 
 type Serving = tokio::task::JoinHandle<std::io::Result<()>>;
 
-/// Waits until the endpoint has answered its last requests.
+/// Waits until the publishing endpoint has responded to its last requests.
 async fn ended(endpoint: Option<Serving>) -> Result<(), ConnectError> {
     let Some(endpoint) = endpoint else { return Ok(()) };
     match endpoint.await {
@@ -140,7 +140,7 @@ fn title(config: &ConnectorConfig) -> String {
     format!("{topics} -> {run}, group {}", config.group())
 }
 
-/// Also returns the address with the port that the system chose for port 0.
+/// Binds a listener. Also returns the bound address, which has the actual port if `address` has port 0.
 async fn listen(address: SocketAddr, setting: &str) -> Result<(TcpListener, SocketAddr), ConfigError> {
     let listener = TcpListener::bind(address).await;
     listener
@@ -148,9 +148,10 @@ async fn listen(address: SocketAddr, setting: &str) -> Result<(TcpListener, Sock
         .map_err(|e| ConfigError(format!("{setting} {address}: {e}")))
 }
 
-/// Stops the engine at a signal. Returns only if that takes too long, or a second signal comes.
+/// Stops the engine at SIGTERM or SIGINT. Returns a reason only if stopping takes too long, or a second signal arrives.
 async fn stop_at_signal(stop_engine: impl FnOnce(), drain: Duration) -> String {
-    /// A cluster that is out of reach would hold the process until the group's session ends.
+    /// Time allowed for leaving the group. Without a limit, an unreachable cluster would delay the exit until the group
+    /// session expires.
     const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
     stop_signal().await;
     tracing::info!("stopping: deliveries in flight are finished first");

@@ -1,6 +1,6 @@
-//! The dead-letter topic: records that the run refuses or that cannot be decoded, byte for byte as they were.
+//! The dead-letter topic: unchanged copies of records that the handler refuses or that cannot be decoded.
 //!
-//! If a record does not fit into that topic, its dead letter is a reference: it names the record, and has its digest.
+//! If a record is too large for that topic, its dead letter is only a reference, with the record's location and digest.
 
 use crate::config::{ConfigError, ConnectorConfig};
 use crate::inspector::{ClusterInspector, Operation};
@@ -9,34 +9,31 @@ use crate::record::{Failures, Record};
 use bytes::Bytes;
 use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
 
-/// Headers that are added to a dead letter begin with one of these. `connect redrive` removes them.
+/// The name prefixes of the headers that are added to a dead letter. `connect redrive` removes those headers.
 pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
 
 /// The first header that is added. It holds the record's topic.
 const TOPIC_HEADER: &str = "__connect.errors.topic";
 /// Holds the time of the original record, in milliseconds since 1970.
 pub const TIMESTAMP_HEADER: &str = "tessari.timestamp";
-/// Marks a reference, and holds the [`Record::digest`] of its record.
+/// The header that marks a dead letter as a reference. It holds the [`Record::digest`] of the original record.
 const REFERENCE_HEADER: &str = "tessari.too-large";
-/// The value of a reference. Without a value, it would be a tombstone.
+/// The record value of a dead letter that is only a reference. Without a value, the dead letter would be a tombstone.
 const REFERENCE_VALUE: &[u8] = br#"{"error":"the record is too large for this topic"}"#;
-/// Characters of the reason that a dead letter keeps. A decoder's error may quote the whole record.
+/// The maximum length of the failure reason in a dead letter. A decoder's error may quote the whole record.
 const MAX_REASON_CHARS: usize = 1000;
 
 type Header = (String, Option<Vec<u8>>);
 
-/// What a dead letter says of the record that it was.
+/// What the headers of a dead letter say about the original record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetterOrigin {
-    /// The record's topic.
     pub topic: String,
-    /// Its partition.
     pub partition: i32,
-    /// Its offset.
     pub offset: i64,
-    /// The consumer group that gave it up.
+    /// The consumer group that gave up on the record.
     pub group: String,
-    /// Why.
+    /// Why the record became a dead letter.
     pub reason: String,
     /// The record's time, in milliseconds since 1970.
     pub timestamp: Option<i64>,
@@ -44,9 +41,10 @@ pub struct DeadLetterOrigin {
     pub reference: Option<String>,
 }
 
-/// Takes the added headers out of a dead letter, so that the record has its original ones. None: it is no dead letter.
+/// Removes the added headers from a dead letter, which leaves the original record's headers, and returns their content.
+/// `None` if the record is not a dead letter.
 pub fn restore(dead_letter: &mut Record) -> Option<DeadLetterOrigin> {
-    // The record may have been a dead letter of somebody else's: only the last headers are ours.
+    // The original record may itself be another connector's dead letter, so only the last set of added headers is ours.
     let first = dead_letter.headers.iter().rposition(|(name, _)| name == TOPIC_HEADER)?;
     let mut ours = dead_letter.headers.split_off(first);
     let mut take = |name: &str| {
@@ -69,7 +67,7 @@ pub fn restore(dead_letter: &mut Record) -> Option<DeadLetterOrigin> {
     Some(origin)
 }
 
-/// Fails if the topic is compacted. Blocks.
+/// Fails if the dead-letter topic is compacted. Blocks the thread.
 ///
 /// A user who may only write cannot read the topic's settings, and gets a reminder in the log.
 pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(), ConfigError> {
@@ -86,7 +84,8 @@ pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(),
     }
 }
 
-/// Checks the permission first, because a refused request would appear in the cluster's audit log.
+/// Reads the topic's `cleanup.policy`. Checks the permission first, because a refused request would appear in the
+/// cluster's audit log.
 fn cleanup_policy(cluster: &ClusterInspector, topic: &str) -> Option<String> {
     let described = cluster.topics(&[topic]).ok()?.remove(topic)?;
     if !described.access.lacking(&[Operation::DescribeConfigs]).is_empty() {
@@ -96,13 +95,13 @@ fn cleanup_policy(cluster: &ClusterInspector, topic: &str) -> Option<String> {
     settings.get(topic)?.get("cleanup.policy").cloned()
 }
 
-/// Where a record failed. Headers and metrics have its name in lower case.
+/// The stage at which a record failed. Headers and metrics show the variant's name in lower case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum Stage {
-    /// Its key or value cannot be decoded.
+    /// The record's key or value cannot be decoded.
     Decode,
-    /// The run refused it, or it failed too often.
+    /// The handler refused the record, or failed on it too often.
     Deliver,
 }
 
@@ -126,8 +125,8 @@ impl DeadLetters {
         })
     }
 
-    /// Writes a record with its original key, value and headers, or a reference if no codec makes it fit. The dead
-    /// dead letter is durable when this returns.
+    /// Writes a record with its original key, value and headers, or only a reference if no compression codec makes it
+    /// fit. The dead letter is durable when this returns.
     pub async fn write(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
         let origin = self.origin(record);
         let details = self.details(record, stage, failures);
@@ -136,7 +135,7 @@ impl DeadLetters {
             value: record.value.clone(),
             headers: [&record.headers[..], &origin, &details].concat(),
             partition: None,
-            // Retention goes by this time. With that of an old record, Kafka would delete the dead letter at once.
+            // Use the current time. With an old record's timestamp, retention would delete the dead letter at once.
             timestamp: None,
         };
         let stored = match self.publisher.store(&self.topic, &whole).await {
@@ -189,7 +188,7 @@ impl DeadLetters {
         ]
     }
 
-    /// The headers that a reference can do without.
+    /// The optional headers. A reference omits them if it is too large otherwise.
     fn details(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Vec<Header> {
         let reason = failures.map_or_else(String::new, |f| f.reason.chars().take(MAX_REASON_CHARS).collect());
         let mut headers = vec![

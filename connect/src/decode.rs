@@ -1,4 +1,4 @@
-//! Bytes of a key or value -> JSON, by the format that the connector file names.
+//! Decodes the bytes of a key or value into JSON, in the format that the connector file names.
 
 use crate::config::Format;
 use crate::record::Record;
@@ -57,7 +57,7 @@ impl Decoder {
     }
 }
 
-/// Bytes in a place that may hold text, too: `{"base64": "AAE="}`.
+/// The JSON form of binary data in a field that may also hold text: `{"base64": "AAE="}`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Binary {
@@ -79,7 +79,8 @@ impl Binary {
     }
 }
 
-/// Text, or else [`Binary`]. Bytes with control characters are no text: most small binary numbers are valid UTF-8.
+/// A JSON string if `bytes` are text, and otherwise a [`Binary`]. Bytes with control characters count as binary,
+/// because most small binary numbers are valid UTF-8.
 pub(crate) fn text_or_binary(bytes: &[u8]) -> Box<RawValue> {
     let is_text = |text: &&str| !text.contains(|c: char| c.is_control() && !"\t\n\r".contains(c));
     let text = str::from_utf8(bytes).ok().filter(is_text);
@@ -87,6 +88,6 @@ pub(crate) fn text_or_binary(bytes: &[u8]) -> Box<RawValue> {
 }
 
 fn raw(text: impl Serialize) -> Box<RawValue> {
-    // Text always has a JSON form.
+    // Serializing a string cannot fail.
     to_raw_value(&text).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Hands events to the run: an HTTP endpoint, or a command on this machine.
+//! Delivers events to the user's handler: an HTTP endpoint, or a command on this machine.
 
 mod breaker;
 mod evidence;
@@ -16,7 +16,8 @@ use crate::config::{ConfigError, Deliver};
 use crate::event::Event;
 use crate::observe::Terminal;
 
-/// The run of a connector.
+/// The user's handler, which receives the events. The connector's output and many names in this crate call it the
+/// "run".
 #[derive(Debug)]
 pub enum Run {
     /// One POST per event.
@@ -26,8 +27,8 @@ pub enum Run {
 }
 
 impl Run {
-    /// The run that the connector file describes. A command is started at its first event, and what it prints for
-    /// people goes to `terminal`, else to standard error. `concurrency` is the number of connections to keep.
+    /// Creates the handler that the connector file describes. A command is started at the first event, and its standard
+    /// error goes to `terminal` if given. `concurrency` is the number of HTTP connections to keep open.
     pub fn new(config: &Deliver, concurrency: usize, terminal: Option<Terminal>) -> Result<Self, ConfigError> {
         match &config.exec {
             Some(command) => Ok(Self::Exec(exec::ExecRun::new(
@@ -39,14 +40,14 @@ impl Run {
         }
     }
 
-    /// Closes the standard input of a command, and gives it some seconds to end.
+    /// If the handler is a command, closes its standard input and waits a few seconds for it to exit.
     pub async fn close(&self) {
         if let Self::Exec(run) = self {
             run.close().await;
         }
     }
 
-    /// Delivers an event once, and says what became of it. `attempt` counts from 1.
+    /// Makes one attempt to deliver an event, and returns the outcome. `attempt` counts from 1.
     pub async fn deliver(&self, event: &Event, attempt: u32) -> Verdict {
         match self {
             Self::Http(run) => run.deliver(event, attempt).await,

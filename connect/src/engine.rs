@@ -1,4 +1,4 @@
-//! The engine: joins the group, hands records to the run, and commits what was accepted.
+//! The engine: joins the group, hands records to the handler, and commits what was accepted.
 //!
 //! ```text
 //!   librdkafka --records--> partitions --> dispatcher --steps--> async runtime: decode, deliver, dead letter
@@ -35,22 +35,22 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Why the engine ended by itself.
+/// Why the engine failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// The cluster refuses the connector's user, or its permissions do not suffice.
     #[error("the cluster refuses this connector: {0}")]
     Denied(String),
-    /// The Kafka client cannot go on.
+    /// The Kafka client has failed.
     #[error("kafka client: {0}")]
     Client(String),
-    /// It stopped as requested, but the cluster did not take the last offsets.
+    /// The engine stopped as requested, but the last offsets could not be committed.
     #[error("the last offsets were not committed, so their records will be delivered again: {0}")]
     Uncommitted(String),
 }
 
 impl EngineError {
-    /// Whether the cluster refuses the connector's user, or what it wants to do.
+    /// Whether `code` is an authentication or authorization failure.
     pub(crate) fn is_denial(code: RDKafkaErrorCode) -> bool {
         use RDKafkaErrorCode::{
             ClusterAuthorizationFailed, GroupAuthorizationFailed, SaslAuthenticationFailed, TopicAuthorizationFailed,
@@ -77,18 +77,18 @@ impl From<KafkaError> for EngineError {
     }
 }
 
-/// What each part of the engine is given.
+/// The settings and handles that all parts of the engine share.
 #[derive(Clone)]
 struct Environment {
     source: Arc<Source>,
     retry: Retry,
     observer: Arc<Observer>,
     uses_consumer_protocol: bool,
-    /// Reaches the driver from any thread.
+    /// Sends signals to the driver from any thread.
     signals: mpsc::Sender<Signal>,
 }
 
-/// A running engine.
+/// The handle of a started engine, used to stop it and to wait for its end.
 #[derive(Debug)]
 pub struct RunningEngine {
     signals: mpsc::Sender<Signal>,
@@ -98,7 +98,7 @@ pub struct RunningEngine {
 }
 
 impl RunningEngine {
-    /// Joins the group, and works on a thread of its own. Must be called within an async runtime.
+    /// Starts the engine on its own thread, where it joins the group. Must be called within an async runtime.
     pub fn start(
         kafka: &KafkaProperties,
         source: &Source,
@@ -137,11 +137,12 @@ impl RunningEngine {
         move || drop(signals.send(Signal::Stop))
     }
 
-    /// Waits until the engine has left the group, and the run has ended.
+    /// Waits until the engine has left the group, and the handler's command, if any, has exited.
     pub async fn ended(self) -> Result<(), EngineError> {
         let result = self.ended.await;
         self.work.run.close().await;
-        // A client should be closed before the process exits, but a cluster that does not answer must not delay that.
+        // The monitor's client should be closed before the process exits, but an unresponsive cluster must not delay
+        // the exit.
         let _ = tokio::time::timeout(Duration::from_secs(1), self.monitor_ended).await;
         result.unwrap_or_else(|_| Err(EngineError::Client("the engine failed".into())))
     }

@@ -1,4 +1,4 @@
-//! The event that a run gets for a record: CloudEvents 1.0 in structured JSON mode.
+//! The event that a handler gets for a record: CloudEvents 1.0 in structured JSON mode.
 //!
 //! <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>
 
@@ -23,7 +23,6 @@ const MIN_TIME_MS: i64 = -62_135_596_800_000;
 pub struct EventOrigin {
     /// The cluster's identifier, as Metadata names it.
     pub cluster: String,
-    /// The consumer group.
     pub group: String,
 }
 
@@ -32,7 +31,7 @@ pub struct EventOrigin {
 pub struct Event {
     /// Unique within the cluster, and the same for each attempt: `payments-3-1042`.
     pub id: String,
-    /// Address-like name of the topic: `/kafka/CLUSTER/TOPIC`.
+    /// The event's `source`, which identifies the topic: `/kafka/CLUSTER/TOPIC`.
     pub source: String,
     /// W3C trace context: the record's own, or a new one.
     pub traceparent: String,
@@ -99,14 +98,14 @@ pub fn id(record: &Record) -> String {
     format!("{}-{}-{}", record.topic, record.partition, record.offset)
 }
 
-/// A key as text.
+/// Converts a decoded key into the text of the event's `subject`.
 fn subject(key: &RawValue) -> String {
     let text = Binary::from_json(key).map_or_else(|| serde_json::from_str(key.get()), |binary| Ok(binary.base64));
     text.unwrap_or_else(|_| key.get().to_owned())
 }
 
-/// Text as the value of an attribute, or `None` if it is empty. Control characters and noncharacters are
-/// percent-encoded, because CloudEvents forbids them. So is blank text, which some SDKs take for empty.
+/// Escapes `text` for an event attribute. `None` if it is empty. Control characters and noncharacters are
+/// percent-encoded, because CloudEvents forbids them. Blank text is encoded too, because some SDKs treat it as empty.
 fn attribute(text: &str) -> Option<String> {
     let is_blank = text.trim().is_empty();
     let mut value = String::with_capacity(text.len());
@@ -121,7 +120,7 @@ fn attribute(text: &str) -> Option<String> {
     (!value.is_empty()).then_some(value)
 }
 
-/// The record's trace context if it has a valid one, else a new one, not sampled by us.
+/// The record's trace context if it has a valid one, and otherwise a new context with the sampled flag off.
 /// <https://www.w3.org/TR/trace-context/#traceparent-header>
 fn traceparent(record: &Record) -> String {
     let valid = |text: &&str| {
@@ -156,7 +155,7 @@ struct Body<'a> {
     kafkagroup: Option<String>,
     kafkatopic: &'a str,
     kafkapartition: i32,
-    /// Text, because integers of CloudEvents have 32 bits.
+    /// A string, because CloudEvents integers have only 32 bits.
     kafkaoffset: String,
     datacontenttype: &'static str,
     data: Data<'a>,
@@ -171,7 +170,7 @@ struct Data<'a> {
     schema: Option<&'a SchemaInfo>,
 }
 
-/// Headers as pairs: Kafka allows names to repeat, and values that are no text.
+/// Serializes headers as a list of pairs, because Kafka allows repeated names. Values that are not UTF-8 become base64.
 pub(crate) struct HeaderList<'a>(pub &'a [(String, Option<Vec<u8>>)]);
 
 impl Serialize for HeaderList<'_> {

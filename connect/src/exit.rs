@@ -5,26 +5,26 @@ use crate::engine::EngineError;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Why a connector ended, or did not begin.
+/// Why a connector failed, or could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The connector file is wrong.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The engine cannot go on.
+    /// The engine has failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// Some of the work of a command was not done.
     #[error("{0}")]
     Incomplete(String),
-    /// A signal ended a command before its end.
+    /// A signal stopped a command before it finished.
     #[error("interrupted: {0}")]
     Interrupted(String),
 }
 
 impl ConnectError {
-    /// The process's exit status: 1 for work that was not done, 2 for a wrong file, 3 for missing permissions, 4 for a
-    /// client that cannot go on, 130 after a signal.
+    /// The process's exit status: 1 for incomplete work, 2 for an invalid file, 3 for missing permissions, 4 for a
+    /// failed Kafka client, 130 after a signal.
     pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Config(_) => 2,
@@ -36,10 +36,10 @@ impl ConnectError {
     }
 }
 
-/// Ends the process with status 4 if the task or thread that holds it panics. The text names that task.
+/// A guard that ends the process with status 4 if the task or thread that holds it panics. The string names that task.
 ///
-/// Nothing waits for a background task, so the connector would seem healthy without it. A panic hook would also end the
-/// process at panics that are caught, such as those of one record's decoder.
+/// Nothing waits for a background task, so without this guard the connector would seem healthy after the task has died.
+/// A panic hook is not used, because it would also fire for caught panics, such as a panic while decoding one record.
 pub(crate) struct ExitOnPanic(pub &'static str);
 
 impl Drop for ExitOnPanic {
@@ -76,7 +76,7 @@ pub fn survive_hangups() {
     });
 }
 
-/// Ready at SIGTERM or SIGINT.
+/// Waits for SIGTERM or SIGINT.
 pub(crate) async fn stop_signal() {
     let (Ok(mut terminated), Ok(mut interrupted)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {

@@ -24,10 +24,10 @@ use std::ffi::{CString, c_char};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Time that the cluster may take to answer anything at all.
+/// The timeout of a query to the cluster.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection to the cluster that only asks. Its methods block.
+/// A Kafka client that only queries the cluster. Its methods block the thread.
 pub(crate) struct ClusterInspector {
     client: Arc<ThreadedProducer<Callbacks>>,
 }
@@ -35,16 +35,15 @@ pub(crate) struct ClusterInspector {
 /// The id that a topic gets when it is created (KIP-516).
 pub(crate) type TopicId = u128;
 
-/// What the cluster says of a topic.
+/// A topic, as the cluster describes it.
 pub(crate) struct TopicDescription {
     /// `None` if the topic is missing, or the cluster has no topic ids.
     pub id: Option<TopicId>,
-    /// The number of its partitions.
     pub partitions: usize,
     pub access: ReportedAccess,
 }
 
-/// Operations of Kafka's access control, by their codes.
+/// Kafka's ACL operations. The discriminants are their protocol codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[repr(u32)]
 pub(crate) enum Operation {
@@ -54,19 +53,19 @@ pub(crate) enum Operation {
     DescribeConfigs = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS as u32,
 }
 
-/// What the cluster says of a topic or a group.
+/// The user's permissions on a topic or group, as the cluster reports them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReportedAccess {
     /// Codes of the operations that the user may do.
     Allowed(Vec<u32>),
-    /// The user may at least describe it. The cluster does not say more.
+    /// The user may at least describe the resource. The cluster does not report other permissions.
     Unknown,
-    /// It may not even be described, or is not there.
+    /// The user may not even describe the resource, or the resource does not exist.
     Refused(RDKafkaErrorCode),
 }
 
 impl ReportedAccess {
-    /// Those of the `needed` operations that are known not to be allowed.
+    /// The operations in `needed` that the user is known to lack the permission for.
     pub fn lacking(&self, needed: &[Operation]) -> Vec<Operation> {
         let lacks = |operation: &Operation| match self {
             Self::Allowed(codes) => !codes.contains(&(*operation as u32)),
@@ -116,13 +115,13 @@ impl ClusterInspector {
         }
     }
 
-    /// The cluster's identifier.
+    /// The cluster's id, or `unknown` if the query fails.
     pub fn cluster_id(&self) -> String {
         let id = self.client.client().fetch_cluster_id(QUERY_TIMEOUT);
         id.unwrap_or_else(|| "unknown".into())
     }
 
-    /// The offset behind the last record of a partition. Waits for at most a second.
+    /// The offset after the last record of a partition. Waits for at most a second.
     pub fn end_offset(&self, topic: &str, partition: i32) -> Result<i64, EngineError> {
         let client = self.client.client();
         Ok(client.fetch_watermarks(topic, partition, Duration::from_secs(1))?.1)
@@ -142,8 +141,8 @@ impl ClusterInspector {
                 unsafe { rd_kafka_DescribeTopics(client, topics.0, options, queue) }
             },
         )?;
-        // SAFETY: the event is the response to the request above. All that is read from it belongs to it and lives as
-        // long.
+        // SAFETY: the event is the response to the request above. It owns all data that is read here, and outlives the
+        // reads.
         unsafe {
             let result = rd_kafka_event_DescribeTopics_result(event.0);
             if result.is_null() {
@@ -175,7 +174,8 @@ impl ClusterInspector {
         let start = Instant::now();
         loop {
             match self.describe_group(name)? {
-                // The first question about any group makes the cluster create its topic for offsets.
+                // Retry: the first query for any group makes the cluster create its offsets topic, which takes a
+                // moment.
                 ReportedAccess::Refused(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
                     if start.elapsed() < QUERY_TIMEOUT =>
                 {
@@ -192,11 +192,12 @@ impl ClusterInspector {
         let event = self.ask(
             rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONSUMERGROUPS,
             |client, options, queue| {
-                // SAFETY: as for topics.
+                // SAFETY: all pointers live until the call returns, which copies what it needs.
                 unsafe { rd_kafka_DescribeConsumerGroups(client, pointers.as_mut_ptr(), 1, options, queue) }
             },
         )?;
-        // SAFETY: as for topics.
+        // SAFETY: the event is the response to the request above. It owns all data that is read here, and outlives the
+        // reads.
         unsafe {
             let result = rd_kafka_event_DescribeConsumerGroups_result(event.0);
             let mut count = 0;
@@ -217,7 +218,7 @@ impl ClusterInspector {
         }
     }
 
-    /// Sends an admin request that asks for operations, too, and waits for the event that answers it.
+    /// Sends an admin request with the option to include authorized operations, and waits for its response event.
     fn ask(
         &self,
         kind: rd_kafka_admin_op_t,
@@ -236,7 +237,7 @@ fn unexpected() -> EngineError {
     EngineError::Client("librdkafka returned a response to a different request".into())
 }
 
-/// Names without NUL, which no topic or group has.
+/// Converts names to C strings. Names that contain NUL are dropped, since no topic or group can have such a name.
 fn c_strings(names: &[&str]) -> Vec<CString> {
     names.iter().filter_map(|name| CString::new(*name).ok()).collect()
 }
@@ -263,21 +264,21 @@ unsafe fn access(
 /// Receives librdkafka's callbacks.
 #[derive(Debug, Default)]
 struct Callbacks {
-    /// What the client reported last of its connections.
+    /// The last error that the client reported, other than "all brokers are down".
     last_error: Mutex<Option<(RDKafkaErrorCode, String)>>,
-    /// Only a client that is always polled can have one.
+    /// `None` for a client that is not polled continuously, because the watchdog needs regular statistics.
     watchdog: Option<Watchdog>,
 }
 
 impl ClientContext for Callbacks {
-    // What matters of it is part of the findings.
+    // Debug level suffices: errors that matter are returned by the queries.
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!("kafka client: {facility}: {message}");
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
         let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
-        // "All brokers are down" follows each reason, and hides it.
+        // Ignore "all brokers are down": it follows every specific error, and would overwrite it.
         if code != RDKafkaErrorCode::AllBrokersDown {
             *self.last_error.lock() = Some((code, reason.to_owned()));
         }

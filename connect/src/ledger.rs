@@ -1,4 +1,4 @@
-//! What of one partition is finished, and which offset may therefore be committed.
+//! Tracks which records of a partition are finished, and which offset may therefore be committed.
 //!
 //! Kafka stores one offset per partition, so the ledger commits the lowest unfinished one. The commit's metadata says
 //! what is finished beyond it. Records of one key finish in order, so it is enough to store how far the partition was
@@ -25,7 +25,8 @@ use crate::scheduler::OrderingKey;
 use metadata::{Head, Position};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// The metadata has room for this many keys with unfinished records. With more, finished records may be repeated.
+/// How many keys with unfinished records fit into a commit's metadata. With more keys, finished records may be
+/// delivered again.
 pub const MAX_KEYS: usize = 400;
 
 /// Progress of one partition, from its assignment to its revocation.
@@ -36,13 +37,13 @@ pub struct Ledger {
     topic: Option<TopicTag>,
     /// Offsets that were taken and are not finished, with the keys and times of their records.
     open: BTreeMap<i64, (OrderingKey, i64)>,
-    /// The same offsets, by key.
+    /// The offsets in `open`, grouped by key.
     by_key: HashMap<OrderingKey, BTreeSet<i64>>,
     /// A former owner has finished the records below this offset, except the `inherited` ones.
     inherited_end: i64,
     /// The offset from which the former owner left each key unfinished.
     inherited: HashMap<OrderingKey, i64>,
-    /// Failed attempts by open offset, or by offsets that a former owner tried.
+    /// The number of failed attempts for each open offset, and for offsets that a former owner tried.
     attempts: BTreeMap<i64, u32>,
     /// All records below this offset were taken.
     next: i64,
@@ -60,7 +61,8 @@ impl Ledger {
         }
     }
 
-    /// A ledger that goes on from a commit. Fails unless a ledger wrote the metadata for this offset and order.
+    /// Restores a ledger from a committed offset and its metadata. Fails unless a ledger wrote the metadata for this
+    /// offset and order.
     pub fn restore(offset: i64, order: Order, metadata: &str) -> Result<Self, MetadataError> {
         let (rest, topic) = TopicTag::split(metadata).unzip();
         let Position { end, heads } = metadata::decode(offset, order, rest.unwrap_or(metadata))?;
@@ -118,14 +120,15 @@ impl Ledger {
         }
     }
 
-    /// Notes that a record was read, and returns whether it is the one that was read just before. librdkafka repeats a
-    /// record if a rebalance pauses its partition while the record is handed out. That is no truncation.
+    /// Notes that a record was read, and returns whether it equals the previous record. librdkafka repeats a record if
+    /// a rebalance pauses the partition while the record is being returned. Such a repeat must not be mistaken for a
+    /// truncated log.
     pub fn repeats(&mut self, offset: i64, time: i64, size: usize) -> bool {
         self.last_read.replace((offset, time, size)) == self.last_read
     }
 
-    /// Where to read from if the record at `offset` comes next, and records from there on were taken before. None: it
-    /// is new.
+    /// Detects a truncated log: if `offset` was already passed, returns the offset from which to read again. `None` if
+    /// `offset` is new.
     pub fn rewound(&self, offset: i64) -> Option<i64> {
         (offset < self.next).then(|| offset.min(self.frontier()))
     }
@@ -169,8 +172,8 @@ impl Ledger {
         self.next
     }
 
-    /// The text to commit beside [`Ledger::frontier`]: at most [`MAX_METADATA_BYTES`] ASCII characters, empty if there
-    /// is nothing to say.
+    /// The metadata to commit with [`Ledger::frontier`]: at most [`MAX_METADATA_BYTES`] ASCII characters. It may be
+    /// empty.
     pub fn metadata(&self) -> String {
         let open = self
             .by_key

@@ -1,7 +1,8 @@
-//! `tessaridb connect`: hands the records of Kafka topics to runs, and commits only what was accepted.
+//! `tessaridb connect`: delivers the records of Kafka topics to a handler, and commits only what the handler accepted.
+//! Names and messages call the handler the "run".
 //!
-//! A record's way: `engine` reads it, `decode` turns its bytes into JSON, `event` wraps it, `deliver` hands it to the
-//! run, and `ledger` decides which offset may be committed. `docs/connect/connect.md` describes the behaviour.
+//! The path of a record: `engine` reads it, `decode` turns its bytes into JSON, `event` wraps it, `deliver` sends it to
+//! the handler, and `ledger` decides which offset may be committed. `docs/connect/connect.md` describes the behaviour.
 
 pub mod check;
 pub mod config;

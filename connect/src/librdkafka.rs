@@ -1,4 +1,4 @@
-//! What our clients of librdkafka share: how its objects are freed, and its log lines and errors shown.
+//! Helpers for all our librdkafka clients: freeing C objects, logging, and error messages.
 
 #[cfg(test)]
 mod lock_order_tests;
@@ -17,7 +17,7 @@ pub struct Owned<T>(pub *mut T, pub unsafe extern "C" fn(*mut T));
 impl<T> Drop for Owned<T> {
     fn drop(&mut self) {
         if !self.0.is_null() {
-            // SAFETY: only made from objects that no other code frees.
+            // SAFETY: an `Owned` is only built from objects that no other code frees.
             unsafe { (self.1)(self.0) }
         }
     }
@@ -51,7 +51,7 @@ pub fn write(level: RDKafkaLogLevel, facility: &str, message: &str) {
     }
 }
 
-/// The callbacks of a consumer that joins no group: log lines only.
+/// The client context of a consumer that joins no group. It only logs.
 #[derive(Debug)]
 pub struct Logged;
 
@@ -61,7 +61,7 @@ impl ClientContext for Logged {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        // The end of a partition is no trouble.
+        // Reaching the end of a partition is not an error.
         if error.rdkafka_error_code() != Some(RDKafkaErrorCode::PartitionEOF) {
             tracing::warn!("kafka: {reason}");
         }
@@ -70,7 +70,8 @@ impl ClientContext for Logged {
 
 impl ConsumerContext for Logged {}
 
-/// The headers of a message. `rdkafka` panics at a name that is not UTF-8, and Apache Kafka stores such names.
+/// Reads the headers of a message through the C API. The `rdkafka` crate panics on a header name that is not UTF-8, but
+/// Apache Kafka stores such names.
 pub fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Option<Vec<u8>>)> {
     let mut list = std::ptr::null_mut();
     let mut found = Vec::new();
@@ -100,7 +101,7 @@ pub fn is_authentication_failure(code: RDKafkaErrorCode, reason: &str) -> bool {
 
 /// The message of an error, such as "unknown topic or partition".
 pub fn error_message(code: RDKafkaErrorCode) -> String {
-    // As librdkafka writes it: NAME (Broker: SENTENCE), or Local for errors of its own.
+    // librdkafka's format is `NAME (Broker: SENTENCE)`, or `NAME (Local: SENTENCE)` for client-side errors.
     let text = code.to_string();
     let (_, message) = text.split_once(": ").unwrap_or(("", &text));
     let message = message.trim_end_matches(')');

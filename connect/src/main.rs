@@ -1,4 +1,4 @@
-//! The command line of `tessaridb connect`. No logic.
+//! The command line of `tessaridb connect`. It only parses the arguments and calls the library.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::io::IsTerminal;
@@ -102,7 +102,7 @@ fn main() -> ExitCode {
 async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), ConnectError> {
     match command {
         Command::Run(file) => {
-            // A connector that shows its progress ends with its terminal.
+            // On a terminal, SIGHUP keeps its default action, so the connector exits when the terminal closes.
             if terminal.is_none() {
                 survive_hangups();
             }

@@ -1,4 +1,5 @@
-//! `connect move`: moves topics from Kafka into a store, with equal offsets. docs/internals/move-in.md has the design.
+//! `connect move`: migrates topics from Kafka into a store, and preserves their offsets. docs/internals/move-in.md has
+//! the design.
 //!
 //! The migrator only reads Kafka, and keeps no state between commands. It runs on one blocking thread. Only its
 //! requests to the store run as tasks.
@@ -33,7 +34,7 @@ use store::StoreClient;
 /// A step of a migration. Each may be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum MigrationStep {
-    /// List what will move, what blocks the migration, and what will differ. Changes nothing.
+    /// List what will be migrated, what blocks the migration, and what will differ. Changes nothing.
     Plan,
     /// Copy the records while the applications run. The topics stay hidden.
     Copy,
@@ -43,21 +44,21 @@ pub enum MigrationStep {
     Verify,
 }
 
-/// Why a step has not reached its end.
+/// Why a migration step did not complete.
 #[derive(Debug, thiserror::Error)]
 enum StepError {
-    /// The report has the causes.
+    /// The migration is blocked, for reasons that the report has printed.
     #[error("see the lines that begin with `blocks`")]
     Blocked,
-    /// Kafka or the store has changed under the step, so another attempt may succeed.
+    /// Kafka or the store changed during the step, so another attempt may succeed.
     #[error("{0}")]
     Changed(String),
-    /// The operator must do something.
+    /// The step failed, and the operator must intervene.
     #[error("{0}")]
     Failed(String),
 }
 
-/// What one command works with.
+/// The clients and state of one `connect move` command.
 struct Migrator {
     config: MigrationConfig,
     kafka: SourceCluster,
@@ -67,11 +68,11 @@ struct Migrator {
     terminal: Option<Terminal>,
     /// The topics that this command has seen in the store. If one is gone, the operator has cancelled the migration.
     seen: BTreeSet<String>,
-    /// The topics that this command has copied anew.
+    /// The topics whose copy this command has restarted from the beginning.
     renewed: BTreeSet<String>,
 }
 
-/// Runs a step, and prints its findings. Every failure but a wrong file is [`ConnectError::Incomplete`].
+/// Runs a step, and prints its findings. Every failure except an invalid configuration is [`ConnectError::Incomplete`].
 pub async fn run(step: MigrationStep, config: MigrationConfig, terminal: Option<Terminal>) -> Result<(), ConnectError> {
     // By default, glibc keeps the freed buffers of large records, separately for each thread.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -110,7 +111,7 @@ pub async fn run(step: MigrationStep, config: MigrationConfig, terminal: Option<
     result.map_err(|e| ConnectError::Incomplete(e.to_string()))
 }
 
-/// The result of a task that may have panicked.
+/// Unwraps the result of a task, and turns a panic into `StepError::Failed`.
 fn joined<T>(result: Result<Result<T, StepError>, tokio::task::JoinError>) -> Result<T, StepError> {
     result.map_err(|e| StepError::Failed(format!("{e}: repeat the command, and report this bug")))?
 }
@@ -123,7 +124,7 @@ fn repeat<T>(mut attempt: impl FnMut() -> Result<T, StepError>) -> Result<T, Ste
             Err(StepError::Changed(reason)) => tracing::info!("{reason}; trying again"),
             result => return result,
         }
-        // The random pause separates two migrators.
+        // The pause is random, so that two concurrent migrators do not keep colliding.
         std::thread::sleep(std::time::Duration::from_millis(rand::random_range(100..700)));
     }
     attempt().map_err(|error| match error {

@@ -1,7 +1,7 @@
 //! Tokens for SASL OAUTHBEARER: from an OpenID Connect provider, or signed for Amazon MSK.
 //!
-//! librdkafka's own token client needs libcurl. The callback of `rdkafka` blocks the thread that polls, and sends no
-//! extensions. So one task fetches the tokens, and hands them to all Kafka clients of the process.
+//! librdkafka's own token client needs libcurl. The token callback of `rdkafka` blocks the polling thread, and cannot
+//! send SASL extensions. So a single task fetches the tokens, and passes them to all Kafka clients of the process.
 
 mod msk;
 mod oidc;
@@ -30,7 +30,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The properties of `[kafka]`.
 type Properties = BTreeMap<String, Secret>;
 
-/// Hands a token or a refusal to one client. Returns whether the client still exists.
+/// Passes a new token, or the reason for a refusal, to one client. Returns whether the client still exists.
 type Subscriber = Box<dyn Fn(&Result<Token, String>) -> bool + Send>;
 
 /// Keeps the Kafka clients of a process supplied with a valid token.
@@ -38,7 +38,7 @@ type Subscriber = Box<dyn Fn(&Result<Token, String>) -> bool + Send>;
 #[debug("Tokens {{ .. }}")]
 pub(crate) struct Tokens {
     provider: Provider,
-    /// SASL extensions: names and values in turn.
+    /// SASL extensions, as alternating names and values.
     extensions: Vec<String>,
     state: Mutex<State>,
 }
@@ -58,24 +58,25 @@ enum Provider {
 
 struct Token {
     value: String,
-    /// Names the user in librdkafka's log. The broker does not get it.
+    /// The user's name in librdkafka's log. It is not sent to the broker.
     principal: String,
     expires: Timestamp,
 }
 
-/// Why there is no new token.
+/// Why a token could not be fetched.
 #[derive(Debug, thiserror::Error)]
 enum TokenError {
     /// The credentials are wrong or missing.
     #[error("{0}")]
     Refused(String),
-    /// The provider does not answer as it should.
+    /// The provider is unreachable, or its response is unusable.
     #[error("{0}")]
     Unavailable(String),
 }
 
 impl Tokens {
-    /// Removes the properties that describe tokens, which librdkafka would refuse. `None` if there is no such method.
+    /// Builds the token source from `properties`, and removes the token properties, which librdkafka would refuse.
+    /// `None` if `sasl.oauthbearer.method` is unset or `default`.
     pub fn take_from(properties: &mut Properties) -> Result<Option<Self>, ConfigError> {
         let provider = match take(properties, "sasl.oauthbearer.method")?.as_deref() {
             None | Some("default") => return Ok(None),
@@ -109,8 +110,8 @@ impl Tokens {
         }))
     }
 
-    /// Supplies `client` for as long as it lives. `handle` returns its librdkafka instance. The first call must be made
-    /// within an async runtime.
+    /// Supplies `client` with tokens for as long as it lives. `handle` returns the client's librdkafka instance. The
+    /// first call must be made within an async runtime.
     pub fn supply<C: Send + Sync + 'static>(self: &Arc<Self>, client: &Arc<C>, handle: fn(&C) -> *mut rd_kafka_t) {
         let client = Arc::downgrade(client);
         let extensions = self.extensions.clone();
@@ -129,8 +130,8 @@ impl Tokens {
         }
     }
 
-    /// Fetches a token whenever half of the last one's lifetime is over. The other half bridges outages of the
-    /// provider.
+    /// Fetches a new token whenever half of the current token's lifetime has passed. The remaining half covers outages
+    /// of the provider.
     async fn refresh(self: Arc<Self>) {
         let _guard = ExitOnPanic("the renewal of tokens");
         let mut retry_pause = MIN_RETRY_PAUSE;
@@ -162,7 +163,7 @@ impl Tokens {
     fn publish(&self, token: Result<Token, String>) {
         let mut state = self.state.lock();
         state.subscribers.retain(|subscriber| subscriber(&token));
-        // A refusal does not end a token that is still valid.
+        // Keep a token that is still valid, even if its renewal was refused.
         if token.is_ok() || !matches!(&state.latest, Some(Ok(old)) if old.expires > Timestamp::now()) {
             state.latest = Some(token);
         }
@@ -174,7 +175,7 @@ impl Tokens {
 unsafe fn set_token(client: *mut rd_kafka_t, token: &Result<Token, String>, extensions: &[String]) {
     let c_text = |text: &String| CString::new(text.as_bytes()).unwrap_or_default();
     let mut error = [0 as c_char; 512];
-    // SAFETY: librdkafka copies the texts, which outlive the calls. It ends its error with NUL.
+    // SAFETY: librdkafka copies the strings, which outlive the calls. It terminates its error message with NUL.
     unsafe {
         let token = match token {
             Ok(token) => token,
@@ -202,22 +203,22 @@ unsafe fn set_token(client: *mut rd_kafka_t, token: &Result<Token, String>, exte
     }
 }
 
-/// Sends a request, and returns the body of a successful answer. `server` is the name to show in errors.
+/// Sends a request, and returns the body of a successful response. `server` is the name to show in errors.
 async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenError> {
     let unavailable =
         |e: reqwest::Error| TokenError::Unavailable(format!("{server}: {}", root_cause(&e.without_url())));
     let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(unavailable)?;
-    let responded = format!("{server} responded with {}", response.status());
+    let status_text = format!("{server} responded with {}", response.status());
     match response.status().as_u16() {
         200 => {}
-        400 | 401 | 403 => return Err(TokenError::Refused(format!("{responded}: check the credentials"))),
-        _ => return Err(TokenError::Unavailable(responded)),
+        400 | 401 | 403 => return Err(TokenError::Refused(format!("{status_text}: check the credentials"))),
+        _ => return Err(TokenError::Unavailable(status_text)),
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(unavailable)? {
         if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
             return Err(TokenError::Unavailable(format!(
-                "{responded}, with more than {MAX_RESPONSE_BYTES} bytes"
+                "{status_text}, with more than {MAX_RESPONSE_BYTES} bytes"
             )));
         }
         body.extend_from_slice(&chunk);

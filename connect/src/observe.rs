@@ -32,19 +32,18 @@ impl Attempt {
     }
 }
 
-/// Collects what the engine reports, and serves it to the log, the page and the metrics.
+/// Collects what the engine reports, and passes it to the log, the trace, the HTTP endpoints and the metrics.
 #[derive(Debug, Default)]
 pub struct Observer {
-    /// Counters, for the engine to raise.
+    /// The metrics, some of which the engine updates directly.
     pub metrics: Metrics,
     snapshot: Mutex<Snapshot>,
     trace: Option<Trace>,
-    /// When each trouble with the cluster was last logged.
+    /// The last cluster error that was logged, and when.
     last_logged: Mutex<Option<(String, Instant)>>,
 }
 
 impl Observer {
-    /// An observer that has nothing to show yet.
     pub fn new(trace: Option<Trace>) -> Self {
         Self {
             trace,
@@ -60,7 +59,7 @@ impl Observer {
         }
     }
 
-    /// Replaces what is shown of the engine.
+    /// Publishes a new snapshot of the engine's state, and updates the gauges from it.
     pub fn show(&self, snapshot: Snapshot) {
         self.metrics.set(&snapshot);
         *self.snapshot.lock() = snapshot;
@@ -71,7 +70,7 @@ impl Observer {
         self.snapshot.lock().clone()
     }
 
-    /// Logs trouble with the cluster that passes by itself. The same trouble is logged every 30 seconds at most.
+    /// Logs a transient cluster error. Consecutive repeats of one error are logged at most every 30 seconds.
     pub fn cluster_trouble(&self, reason: &str) {
         const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
         let mut last_logged = self.last_logged.lock();

@@ -1,7 +1,7 @@
 //! Publishing records: over HTTP, and from standard input.
 //!
 //! `input` turns JSON and CloudEvents into records, `encoder` applies their schemas, [`Publisher`] writes them with an
-//! idempotent producer, and `response` says what became of each.
+//! idempotent producer, and `response` reports the outcome of each record.
 
 mod cloud_event;
 mod command;

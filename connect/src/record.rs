@@ -9,22 +9,18 @@ use rdkafka::message::BorrowedMessage;
 use ring::digest::{Context, SHA256};
 use std::sync::Arc;
 
-/// A record as it was read from Kafka: nothing decoded, nothing lost.
+/// A record as it was read from Kafka, with its key and value still undecoded.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
-    /// Its topic.
     pub topic: Arc<str>,
-    /// Its partition.
     pub partition: i32,
-    /// Its offset.
     pub offset: i64,
     /// Milliseconds since 1970, if the record has a time.
     pub timestamp: Option<i64>,
-    /// The key's bytes.
     pub key: Option<Bytes>,
-    /// The value's bytes. None is a tombstone.
+    /// `None` if the record is a tombstone.
     pub value: Option<Bytes>,
-    /// Headers in their order. Names may repeat, and are text: bytes that are not have become U+FFFD.
+    /// The headers in their original order. Names may repeat. Invalid UTF-8 in a name is replaced by U+FFFD.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
@@ -33,7 +29,7 @@ impl Record {
     pub fn copy(topic: &Arc<str>, message: &BorrowedMessage<'_>) -> Self {
         let key = message.key();
         let value = message.payload();
-        // One allocation for both.
+        // The key and the value share one allocation.
         let mut bytes = Vec::with_capacity(key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len));
         bytes.extend_from_slice(key.unwrap_or_default());
         bytes.extend_from_slice(value.unwrap_or_default());
@@ -50,7 +46,7 @@ impl Record {
         }
     }
 
-    /// Memory that the record takes, in bytes, with what is kept beside it.
+    /// An estimate of the record's memory in bytes, including the engine's bookkeeping for it.
     pub fn size(&self) -> usize {
         const OVERHEAD_BYTES: usize = 400;
         let headers = self
@@ -63,7 +59,8 @@ impl Record {
             + headers.sum::<usize>()
     }
 
-    /// A hash of time, key, value and headers. It tells this record from another that has taken its offset.
+    /// A hash of the timestamp, key, value and headers. It distinguishes this record from a different record that later
+    /// has the same offset.
     pub fn digest(&self) -> String {
         let mut hash = Context::new(&SHA256);
         hash.update(&self.timestamp.unwrap_or(-1).to_be_bytes());
@@ -78,7 +75,7 @@ impl Record {
         URL_SAFE_NO_PAD.encode(hash.finish())
     }
 
-    /// The value of the first header of that name, if it is text.
+    /// The value of the first header called `name`, if that value is valid UTF-8.
     pub fn header(&self, name: &str) -> Option<&str> {
         let (_, value) = self.headers.iter().find(|(n, _)| n == name)?;
         std::str::from_utf8(value.as_ref()?).ok()
@@ -90,12 +87,12 @@ impl Record {
 pub struct Failures {
     /// When the first attempt failed.
     pub since: jiff::Timestamp,
-    /// Attempts so far.
+    /// The number of attempts so far.
     pub attempts: u32,
-    /// HTTP status of the last one, if the run answered.
+    /// The HTTP status of the last attempt, if the handler responded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
-    /// One line for people.
+    /// A one-line description of the last failure.
     pub reason: String,
 }
 
@@ -103,7 +100,7 @@ pub struct Failures {
 mod tests {
     use super::*;
 
-    /// Dead letters refer to their originals by the digest.
+    /// Stored dead letters refer to their originals by this digest, so it must never change.
     #[test]
     fn the_digest_has_its_released_form() {
         let record = Record {

@@ -1,8 +1,8 @@
 //! `connect redrive`: copies dead letters back to the topics that they came from.
 //!
-//! It reads the dead-letter topic with a group of its own, and commits an offset there only after the copy is stored.
-//! So it may be interrupted and run again. Only a process that is killed, or a copy whose outcome is unknown, leaves
-//! dead letters that the next run copies a second time.
+//! The command reads the dead-letter topic with its own group, and commits a dead letter's offset only after its copy
+//! is stored. It can therefore be interrupted and run again. A dead letter is copied twice only if the process is
+//! killed, or if the outcome of a copy is unknown.
 
 mod copy;
 mod original;
@@ -21,9 +21,9 @@ use reader::DeadLetterReader;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Longest time between two looks at whether to stop.
+/// The longest time between two checks for a stop signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Copies that wait for the cluster's response.
+/// The maximum number of copies that await the cluster's response.
 const MAX_IN_FLIGHT: usize = 1000;
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +33,8 @@ fn group(config: &ConnectorConfig) -> String {
     format!("{}-redrive", config.group())
 }
 
-/// Copies dead letters back, up to the end that their topic has now. A dry run only lists them.
+/// Copies dead letters back to their source topics, up to the current end of the dead-letter topic. A dry run only
+/// lists them.
 pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectError> {
     let (Some(source), Some(topic)) = (&config.source, config.dead_letter()) else {
         let missing = "deliver.dead_letter is missing: it names the topic of the dead letters";
@@ -58,7 +59,8 @@ pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectEr
     Err(check::explain(&kafka, needs, error).await)
 }
 
-/// Copies those dead letters of `topic` that this group read from one of `sources`, until a signal comes. Blocks.
+/// Copies back the dead letters in `topic` that this connector's group wrote for one of `sources`. Stops early at a
+/// signal. Blocks the thread.
 fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run: bool) -> Result<(), ConnectError> {
     let signal = tokio::spawn(stop_signal());
     let mut dead_letters = DeadLetterReader::open(config, topic)?;
@@ -78,12 +80,12 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
         let Some(mut dead_letter) = dead_letters.next(POLL_INTERVAL)? else {
             continue;
         };
-        let place = (dead_letter.partition, dead_letter.offset);
+        let location = (dead_letter.partition, dead_letter.offset);
         let origin = dead_letter::restore(&mut dead_letter).filter(|origin| origin.group == config.group());
         let found = origin.and_then(|origin| Some((*sources.get(origin.topic.as_str())?, origin)));
         let Some((partitions, origin)) = found else {
             skipped += 1;
-            copies.waiting.push_back((place, None));
+            copies.waiting.push_back((location, None));
             continue;
         };
         let id = format!("{}-{}-{}", origin.topic, origin.partition, origin.offset);
@@ -95,7 +97,8 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
             }),
             (Some(_), None) => None,
             (Some(_), Some(_)) => {
-                // If the read fails, the next run must not repeat the earlier copies.
+                // Commit the earlier copies first, so that the next run does not repeat them if reading the original
+                // fails.
                 if !dry_run {
                     copies.settle(0);
                     copies.commit(&dead_letters)?;
@@ -109,7 +112,7 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
         let Some(record) = record else {
             eprintln!("{id} is gone: it was deleted or compacted, or its topic was created again");
             gone += 1;
-            copies.waiting.push_back((place, None));
+            copies.waiting.push_back((location, None));
             continue;
         };
         let Some(publisher) = &publisher else {
@@ -118,10 +121,10 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
             listed += 1;
             continue;
         };
-        // A large record may need several tries, and later ones must not overtake it.
+        // Wait for a large record at once: it may need several tries, and later records must not overtake it.
         let is_large = record.size() > FittingPublisher::BATCH_BYTES;
         let copy = PendingCopy::submit(publisher, origin.topic, partition, record);
-        copies.waiting.push_back((place, Some(copy)));
+        copies.waiting.push_back((location, Some(copy)));
         copies.settle(if is_large { 0 } else { MAX_IN_FLIGHT });
         copies.commit_if_due(&dead_letters)?;
     }
@@ -146,22 +149,23 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
     Ok(())
 }
 
-/// Copies whose outcome is not known yet, and how far the dead letters are done.
+/// Tracks the copies in flight, and the offsets of the dead-letter topic that may be committed.
 #[derive(Default)]
 struct Copies<'a> {
-    /// Letters by partition and offset, in the order that they were read. Those without a copy are done.
+    /// Dead letters by partition and offset, in the order in which they were read. An entry without a copy was skipped,
+    /// and counts as done.
     waiting: VecDeque<((i32, i64), Option<PendingCopy<'a>>)>,
-    /// The next dead letter to be copied, by partition.
+    /// The offset of the next dead letter to copy, by partition.
     done: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
     commit_due: Option<Instant>,
     stored: u64,
-    /// The first copy that failed. Nothing behind it in its partition is done.
+    /// The topic and error of the first copy that failed. No later dead letter counts as done.
     failed: Option<(String, PublishError)>,
 }
 
 impl Copies<'_> {
-    /// Waits for outcomes until at most `left` are open.
+    /// Waits for outcomes, oldest first, until at most `left` entries are still waiting.
     fn settle(&mut self, left: usize) {
         while self.waiting.len() > left
             && let Some(((partition, offset), copy)) = self.waiting.pop_front()

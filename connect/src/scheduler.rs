@@ -1,25 +1,26 @@
 //! Which record may be delivered next.
 //!
-//! Records that must be delivered in order share a queue: those with one key, or a whole partition. One record of a
-//! queue is delivered at a time. Queues that are ready take turns, first by partition, then by queue, so that a busy
-//! partition or key does not delay others. The scheduler reads no clock: callers pass the time.
+//! Records that must be delivered in order share a queue: all records with one key, or a whole partition. Only one
+//! record of a queue is delivered at a time. Ready queues are served round-robin, first by partition and then by queue,
+//! so that a busy partition or key does not delay the rest. The scheduler reads no clock: callers pass the time.
 
 use crate::config::Order;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::time::Instant;
 
-/// One assignment of a partition to this process. A partition that leaves and returns gets a new one, so that late
-/// results of its former assignment are recognised.
+/// Identifies one assignment of a partition to this process. A partition that is revoked and assigned again gets a new
+/// id, so that late results of its former assignment are recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Assignment(pub u64);
 
-/// Records of one partition that are delivered in order.
+/// Identifies a set of records in one partition that must be delivered in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum OrderingKey {
-    /// Records whose key has this CRC-32C. Keys that share one are ordered needlessly.
+    /// All records whose key has this CRC-32C. Different keys with the same hash share a queue, which only reduces
+    /// parallelism.
     Key(u32),
-    /// The record at this offset, which waits for none.
+    /// Only the record at this offset, which is not ordered with any other record.
     Single(i64),
     /// All records of the partition.
     Partition,
@@ -36,16 +37,16 @@ impl OrderingKey {
     }
 }
 
-/// Identifies a queue.
+/// Identifies a queue of ordered records by its partition's assignment and its ordering key.
 pub type QueueId = (Assignment, OrderingKey);
 
-/// The scheduler. `T` is a record with whatever the caller keeps beside it.
+/// Chooses the next record to deliver. `T` is a record together with the caller's state for it.
 #[derive(Debug)]
 pub struct Scheduler<T> {
     partitions: HashMap<Assignment, Partition<T>>,
-    /// Partitions with a ready queue, each once.
+    /// The round-robin order of the partitions that have a ready queue. Each partition appears once.
     turns: VecDeque<Assignment>,
-    /// Queues that wait for a time.
+    /// Queues that are held after a failure, with the time at which each becomes ready again.
     delayed: BinaryHeap<Reverse<(Instant, Assignment, OrderingKey)>>,
 }
 
@@ -74,7 +75,7 @@ impl<T> Scheduler<T> {
         self.partitions.insert(to, Partition { queues, ready });
     }
 
-    /// Removes a partition and the records of it that wait.
+    /// Removes a partition, and drops its waiting records.
     pub fn revoke(&mut self, from: Assignment) {
         self.partitions.remove(&from);
         self.turns.retain(|turn| *turn != from);
@@ -93,7 +94,7 @@ impl<T> Scheduler<T> {
         self.make_ready(to, queue_key);
     }
 
-    /// Takes the record to deliver next. Its queue rests until [`Scheduler::release`] or [`Scheduler::hold`].
+    /// Takes the record to deliver next. Its queue is blocked until [`Scheduler::release`] or [`Scheduler::hold`].
     pub fn take(&mut self) -> Option<T> {
         loop {
             let turn = self.turns.pop_front()?;
@@ -112,23 +113,24 @@ impl<T> Scheduler<T> {
         }
     }
 
-    /// Takes a record out of turn, from the next partition with ready records that are `wanted`. `choose` gets their
-    /// number and returns an index: 0 is the record that has been ready longest. Looks at each ready queue.
+    /// Takes a record outside the usual order, from the next partition that has ready records for which `wanted` is
+    /// true. `choose` gets the number of such records and returns an index, where 0 is the record that has been ready
+    /// longest. Scans every ready queue.
     pub fn take_chosen(&mut self, wanted: impl Fn(&T) -> bool, choose: impl Fn(usize) -> usize) -> Option<T> {
-        let (turn, place) = self.turns.iter().enumerate().find_map(|(turn, of)| {
+        let (turn, index) = self.turns.iter().enumerate().find_map(|(turn, of)| {
             let Partition { queues, ready } = self.partitions.get(of)?;
-            let is_wanted = |place: &usize| {
+            let is_wanted = |index: &usize| {
                 queues
-                    .get(&ready[*place])
+                    .get(&ready[*index])
                     .and_then(VecDeque::front)
                     .is_some_and(&wanted)
             };
-            let places: Vec<usize> = (0..ready.len()).filter(is_wanted).collect();
-            (!places.is_empty()).then(|| (turn, places[choose(places.len())]))
+            let indexes: Vec<usize> = (0..ready.len()).filter(is_wanted).collect();
+            (!indexes.is_empty()).then(|| (turn, indexes[choose(indexes.len())]))
         })?;
         self.turns.rotate_left(turn);
         let ready = &mut self.partitions.get_mut(self.turns.front()?)?.ready;
-        let queue_key = ready.remove(place)?;
+        let queue_key = ready.remove(index)?;
         ready.push_front(queue_key);
         self.take()
     }
@@ -154,7 +156,7 @@ impl<T> Scheduler<T> {
         self.delayed.push(Reverse((until, of, queue_key)));
     }
 
-    /// Makes queues ready whose time has come.
+    /// Makes the held queues ready whose delay has passed.
     pub fn wake(&mut self, now: Instant) {
         while let Some(Reverse((until, of, queue_key))) = self.delayed.peek().copied()
             && until <= now
@@ -180,7 +182,7 @@ impl<T> Scheduler<T> {
         !self.turns.is_empty()
     }
 
-    /// Whether a record of this partition waits only for its turn.
+    /// Whether this partition has a record that could be delivered now.
     pub fn has_ready(&self, of: Assignment) -> bool {
         self.partitions
             .get(&of)

@@ -16,22 +16,22 @@ use super::principal::Subject;
 use cluster::catalog::{Account, CatalogState, Database, Namespace, Operation, ResourceKind, Role, Scope, Topic, User};
 use storage::ids::UserId;
 
-/// An action that needs a right. `Display` prints its name in TessariQL.
+/// An action that needs a permission. `Display` prints its name in TessariQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 #[display(rename_all = "snake_case")]
 pub enum Action {
     /// See that an object exists, and its state.
     Describe,
-    /// See its settings.
+    /// See the settings of an object.
     DescribeConfigs,
-    /// Read messages and store positions; be a member of a group.
+    /// Read messages, commit offsets, and be a member of a group.
     Read,
-    /// Set the position of a group, or discard what its workers hold.
+    /// Reset the offsets of a group, or discard the records that its workers hold.
     #[display("read")]
     Move,
     /// Append messages. On the store: get a producer id.
     Write,
-    /// Declare a topic. On the store: any topic.
+    /// Declare a topic. On the store: declare any topic.
     Create,
     /// Drop a topic or a group, or delete its records or offsets.
     Delete,
@@ -48,7 +48,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The operation that grants it; `None` if only a role allows it.
+    /// The operation that a grant must name to allow this action; `None` if only a role can allow the action.
     pub fn operation(self) -> Option<Operation> {
         match self {
             Self::Describe => Some(Operation::Describe),
@@ -63,7 +63,7 @@ impl Action {
         }
     }
 
-    /// The lowest role that allows it.
+    /// The lowest role that allows this action.
     fn role(self) -> Role {
         match self {
             Self::Describe | Self::DescribeConfigs | Self::Read => Role::Viewer,
@@ -82,7 +82,6 @@ impl Action {
 /// The three parts of a topic's name. `Display` prints the full name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("{namespace}.{database}.{topic}")]
-#[allow(missing_docs)]
 pub struct TopicPath<'a> {
     pub namespace: &'a str,
     pub database: &'a str,
@@ -91,13 +90,12 @@ pub struct TopicPath<'a> {
 
 /// The object of an action.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub enum AccessTarget<'a> {
     Store,
     Namespace(&'a Namespace),
     Database(&'a Database),
     Topic(&'a Topic),
-    /// A topic that need not exist. Neither need its database.
+    /// A topic identified by its name. Neither the topic nor its database has to exist.
     Path(TopicPath<'a>),
 }
 
@@ -112,7 +110,7 @@ impl<'a> AccessTarget<'a> {
     }
 }
 
-/// Why a caller may do nothing at all.
+/// Why a caller has no permissions at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAuthenticated {
     /// The store has users, and the caller is not authenticated.
@@ -127,7 +125,7 @@ pub enum NotAuthenticated {
 #[derive(Clone, Copy, Debug)]
 pub struct Permissions<'v> {
     view: &'v CatalogState,
-    /// `None`: no restrictions.
+    /// `None` if the caller has no restrictions.
     user: Option<&'v User>,
 }
 
@@ -151,8 +149,9 @@ pub fn permissions_of<'v>(view: &'v CatalogState, subject: &Subject) -> Result<P
 }
 
 impl<'v> Permissions<'v> {
-    /// The permissions of a user whatever its password is now, for work that continues in its name. `user` is `None`
-    /// for an anonymous client. Returns `None` if the user was dropped, or if the store has users by now.
+    /// The permissions of a user regardless of its current password, for work that continues in the user's name. `user`
+    /// is `None` for an anonymous client. Returns `None` if the user was dropped, or if the client is anonymous and the
+    /// store now has users.
     pub fn of(view: &'v CatalogState, user: Option<UserId>) -> Option<Self> {
         let user = match user {
             Some(id) => Some(&**view.users().find(|user| user.id == id)?),
@@ -162,8 +161,8 @@ impl<'v> Permissions<'v> {
         Some(Self { view, user })
     }
 
-    /// True if `action` is allowed on `on` itself. The namespace and the database around a user's permissions may be
-    /// described, too. That reveals nothing else in them.
+    /// True if `action` is allowed on `on` itself. A user may also describe each namespace and database in which it has
+    /// any permission. That reveals nothing else in them.
     pub fn may(&self, action: Action, on: AccessTarget<'_>) -> bool {
         let Some(user) = self.user else { return true };
         if self.role() >= action.role() && self.covers(on) {
@@ -242,7 +241,7 @@ impl<'v> Permissions<'v> {
         }
     }
 
-    /// What `other` and the user's scope have in common: the smaller one, if one contains the other.
+    /// The intersection of `other` and the user's scope: the smaller scope if one contains the other, else `None`.
     fn common_scope(&self, other: Scope) -> Option<Scope> {
         if self.view.is_within(other, self.scope()) {
             Some(other)
@@ -251,27 +250,27 @@ impl<'v> Permissions<'v> {
         }
     }
 
-    /// The user's scope; the store without restrictions.
+    /// The user's scope, or the whole store for a caller without restrictions.
     pub fn scope(&self) -> Scope {
         self.user.map_or(Scope::Store, |user| user.scope)
     }
 
-    /// The user's role; owner without restrictions.
+    /// The user's role, or owner for a caller without restrictions.
     pub fn role(&self) -> Role {
         self.user.map_or(Role::Owner, |user| user.role)
     }
 
-    /// Who pays for what the caller stores.
+    /// The account that is charged for what the caller stores.
     pub fn account(&self) -> Account {
         self.view.account(self.user)
     }
 
-    /// The user's name; `None` without restrictions.
+    /// The user's name; `None` for a caller without restrictions.
     pub fn name(&self) -> Option<&'v str> {
         self.user.map(|user| user.name.as_str())
     }
 
-    /// The user; `None` without restrictions.
+    /// The user; `None` for a caller without restrictions.
     pub fn user(&self) -> Option<&'v User> {
         self.user
     }

@@ -1,7 +1,7 @@
 //! Counts wrong passwords, and remembers where users have authenticated from.
 //!
-//! An address that a user has authenticated from has a count of its own. So guesses from elsewhere don't lock that
-//! client out, and its authentications give the guesser no further tries.
+//! Each address that a user has authenticated from has its own count. So guesses from other addresses don't lock that
+//! client out, and the client's authentications give an attacker no further tries.
 
 use super::authentication::{AuthenticationError, WallClock};
 use super::queue::AuthClient;
@@ -13,7 +13,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 use storage::tasks;
 
-/// How long an authentication waits until the catalog has recorded a wrong password. Until then this node counts it.
+/// How long an authentication waits for the catalog to record a wrong password. This node counts the wrong password in
+/// memory until it is recorded.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -23,9 +24,9 @@ const KNOWN_LIFETIME_MS: i64 = 90 * DAY_MS;
 /// The count that a wrong password adds to.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Count {
-    /// That of the name, for all addresses that it has not authenticated from.
+    /// The user name's count, shared by all addresses that the user has not authenticated from.
     Name,
-    /// That of the name at this address.
+    /// The user name's count for this address.
     Address(IpAddr),
 }
 
@@ -41,7 +42,8 @@ impl Count {
 pub(super) struct Attempts {
     catalog: Catalog,
     clock: WallClock,
-    /// These count before the catalog has them, and while it can't be written.
+    /// This node's own record of successes and failures. It applies before the catalog has stored them, and while the
+    /// catalog can't be written.
     recent: Mutex<RecentClients>,
     unrecorded: Mutex<UnrecordedFailures>,
 }
@@ -67,7 +69,7 @@ impl Attempts {
         self.recorded(client).is_some_and(is_recent) || self.recent.lock().has(client, now_ms)
     }
 
-    /// What the catalog has of a count.
+    /// The wrong passwords that the catalog has recorded for `count`.
     fn recorded_failures(&self, client: &AuthClient, count: Count) -> Option<WrongPasswords> {
         match count {
             Count::Address(_) => self.recorded(client)?.wrong,
@@ -75,13 +77,14 @@ impl Attempts {
         }
     }
 
-    /// The client's count, unless it must wait because of it.
+    /// Returns the count that applies to the client, or `Throttled` if the client must wait because of wrong passwords.
     pub fn admit(&self, client: &AuthClient) -> Result<Count, AuthenticationError> {
         let count = client
             .address
             .filter(|_| self.is_known(client))
             .map_or(Count::Name, Count::Address);
-        // The catalog is read under the lock. Else a failure could move there in between, and be seen in neither place.
+        // The catalog is read under the lock. Otherwise a failure could move from `unrecorded` to the catalog between
+        // the two reads, and both would miss it.
         let wrong = self
             .unrecorded
             .lock()
@@ -92,8 +95,8 @@ impl Attempts {
         }
     }
 
-    /// Counts a wrong password on this node. Returns false if it is counted already. Else call [`Self::record_failure`]
-    /// next.
+    /// Counts a wrong password on this node. Returns false if the guess is already counted. If the result is true, call
+    /// [`Self::record_failure`] next.
     pub fn note_failure(&self, client: &AuthClient, count: Count, guess: Guess) -> bool {
         let is_recorded = self
             .recorded_failures(client, count)
@@ -101,7 +104,7 @@ impl Attempts {
         !is_recorded && self.unrecorded.lock().add(&count.key(client), guess, (self.clock)())
     }
 
-    /// Counts a wrong password for all members.
+    /// Records a wrong password in the catalog, so that all members count it.
     pub async fn record_failure(&self, client: &AuthClient, count: Count, guess: Guess) {
         let name = client.name.to_string();
         let now_ms = (self.clock)();
@@ -150,7 +153,7 @@ impl Attempts {
     }
 }
 
-/// Returns false and logs `failure` if the catalog did not take the command in time.
+/// Proposes a command to the catalog. Returns false and logs `failure` if the command fails or times out.
 async fn propose(catalog: Catalog, command: CatalogCommand, failure: &'static str) -> bool {
     let error = match tokio::time::timeout(RECORD_TIMEOUT, catalog.propose(command)).await {
         Ok(Ok(_)) => return true,

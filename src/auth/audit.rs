@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of denials logged per second, as any client can cause them.
 const MAX_REFUSALS_PER_SECOND: u32 = 100;
-/// Most characters that describe a change or a denied request.
+/// Maximum number of characters in the description of a change or of a denied request.
 const MAX_CHARACTERS: usize = 4096;
 
 /// Writes the audit log.
@@ -57,7 +57,7 @@ fn remote(origin: &Origin) -> String {
     origin.remote.map_or_else(String::new, |remote| remote.to_string())
 }
 
-/// The start of a text that a client has chosen.
+/// Truncates a text that a client has chosen to `MAX_CHARACTERS`.
 fn shortened(what: &str) -> &str {
     what.char_indices()
         .nth(MAX_CHARACTERS)
@@ -67,18 +67,19 @@ fn shortened(what: &str) -> &str {
 /// The outcome of a change that may have been applied.
 const UNKNOWN: &str = "unknown";
 
-/// A change in progress. It is logged when this is dropped, so a client can't hide a change by disconnecting.
+/// A change in progress. The entry is logged when it is dropped, so a client can't hide a change by disconnecting.
 #[must_use]
 pub struct AuditEntry {
     subject: Subject,
     origin: Origin,
     what: String,
-    /// `None`: nothing was changed.
+    /// `None` if nothing was changed.
     outcome: Option<&'static str>,
 }
 
 impl AuditEntry {
-    /// Logs the change, unless it has surely failed. `is_unknown`: whether it may be applied in spite of an error.
+    /// Logs the change, unless it has certainly failed. `is_unknown` returns whether the change may still be applied in
+    /// spite of an error.
     pub fn finish<T, E>(mut self, result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) {
         self.outcome = outcome(result, is_unknown);
     }
@@ -125,7 +126,7 @@ impl Audit {
         );
     }
 
-    /// Begins the entry for a change that is about to be proposed. `what` names it, without passwords.
+    /// Begins the entry for a change that is about to be proposed. `what` describes the change, without passwords.
     pub fn begin(&self, subject: &Subject, origin: Origin, what: String) -> AuditEntry {
         AuditEntry {
             subject: subject.clone(),
@@ -135,7 +136,7 @@ impl Audit {
         }
     }
 
-    /// Logs a denied request. `what` names it, without passwords or message contents.
+    /// Logs a denied request. `what` describes the request, without passwords or message contents.
     pub fn refused(&self, subject: &Subject, origin: &Origin, what: &str) {
         let Some(passed_over) = self.refusals.lock().take(Instant::now()) else {
             return;

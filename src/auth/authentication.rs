@@ -1,4 +1,4 @@
-//! Authenticating with a name and a password, for every port.
+//! Authenticates clients by name and password, for every port.
 
 use super::attempts::Attempts;
 use super::audit::Audit;
@@ -24,24 +24,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// Milliseconds since the epoch.
+/// A clock that returns milliseconds since the epoch.
 pub type WallClock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// Configuration of the password checks of a node.
 #[derive(Clone)]
 pub struct AuthConfig {
-    /// Passwords hashed in parallel. Each occupies a core for tens of milliseconds and takes 19 MiB. Default: half the
-    /// cores, at least one, so that the others keep serving.
+    /// How many passwords are hashed in parallel. Each hash occupies a core for tens of milliseconds and takes 19 MiB.
+    /// The default is half the cores, at least one, so that the other cores keep serving requests.
     pub parallel: usize,
-    /// Maximum number of waiting authentications by clients without a recent authentication. Clients with one have
-    /// a queue eight times as long. Default 1,024.
+    /// Maximum number of waiting authentications by clients that have not authenticated recently. The queue for known
+    /// clients is eight times as long. Default 1,024.
     pub waiting: usize,
-    /// How long a client that has authenticated before waits for its check. Default 60 s: most clients give up for
-    /// good after a refusal, and a store may have many of them.
+    /// How long a client that has authenticated before waits for its password check. The default is 60 s, because most
+    /// clients give up for good after a refusal, and a store may have many clients.
     pub known_timeout: Duration,
-    /// How long all others wait. Default 20 s.
+    /// How long a client that has not authenticated before waits for its password check. Default 20 s.
     pub stranger_timeout: Duration,
-    /// Default: the system clock.
+    /// The source of the time of day. Default: the system clock.
     pub clock: WallClock,
 }
 
@@ -70,13 +70,13 @@ pub enum AuthenticationError {
         /// Time until a password is checked again.
         wait: Duration,
     },
-    /// The queue is full, most of it with authentications from one address. This password was not checked.
+    /// The queue is full, mostly with authentications from one address. This password was not checked.
     #[error("too many clients are authenticating from the same address; try again in a moment")]
     Crowded,
     /// The queue was too long. This password was not checked in time.
     #[error("too many clients are authenticating; try again in a moment")]
     Busy,
-    /// The password is wrong by this member's catalog, which may be outdated.
+    /// The password is wrong according to this member's catalog, which may be outdated.
     #[error(
         "authentication failed: wrong user name or password, or this member does not know these credentials yet; try \
          again, or use another member"
@@ -99,7 +99,7 @@ impl AuthenticationError {
     }
 }
 
-/// Signs users in. One per node, shared by its ports.
+/// Authenticates users. Each node has one instance, which its ports share.
 pub struct Auth {
     catalog: Catalog,
     clock: WallClock,
@@ -107,20 +107,20 @@ pub struct Auth {
     attempts: Attempts,
     pub(super) verified: Mutex<VerifiedPasswords>,
     pub(super) sessions: Mutex<Sessions>,
-    /// Its metrics.
     pub metrics: AuthMetrics,
     /// Limits the bytes that clients write and read.
     pub quotas: Quotas,
     audit: Audit,
 }
 
-/// The outcome of an authentication with a password that is still valid, but has a successor.
+/// The outcome that is logged and counted if a user authenticates with its previous password, which is still valid.
 const OLD_PASSWORD: &str = "old_password";
-/// Most different hash costs whose time is added to a wrong password.
+/// Maximum number of different hash costs that are computed to equalise the time of a wrong password.
 const MAX_COSTS: usize = 4;
 
-/// The checks that make a wrong password take the same time for all names, after those of the costs `done`. Each cost
-/// in the store is paid once, or twice if a user has two passwords. Of more than [`MAX_COSTS`], the highest count.
+/// The costs of the dummy hashes that make a wrong password take the same time for all names. `done` lists the costs of
+/// the hashes already computed. Each cost in the store is paid once, or twice if any user has two passwords. Only the
+/// highest [`MAX_COSTS`] costs are used.
 fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
     let hashes = view
         .users()
@@ -132,7 +132,7 @@ fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
     costs.into_iter().rev().take(MAX_COSTS).flat_map(missing).collect()
 }
 
-/// The user and the number of its password, if that is right. A wrong password takes the same time for all names.
+/// Returns the user and the version of the matching password. A wrong password takes the same time for all names.
 fn verify_evenly<'v>(view: &'v CatalogState, name: &str, password: &[u8]) -> Result<(&'v User, u64), Guess> {
     let mut guess = None;
     let mut done = Vec::new();
@@ -153,7 +153,6 @@ fn verify_evenly<'v>(view: &'v CatalogState, name: &str, password: &[u8]) -> Res
 }
 
 impl Auth {
-    /// Uses the catalog of a node.
     pub fn new(catalog: Catalog, config: AuthConfig) -> Self {
         let metrics = AuthMetrics::default();
         Self {
@@ -170,7 +169,7 @@ impl Auth {
     }
 
     /// Authenticates by name and password. Takes tens of milliseconds, most of it on another thread, whether or not the
-    /// user exists. Under load it waits longer, in the order of `queue.rs`.
+    /// user exists. Under load, the check first waits in the queue of `queue.rs`.
     ///
     /// # Errors
     /// See [`AuthenticationError`]. Only `Refused` and `Unconfirmed` count as a wrong password.
@@ -184,7 +183,8 @@ impl Auth {
             .await
     }
 
-    /// The same for a client that is authenticated under this name already: it does not wait behind others.
+    /// Like [`Self::authenticate`], but for a client that is already authenticated under this name. The check waits in
+    /// the queue for known clients.
     ///
     /// # Errors
     /// See [`AuthenticationError`].
@@ -235,8 +235,8 @@ impl Auth {
         if self.attempts.is_known(client) {
             class = ClientClass::Known;
         }
-        // Waiting clients must not take more memory than their requests, so no more is copied than shows that a name or
-        // a password is too long.
+        // Waiting clients must not take more memory than their requests. So copy only enough of the name and the
+        // password to detect that they are too long.
         let owned: String = name.chars().take(MAX_NAME + 1).collect();
         let password = copy(&password[..password.len().min(MAX_PASSWORD + 1)]);
         let auth = self.clone();
@@ -266,11 +266,11 @@ impl Auth {
         checked.map_err(|_| AuthenticationError::Refused)
     }
 
-    /// The user, if the password is right. Occupies the thread for tens of milliseconds, whether or not the user
-    /// exists, unless the same password was verified a moment ago.
+    /// Returns the user if the password is correct. Occupies the thread for tens of milliseconds, whether or not the
+    /// user exists, unless the same password was verified a moment ago.
     ///
-    /// Even that quick check must wait for its turn. Otherwise a client could tell a wrong guess by the missing answer,
-    /// and disconnect before it is counted.
+    /// Even that quick check must wait in the queue. Otherwise a client could recognise a wrong guess by the delayed
+    /// response, and disconnect before the guess is counted.
     fn check_password(&self, name: &str, password: &[u8]) -> Result<Principal, Option<Guess>> {
         let view = self.catalog.view();
         let now_ms = self.now_ms();
@@ -290,12 +290,12 @@ impl Auth {
             id: user.id,
             credential,
         };
-        // The password may have been changed during the check. It was no guess then.
+        // The password may have been changed during the check. That failure does not count as a wrong guess.
         let is_current = self.view().user(name).is_some_and(|user| principal.is_valid_for(user));
         is_current.then_some(principal).ok_or(None)
     }
 
-    /// Whether the user has a newer password than that of this authentication.
+    /// Whether the user has a newer password than the password that `principal` authenticated with.
     fn is_old(&self, principal: &Principal) -> bool {
         self.view()
             .user(&principal.name)
@@ -305,7 +305,7 @@ impl Auth {
     /// Waits until this node knows the current permissions. Call it before each request of a client.
     ///
     /// # Errors
-    /// Its catalog lags behind, so it might grant permissions that were revoked.
+    /// This node's catalog lags behind, so it might grant permissions that were revoked.
     pub async fn wait_for_permissions(&self) -> Result<(), CatalogLags> {
         self.catalog.wait_for_permissions().await
     }
@@ -318,7 +318,7 @@ impl Auth {
         self.hash_for(Account::default(), password).await
     }
 
-    /// The same for a client. It uses a turn of the client's account.
+    /// Like [`Self::hash`], but on behalf of a client. The hash is scheduled as work of the client's `account`.
     ///
     /// # Errors
     /// See [`HashError`].
@@ -377,7 +377,7 @@ impl Auth {
             return Account::default();
         };
         Account {
-            // A user that was just dropped must not get the room of a store without users.
+            // A user that was just dropped must not get the limits of a store without users.
             user: Some(user.id),
             ..self.account_of(&user.name)
         }
@@ -388,7 +388,7 @@ impl Auth {
         view.account(view.user(name).map(|user| &**user))
     }
 
-    /// Whose quota of response memory a client uses.
+    /// The holder of the response memory quota that a client's responses are charged to.
     pub fn quota_holder(&self, subject: &Subject, address: IpAddr) -> QuotaHolder {
         match subject {
             Subject::User(_) => {
@@ -402,7 +402,6 @@ impl Auth {
         }
     }
 
-    /// The audit log.
     pub fn audit(&self) -> &Audit {
         &self.audit
     }
@@ -423,7 +422,7 @@ pub enum FirstUserError {
     Catalog(#[from] CatalogFailure),
 }
 
-/// The part of a name that is counted and logged: no user has a longer one.
+/// Truncates a name to the maximum length of a user name, for counting and logging.
 fn truncated(name: &str) -> &str {
     let end = (0..=name.len().min(MAX_NAME))
         .rev()
@@ -431,7 +430,7 @@ fn truncated(name: &str) -> &str {
     &name[..end.unwrap_or(0)]
 }
 
-/// A copy that is zeroed on drop.
+/// Copies a password into a buffer that is zeroed on drop.
 fn copy(password: &[u8]) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(password.to_vec())
 }

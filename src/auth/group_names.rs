@@ -1,11 +1,11 @@
-//! Which Kafka group a name means. A group is identified by its *group scope* and its id, never by its topics.
+//! Resolves the names of Kafka groups. A group is identified by its *group scope* and its id, never by its topics.
 //!
 //! | name | group scope |
 //! |---|---|
 //! | `billing` | the node's default database if it lies within the user's scope, else that scope |
 //! | `@shop.orders:billing`, `@shop:billing`, `@:billing` | that database, that namespace, the store |
 //!
-//! The form alone tells a full name from an id, so no declaration turns one into the other.
+//! A full name differs from an id by its syntax alone, so no declaration can change which of the two a name is.
 
 use crate::topic_names::{TopicNames, is_part};
 use cluster::catalog::{CatalogState, Scope};
@@ -13,17 +13,19 @@ use cluster::catalog::{CatalogState, Scope};
 /// Why a name does not identify a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupNameError {
-    /// The group scope in a full name is not declared, or lies outside the user's scope. Both look the same.
+    /// The group scope in a full name is not declared, or lies outside the user's scope. The user can't tell the two
+    /// cases apart.
     #[error(
         "the namespace or database does not exist for this user; a group's full name is @<namespace>.<database>:<id>"
     )]
     UnknownGroupScope,
-    /// The group would lose its offsets if it began in another group scope.
+    /// The default database is not declared yet. A group that began in another group scope would lose its offsets once
+    /// the database is declared.
     #[error("groups belong to the database of --kafka-database, which is not declared; declare it")]
     NoDefaultDatabase,
 }
 
-/// The path of the group scope, and the id. `None` if the name is only an id.
+/// Splits a full name into the path of the group scope and the id. Returns `None` if the name is only an id.
 fn split(name: &str) -> Option<(&str, &str)> {
     let (path, id) = name.strip_prefix('@')?.split_once(':')?;
     (path.is_empty() || path.splitn(2, '.').all(is_part)).then_some((path, id))
@@ -34,13 +36,13 @@ pub fn is_full_name(name: &str) -> bool {
     split(name).is_some()
 }
 
-/// The name that means this group to all users.
+/// The full name of a group, which identifies the group for all users.
 pub fn full_name(state: &CatalogState, group_scope: Scope, id: &str) -> String {
     format!("@{}:{id}", state.name_prefix(group_scope).trim_end_matches('.'))
 }
 
 impl TopicNames {
-    /// The group scope of the groups that the users of a scope name by their ids.
+    /// The group scope in which the users of `scope` find a group that they name only by its id.
     pub fn group_scope_for(&self, state: &CatalogState, scope: Scope) -> Scope {
         let default = self.default_database(state).map(Scope::Database);
         default
@@ -48,7 +50,8 @@ impl TopicNames {
             .unwrap_or(scope)
     }
 
-    /// Namespace and name of the default database, if it will be that group scope but is not declared yet.
+    /// The namespace and name of the default database, if it is not declared yet but will become the group scope for
+    /// the users of `scope`.
     pub fn undeclared_group_scope(&self, state: &CatalogState, scope: Scope) -> Option<&(String, String)> {
         self.database.as_ref().filter(|(namespace, database)| {
             state.database(namespace, database).is_none()
@@ -56,7 +59,7 @@ impl TopicNames {
         })
     }
 
-    /// The group scope and the id of the group that the users of a scope mean by a name. The group need not exist.
+    /// Resolves `name` to a group scope and an id, for the users of `scope`. The group need not exist.
     ///
     /// # Errors
     /// The group scope does not exist for these users.
@@ -82,7 +85,7 @@ impl TopicNames {
         Ok((group_scope.ok_or(GroupNameError::UnknownGroupScope)?, id))
     }
 
-    /// The shortest name that means a group to the users of a scope.
+    /// The shortest name that identifies the group for the users of `scope`.
     pub fn group_name(&self, state: &CatalogState, scope: Scope, group_scope: Scope, id: &str) -> String {
         if self.group(state, scope, id) == Ok((group_scope, id)) {
             id.to_owned()

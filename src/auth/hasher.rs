@@ -1,4 +1,4 @@
-//! Runs password checks on blocking threads, with bounded parallelism. Further ones wait in a [`Queue`].
+//! Runs password checks on blocking threads, with bounded parallelism. Further checks wait in a [`Queue`].
 
 use super::authentication::{AuthConfig, AuthenticationError};
 use super::queue::{AuthClient, ClientClass, Queue};
@@ -33,7 +33,7 @@ struct Waiting<'h> {
 }
 
 impl Waiting<'_> {
-    /// Returns false if the check has begun.
+    /// Removes the client from the queue. Returns false if its check has already begun.
     fn leave(&self) -> bool {
         let job = self.hasher.state.lock().queue.remove(self.ticket);
         job.is_some()
@@ -59,7 +59,8 @@ impl Hasher {
         }
     }
 
-    /// Runs `check` when it is the client's turn. Once begun, it runs to its end, even if the client disconnects.
+    /// Waits in the queue, and then runs `check` on a blocking thread. A check that has begun runs to its end, even if
+    /// the client disconnects.
     ///
     /// # Errors
     /// [`AuthenticationError::Crowded`] or [`AuthenticationError::Busy`]: `check` did not run.
@@ -81,7 +82,7 @@ impl Hasher {
             }
             state.queue.push(class, client.clone(), job)
         };
-        // Its client gets no result, and so learns that the queue is full.
+        // The displaced client gets no result, and so learns that the queue is full.
         drop(dropped);
         let waiting = Waiting { hasher: self, ticket };
         let limit = match class {
@@ -96,7 +97,7 @@ impl Hasher {
         result.map_err(|_| AuthenticationError::Crowded)
     }
 
-    /// A client has authenticated: others with its name and address now wait as known clients.
+    /// Reports that `client` has authenticated. Waiting clients with the same name and address become known clients.
     pub(super) fn mark_known(&self, client: &AuthClient) {
         self.state.lock().queue.mark_known(client);
     }
@@ -113,7 +114,7 @@ fn work(state: &Mutex<HasherState>) {
             };
             job
         };
-        // A panic must not end the thread, which would never be replaced. Its client gets no result.
+        // A panic must not end the thread, which would never be replaced. The client of the failed job gets no result.
         let _ = catch_unwind(AssertUnwindSafe(job));
     }
 }

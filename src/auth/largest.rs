@@ -1,4 +1,4 @@
-//! Finds who must make way when a table or a queue is full.
+//! Finds the candidates for eviction when a table or a queue is full.
 
 /// Keeps the items whose key is the most frequent one.
 pub(super) fn keep_largest_group<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {

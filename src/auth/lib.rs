@@ -1,9 +1,9 @@
 //! Authentication, sessions, access control and quotas for every port.
 //!
 //! ```text
-//!   name, password --> Auth::sign_in --> Principal      once per connection (or per request, over HTTP)
-//!   Subject, view  --> access_rights --> AccessRights   per request: permissions are those of the view
-//!   AccessRights::may(action, on)    --> bool
+//!   name, password --> Auth::authenticate --> Principal     once per connection (or per request, over HTTP)
+//!   Subject, view  --> permissions        --> Permissions   per request: permissions are those of the view
+//!   Permissions::may(action, on)          --> bool
 //! ```
 //!
 //! A store without users is open: every client may do everything. The first user closes it for all clients, open

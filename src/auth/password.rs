@@ -6,7 +6,7 @@ use cluster::catalog::{Guess, PasswordHash};
 
 /// Maximum length of a password in bytes.
 pub const MAX_PASSWORD: usize = 4096;
-/// Cost of a new hash: the first of OWASP's recommendations for Argon2id.
+/// The cost of a new hash follows the first of OWASP's recommendations for Argon2id.
 const MEMORY_KIB: u32 = 19_456;
 const PASSES: u32 = 2;
 const PARALLELISM: u32 = 1;
@@ -19,7 +19,7 @@ const MAX_WORK_KIB: u32 = 262_144;
 /// Maximum length of a PHC string in bytes.
 const MAX_PHC_BYTES: usize = 256;
 
-/// A hash that is not accepted. The error does not contain it.
+/// A password hash was not accepted. The error does not contain the hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid password hash: it must be argon2id in PHC form, version 19, m from {MEMORY_KIB} to {MAX_MEMORY_KIB}, \
@@ -34,7 +34,7 @@ pub enum HashError {
     /// The queue for password checks is full.
     #[error("too many passwords are being checked; try again")]
     Busy,
-    /// Longer than [`MAX_PASSWORD`].
+    /// The password is longer than [`MAX_PASSWORD`].
     #[error("a password may have at most {MAX_PASSWORD} bytes")]
     TooLong,
     /// The password contains NUL, which is the separator in SASL PLAIN (RFC 4616).
@@ -57,7 +57,7 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
     }
     let hash = Phc::new(phc).map_err(|_| InvalidHash)?;
     let params = Params::try_from(&hash).map_err(|_| InvalidHash)?;
-    let healthy = hash.algorithm == Algorithm::Argon2id.ident()
+    let is_valid = hash.algorithm == Algorithm::Argon2id.ident()
         && hash.version == Some(Version::V0x13.into())
         && (MEMORY_KIB..=MAX_MEMORY_KIB).contains(&params.m_cost())
         && (PASSES..=MAX_PASSES).contains(&params.t_cost())
@@ -70,7 +70,7 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
             salt.decode_b64(&mut bytes).is_ok_and(|salt| salt.len() >= 8)
         })
         && hash.hash.is_some_and(|output| (16..=64).contains(&output.len()));
-    if !healthy {
+    if !is_valid {
         return Err(InvalidHash);
     }
     Ok((hash, params))
@@ -85,7 +85,7 @@ pub(super) fn hash(password: &[u8]) -> Option<PasswordHash> {
 /// Cost of verifying a hash: memory in KiB, passes, parallelism.
 pub(super) type Cost = (u32, u32, u32);
 
-/// The cost of `hash`; without one, that of a hash made here.
+/// The cost of `hash`, or the default cost if there is no valid hash.
 pub(super) fn cost(hash: Option<&PasswordHash>) -> Cost {
     let parsed = hash.and_then(|hash| parsed(hash.expose()).ok());
     parsed.map_or(DEFAULT_COST, |(_, params)| {
@@ -98,16 +98,17 @@ fn argon2((memory, passes, parallelism): Cost) -> Option<Argon2<'static>> {
     Some(Argon2::new(Algorithm::Argon2id, Version::V0x13, params))
 }
 
-/// Takes as long as verifying a hash of this cost. Returns what tells the password from others for this name.
+/// Computes a dummy hash, which takes as long as verifying a hash of this cost. Returns a fingerprint that
+/// distinguishes this password from other guesses for `name`.
 pub(super) fn burn(cost: Cost, name: &str, password: &[u8]) -> Guess {
     let salt = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
     let mut output = [0; 32];
-    // The cost is that of a hash that was parsed, so neither step fails.
+    // The cost comes from a hash that was parsed, so neither step fails.
     let _ = argon2(cost).map(|argon2| argon2.hash_password_into(password, salt.as_ref(), &mut output));
     guess(&output)
 }
 
-/// Checks a password. If it is wrong, returns what tells it from other wrong ones.
+/// Checks a password. If it is wrong, returns a fingerprint that distinguishes it from other wrong passwords.
 pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> Result<(), Guess> {
     let outputs = parsed(hash.expose()).ok().and_then(|(stored, params)| {
         let given = Argon2::default().hash_password_customized(password, None, stored.version, params, stored.salt?);
@@ -121,7 +122,7 @@ pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> Result<(), Guess> 
     }
 }
 
-/// The first bits of a hash. It has at least 16 bytes.
+/// The fingerprint of a guess: the first 32 bits of its hash. `output` has at least 16 bytes.
 fn guess(output: &[u8]) -> Guess {
     Guess(u32::from_be_bytes(std::array::from_fn(|at| output[at])))
 }

@@ -14,12 +14,13 @@ pub enum Subject {
     Anonymous,
     /// An authenticated user.
     User(Principal),
-    /// A shell that opened the store's directory directly. File permissions protect it, so it may do everything.
+    /// A shell that opened the data directory directly. File permissions protect the directory, so the shell may do
+    /// everything.
     LocalShell,
 }
 
 impl Subject {
-    /// The id of the user, if it is one.
+    /// The user's id; `None` if the caller is not an authenticated user.
     pub fn user_id(&self) -> Option<UserId> {
         match self {
             Self::User(user) => Some(user.id),
@@ -28,10 +29,9 @@ impl Subject {
     }
 }
 
-/// A user as it was at authentication.
+/// The identity of a user at the time of authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
-    /// Its name.
     pub name: Arc<str>,
     /// Identifies the declaration: a user that is dropped and declared again has another id.
     pub id: UserId,
@@ -40,15 +40,14 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// Whether this is the same user, and the password of the authentication is still valid.
+    /// Whether `user` is the user that authenticated, and the password that it used is still valid.
     pub fn is_valid_for(&self, user: &User) -> bool {
         user.id == self.id && user.passwords().any(|(credential, _)| credential == self.credential)
     }
 }
 
-/// The interface of a request.
+/// The interface through which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
-#[allow(missing_docs)]
 #[display(rename_all = "lowercase")]
 pub enum Surface {
     Kafka,
@@ -59,10 +58,9 @@ pub enum Surface {
     Node,
 }
 
-/// Origin of a request.
+/// The interface and the address from which a request came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// The interface.
     pub surface: Surface,
     /// The client's address, if it has one.
     pub remote: Option<SocketAddr>,
@@ -71,18 +69,16 @@ pub struct Origin {
 /// The identity and origin of a request.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// The identity.
     pub subject: Subject,
-    /// The origin.
     pub origin: Origin,
-    /// Cancelled when the client disconnects. It does not get the response then.
+    /// Cancelled when the client disconnects, and so can no longer receive the response.
     pub disconnected: CancellationToken,
-    /// The memory of its response. By default, it takes none of the shared memory.
+    /// The memory reserved for the response. The default reservation takes none of the shared memory.
     pub reservation: Arc<ResponseReservation>,
 }
 
 impl Caller {
-    /// A connected client.
+    /// Creates a caller that is still connected, with the default reservation.
     pub fn new(subject: Subject, origin: Origin) -> Self {
         Self {
             subject,

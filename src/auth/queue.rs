@@ -1,12 +1,12 @@
 //! The queue for password checks, each of which occupies a core for tens of milliseconds. Pure: no clock and no
 //! threads.
 //!
-//! A flood of wrong passwords must not lock out others:
-//! * Clients that authenticated lately get three of four checks. If there are none, strangers get them all.
-//! * Among known clients, tenants take turns, and within a tenant its databases. The name of a stranger proves nothing,
+//! A flood of wrong passwords must not lock out other clients:
+//! * Clients that authenticated lately get three of four checks. If none is waiting, strangers get all checks.
+//! * Among known clients, tenants take turns, and so do a tenant's databases. A stranger's name proves nothing,
 //!   and its place in the queue must not show whether that user exists.
 //! * Then addresses take turns, so a flood from one address delays other addresses by one check.
-//! * If many wait at one address, the newest goes first. So a client behind the same address has a chance, too, and the
+//! * If many clients wait at one address, the newest goes first. So an honest client there has a chance, too, and the
 //!   clients that are served are still connected.
 
 use super::largest::keep_largest_group;
@@ -14,15 +14,15 @@ use cluster::catalog::Account;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Above this number of waiting clients of one address, the newest goes first.
+/// If more clients than this wait at one address, the newest is served first.
 const LIFO_THRESHOLD: usize = 16;
-/// One of this many checks is for strangers.
+/// Strangers get one out of this many checks.
 const STRANGER_INTERVAL: u8 = 4;
 
-/// Turns go by tenant, then by database, then by address.
+/// The number of round-robin levels: tenant, database and address.
 const LEVELS: usize = 3;
 
-/// The clients that share a turn on one level.
+/// A set of clients that the round-robin treats as one unit on one level.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Tenant(u64),
@@ -64,7 +64,7 @@ impl AuthClient {
 /// Whether a client has authenticated before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientClass {
-    /// It authenticated within the last day, or is authenticated.
+    /// The client authenticated within the last day, or is authenticated now.
     Known,
     /// Every other client.
     Stranger,
@@ -74,17 +74,17 @@ pub(super) struct Queue<T> {
     waiting: Vec<Waiter<T>>,
     max_known: usize,
     max_strangers: usize,
-    /// Grows with each arrival and each check.
+    /// A logical clock, which advances with each arrival and each check.
     clock: u64,
     checks: u8,
 }
 
 struct Waiter<T> {
-    /// The time of its arrival.
+    /// The logical time of the client's arrival, which also identifies the entry.
     ticket: u64,
     class: ClientClass,
     client: AuthClient,
-    /// For each level: the time of its arrival, or of the last check of its party since.
+    /// For each level: the logical time of the client's arrival, or of its party's last check if that is later.
     since: [u64; LEVELS],
     value: T,
 }
@@ -104,7 +104,7 @@ impl<T> Waiter<T> {
 }
 
 impl<T> Queue<T> {
-    /// Bounds for each class, at least one.
+    /// Creates a queue with a maximum length for each class of clients. Each maximum is raised to at least 1.
     pub(super) fn new(max_known: usize, max_strangers: usize) -> Self {
         Self {
             waiting: Vec::new(),
@@ -115,8 +115,8 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Adds a client. Returns its ticket. If the queue is full, also returns the value of the client dropped for it:
-    /// one of the party with the most clients, possibly the new one.
+    /// Adds a client, and returns its ticket. If the queue is full, also evicts a client of the party with the most
+    /// clients, and returns the evicted value. The evicted client may be the new one.
     pub(super) fn push(&mut self, class: ClientClass, client: AuthClient, value: T) -> (u64, Option<T>) {
         self.clock += 1;
         let ticket = self.clock;
@@ -135,7 +135,7 @@ impl<T> Queue<T> {
         (ticket, dropped)
     }
 
-    /// Removes the next client, of the party that has waited longest since its last check.
+    /// Removes the client to serve next. It belongs to the party that has waited longest since its last check.
     pub(super) fn pop(&mut self) -> Option<T> {
         self.checks = (self.checks + 1) % STRANGER_INTERVAL;
         let (first, second) = match self.checks {
@@ -166,7 +166,7 @@ impl<T> Queue<T> {
         Some(self.waiting.swap_remove(at).value)
     }
 
-    /// A client has authenticated: others with its name and address now count as known.
+    /// Reports that `client` has authenticated. Waiting clients with the same name and address become known clients.
     pub(super) fn mark_known(&mut self, client: &AuthClient) {
         let same = self.waiting.iter_mut().filter(|w| w.client == *client);
         same.for_each(|w| w.class = ClientClass::Known);
@@ -181,7 +181,7 @@ impl<T> Queue<T> {
         self.waiting.iter().filter(move |w| w.class == class)
     }
 
-    /// Drops the client that would be served last, of the party with the most clients.
+    /// Finds the party with the most clients, and evicts the client of that party that would be served last.
     fn drop_one(&mut self, class: ClientClass) -> Option<T> {
         let mut chosen: Vec<_> = self.of(class).collect();
         for level in 0..LEVELS {
@@ -213,7 +213,7 @@ mod tests {
         }
     }
 
-    /// Number of clients served before this one.
+    /// The number of clients that are served before the client `whose`.
     fn before(queue: &mut Queue<&'static str>, whose: &str) -> usize {
         let mut served = std::iter::from_fn(|| queue.pop());
         served.position(|value| value == whose).expect("served")
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_wait_with_the_name_of_one_that_authenticated_become_known() {
+    fn waiting_clients_become_known_when_their_name_authenticates() {
         let mut queue = Queue::new(1000, 1000);
         for _ in 0..3 {
             queue.push(Stranger, client(1, "ada"), "ada");
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(
             queue.push(Known, client(1, "bob"), "bob").1,
             None,
-            "they have room of their own"
+            "known clients have their own capacity"
         );
         assert_eq!(queue.len(), 4);
     }

@@ -1,10 +1,11 @@
 //! Enforces the byte-rate quotas of the catalog on one member, for all of its ports together.
 //!
 //! Each quota is a token bucket that may go into debt. The connection of a request then waits until the debt is repaid
-//! (KIP-219). A debt is never forgiven. It stays bounded, because requests are refused while it is too large: else each
-//! new connection would add to it.
+//! (KIP-219). A debt is never forgiven. Requests are refused while the debt is too large, because otherwise each new
+//! connection would add to it without bound.
 //!
-//! A client pays into up to three buckets: its own, that of its user's database, and that of the namespace.
+//! A client is charged in up to three buckets: its own, the bucket of its user's database, and the bucket of the
+//! namespace.
 
 use super::Subject;
 use cluster::catalog::{Catalog, CatalogState, QuotaKind, Scope};
@@ -16,29 +17,29 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::Instant;
 
-/// A client that was quiet may send the bytes of this time at once.
+/// A client that was idle may send this much time's worth of its quota in one burst.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
-/// Shorter delays add up first, so that small requests still come in batches.
+/// A shorter delay is not imposed until it has added up to this length, so that small requests still come in batches.
 const MIN_DELAY: Duration = Duration::from_millis(10);
-/// The longest wait, and the largest debt at which a request is served. librdkafka gives up on one after 60 s.
+/// The longest wait, and the largest debt at which a request is served. librdkafka times out after 60 s.
 const MAX_DELAY: Duration = Duration::from_secs(50);
-/// Keeps the times in range.
+/// The largest debt that one charge can add. The limit prevents an overflow of `Instant`.
 const MAX_CHARGE: Duration = Duration::from_secs(24 * 3600);
-/// Most buckets in use. Further clients of a default quota share one in each database.
+/// Maximum number of buckets. Beyond it, new clients of a default quota share one bucket per database.
 const MAX_BUCKETS: usize = 100_000;
 /// Kafka's name for the user of clients that have not authenticated.
 const ANONYMOUS: &str = "ANONYMOUS";
 
-/// A client, as quotas tell it from others.
+/// The attributes of a client that select its quota.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaClient<'a> {
-    /// Its user.
     pub subject: &'a Subject,
-    /// Its client id; `None` if the protocol has none.
+    /// The client id; `None` if the protocol has none.
     pub id: Option<&'a str>,
 }
 
-/// A request was not served, because the client and those who share its quota have not waited, or are too many.
+/// A request was refused because its quota is too far in debt. The clients that share the quota have ignored their
+/// delays, or are too many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client is too far above its quota; try again later")]
 pub struct AboveQuota;
@@ -58,7 +59,7 @@ struct Limit {
     /// Bytes per second.
     rate: u64,
     bucket: u64,
-    /// The bucket for all clients of the quota that have the same scope.
+    /// The fallback bucket if `MAX_BUCKETS` is reached. All clients of the quota with the same scope share it.
     shared_bucket: u64,
 }
 
@@ -80,7 +81,8 @@ impl Quotas {
         self.limits(client, kind).iter().flatten().map(|limit| limit.rate).min()
     }
 
-    /// The time until a client's debt is repaid, at most 50 s. Call it before a request is served.
+    /// Returns the time until a client's debt is repaid, or an error if that exceeds 50 s. Call this before serving a
+    /// request.
     pub fn admit(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Result<Duration, AboveQuota> {
         self.admit_to(self.limits(client, kind))
     }
@@ -90,12 +92,12 @@ impl Quotas {
         self.charge_to(self.limits(client, kind), kind, bytes)
     }
 
-    /// [`Self::admit`] for what the store itself writes to a database, such as dead letters.
+    /// Like [`Self::admit`], but for records that the store itself writes to a database, such as dead letters.
     pub fn admit_database(&self, database: DatabaseId) -> Result<Duration, AboveQuota> {
         self.admit_to(self.write_limits(database))
     }
 
-    /// [`Self::charge`] for the same.
+    /// Like [`Self::charge`], but for records that the store itself writes to a database.
     pub fn charge_database(&self, database: DatabaseId, bytes: usize) -> Duration {
         self.charge_to(self.write_limits(database), QuotaKind::Write, bytes)
     }
@@ -118,7 +120,7 @@ impl Quotas {
         delay.min(MAX_DELAY)
     }
 
-    /// Returns the largest of the debts.
+    /// Charges `bytes` to each limit, and returns the largest resulting debt.
     fn add_debt(&self, limits: Limits, bytes: usize) -> Duration {
         let debts = limits
             .into_iter()
@@ -179,7 +181,8 @@ impl Quotas {
 }
 
 struct Buckets {
-    /// When the debt of each is repaid. A bucket is full [`BURST_WINDOW`] after that, and so is a missing one.
+    /// When the debt of each bucket is repaid. A bucket is full [`BURST_WINDOW`] later. A bucket without an entry is
+    /// full.
     repaid: HashMap<u64, Instant>,
     swept: Instant,
 }
@@ -192,7 +195,7 @@ impl Buckets {
         }
     }
 
-    /// Returns the time until the bucket has no debt.
+    /// Charges `bytes` to the bucket of `limit`. Returns the time until the bucket has no debt.
     fn charge(&mut self, limit: Limit, bytes: usize) -> Duration {
         let now = Instant::now();
         let full = now.checked_sub(BURST_WINDOW).unwrap_or(now);

@@ -1,5 +1,5 @@
-//! Clients that authenticated on this node within the last day. This decides the order of password checks and how wrong
-//! ones are counted, not access.
+//! Remembers the clients that authenticated on this node within the last day. The list decides the order of password
+//! checks and how wrong passwords are counted. It grants no access.
 
 use super::queue::AuthClient;
 use std::collections::HashMap;

@@ -14,14 +14,14 @@ use zeroize::Zeroizing;
 
 /// Lifetime of a session.
 pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
-/// Maximum number of sessions per user. A further one ends the oldest.
+/// Maximum number of sessions per user. Opening another session ends the user's oldest session.
 const MAX_PER_USER: usize = 64;
-/// Maximum number of sessions on a node. A further one ends a session of the team that has most.
+/// Maximum number of sessions on a node. Opening another session ends a session of the tenant that has the most.
 const MAX_SESSIONS: usize = 100_000;
 /// Length of a token: 32 bytes in base64.
 const TOKEN_LENGTH: usize = 43;
 
-/// A new session. Only its hash is kept, so the token can't be read again.
+/// A new session. The node keeps only a hash of the token, so the token can't be read again.
 #[derive(derive_more::Debug)]
 pub struct LoginSession {
     /// 256 random bits, URL-safe base64.
@@ -72,8 +72,8 @@ impl Auth {
         LoginSession { token, expires_ms }
     }
 
-    /// The user of a session; `None` if it is unknown or expired. [`super::permissions`] checks that the user has not
-    /// changed.
+    /// The user of a session; `None` if the token is unknown or expired. [`super::permissions`] checks that the user
+    /// has not changed.
     pub fn session(&self, token: &str) -> Option<Principal> {
         if token.len() != TOKEN_LENGTH {
             return None;
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use storage::ids::{DatabaseId, NamespaceId, UserId};
 
-    /// A session of a user of its own. A lower number is older.
+    /// A session of a separate user for each `number`. A lower number gives an older session.
     fn session(number: usize, namespace: u32, database: u32) -> OpenSession {
         let id = UserId(number as u64);
         OpenSession {

@@ -1,4 +1,4 @@
-//! Authenticating, with an in-memory catalog and a manual clock.
+//! Tests of authentication, with an in-memory catalog and a manual clock.
 
 use super::*;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, PasswordHash, Role, ScopeName, UserChange, UserRef};
@@ -176,7 +176,7 @@ async fn a_correct_password_resets_the_failure_count() {
     assert_eq!(
         store.version(),
         version,
-        "a sign-in without wrong ones before it writes nothing"
+        "a success without earlier failures writes nothing"
     );
 }
 
@@ -215,7 +215,7 @@ async fn parallel_failures_are_all_counted() {
     assert_eq!(tries.iter().filter(|one| **one == throttled(1)).count(), 47);
 }
 
-/// Results that are ready without a free thread. Afterwards all other authentications are in the queue.
+/// The results that are ready without a free hasher thread. Afterwards all other authentications are in the queue.
 fn at_once<F: Future>(tries: &mut FuturesUnordered<F>) -> Vec<F::Output> {
     let rounds = 2 * tries.len() + 2;
     (0..rounds)
@@ -312,7 +312,7 @@ async fn reauthentication_skips_the_strangers_queue() {
     let again = store.auth.reauthenticate("ada", b"right", &ORIGIN);
     let mut again: FuturesUnordered<_> = [again].into_iter().collect();
     assert_eq!(at_once(&mut again), []);
-    assert_eq!(at_once(&mut strangers), [], "its room is not theirs");
+    assert_eq!(at_once(&mut strangers), [], "it displaces no stranger");
     drop(held);
     assert!(again.next().await.unwrap().is_ok());
 }
@@ -447,7 +447,7 @@ async fn sessions_of_a_user_are_bounded() {
         open.push(store.auth.open_session(ada.clone()));
         store.pass(Duration::from_millis(1));
     }
-    assert_eq!(store.auth.session(&open[0].token), None, "the oldest made room");
+    assert_eq!(store.auth.session(&open[0].token), None, "the oldest was evicted");
     assert!(open[1..].iter().all(|one| store.auth.session(&one.token).is_some()));
 }
 
@@ -479,7 +479,7 @@ async fn debug_output_contains_no_secrets() {
 
 /// Regression: one client with an old password locked its user out everywhere.
 #[tokio::test]
-async fn wrong_passwords_from_elsewhere_do_not_lock_out_a_known_client() {
+async fn wrong_passwords_from_other_addresses_do_not_lock_out_a_known_client() {
     let store = Store::with_ada().await;
     let [known, stale, new] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(from);
     for origin in [&known, &stale] {
@@ -495,7 +495,7 @@ async fn wrong_passwords_from_elsewhere_do_not_lock_out_a_known_client() {
     while !is_recorded(&known) || !is_recorded(&stale) {
         tokio::task::yield_now().await;
     }
-    // Another member, or this one after a restart.
+    // Simulates another member, or this member after a restart.
     let now = store.now.load(Relaxed);
     let other = Arc::new(Auth::new(
         store.catalog.clone(),
@@ -546,7 +546,7 @@ async fn a_verified_password_is_recognised_until_it_changes_or_time_passes() {
     store.pass(Duration::from_secs(299));
     store.try_as("ada", "right").await.unwrap();
     store.pass(Duration::from_secs(1));
-    assert!(!is_recognised(b"right"), "the second sign-in ran no check");
+    assert!(!is_recognised(b"right"), "the second authentication ran no check");
 
     store.try_as("ada", "right").await.unwrap();
     let change = UserChange::Password(store.auth.hash(b"new").await.unwrap());

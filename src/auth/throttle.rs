@@ -4,7 +4,7 @@ use cluster::catalog::{Guess, WrongPasswords};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Wrong passwords in a row without a delay.
+/// The number of consecutive wrong passwords that starts the first delay.
 const FREE_FAILURES: u32 = 3;
 /// The first delay in milliseconds. Each further wrong password doubles it.
 const MIN_DELAY_MS: i64 = 1_000;
@@ -21,8 +21,8 @@ pub(super) fn wait(wrong: WrongPasswords, now_ms: i64) -> Option<Duration> {
     (left > 0).then(|| Duration::from_millis(left.unsigned_abs()))
 }
 
-/// Failures that the catalog has not recorded yet. Without them, a store that lost its majority would allow unlimited
-/// tries.
+/// Failures that the catalog has not recorded yet. Without this table, a store that lost its majority would allow
+/// unlimited tries.
 #[derive(Default)]
 pub(super) struct UnrecordedFailures(BTreeMap<String, WrongPasswords>);
 
@@ -30,8 +30,8 @@ impl UnrecordedFailures {
     /// Returns false if the guess is counted already.
     pub(super) fn add(&mut self, name: &str, guess: Guess, now_ms: i64) -> bool {
         if self.0.len() >= MAX_NAMES {
-            // This happens only while the catalog accepts nothing. Expired delays go first, then all, to bound the
-            // memory.
+            // The table fills up only while the catalog accepts no writes. To bound its memory, remove the expired
+            // delays first, and all entries if that is not enough.
             self.0.retain(|_, wrong| wait(*wrong, now_ms).is_some());
             if self.0.len() >= MAX_NAMES {
                 self.0.clear();
@@ -43,7 +43,7 @@ impl UnrecordedFailures {
         is_new
     }
 
-    /// The catalog has recorded one failure.
+    /// Removes one failure from this table, because the catalog has recorded it.
     pub(super) fn recorded(&mut self, name: &str, guess: Guess) {
         if let Some(wrong) = self.0.get_mut(name) {
             wrong.guesses = wrong.guesses.map(|kept| kept.filter(|kept| *kept != guess));
@@ -58,11 +58,12 @@ impl UnrecordedFailures {
         self.0.remove(name);
     }
 
-    /// Adds the failures recorded in the catalog to those that are not.
+    /// The sum of the unrecorded failures of `name` and the `recorded` failures from the catalog.
     pub(super) fn with(&self, name: &str, recorded: Option<WrongPasswords>) -> Option<WrongPasswords> {
         match (self.0.get(name).copied(), recorded) {
             (Some(here), Some(there)) => {
-                // The catalog has a failure before its proposer learns of it.
+                // The catalog applies a failure before the proposer gets the result, so a failure may be in both
+                // counts.
                 let in_both = here
                     .guesses
                     .iter()

@@ -6,8 +6,8 @@
 //! | `--kafka-database` | also `<topic>` alone, in that database |
 //! | `--kafka-plain-names` | every name that Kafka allows, in that database or in the user's own. RESP also takes full names |
 //!
-//! Errors don't reveal whether a topic exists to a user who may not describe it: the response is the same in both
-//! cases.
+//! Errors don't reveal whether a topic exists to a user who may not describe it: the response is the same whether or
+//! not the topic exists.
 
 use crate::{AccessTarget, Action, Permissions};
 use cluster::catalog::{CatalogState, MAX_NAME, MAX_TOPIC_NAME, ObjectKind, Scope, Topic, check_name};
@@ -49,7 +49,7 @@ pub enum TopicAccessError {
     /// There is no such topic, and the user may know that.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The user lacks the right, whether the topic exists or not.
+    /// The user lacks the permission, whether the topic exists or not.
     #[error("this user is not authorized for this operation on this topic")]
     Forbidden,
 }
@@ -62,7 +62,7 @@ pub fn is_part(text: &str) -> bool {
 /// Which names are valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum NameForm {
-    /// Three parts, or one.
+    /// A full name of three parts, or a short name of one part.
     #[default]
     Parts,
     /// Any name, in the default database.
@@ -98,7 +98,7 @@ impl TopicNames {
         }
     }
 
-    /// The same, but full names reach all databases.
+    /// Extends plain names so that full names also reach all databases. Has no effect without plain names.
     pub fn with_full_names(mut self) -> Self {
         if self.form == NameForm::Plain {
             self.form = NameForm::PlainOrFull;
@@ -106,7 +106,8 @@ impl TopicNames {
         self
     }
 
-    /// The names for the users of a scope. With plain names, the users of a database have that one for their names.
+    /// The resolver for the users of `scope`. With plain names, a user whose scope is a database resolves names in that
+    /// database.
     pub fn for_scope(&self, state: &CatalogState, scope: Scope) -> Cow<'_, Self> {
         let own = self.plain_database().and_then(|_| {
             let database = state.database_by_id(scope.database()?)?;
@@ -124,7 +125,7 @@ impl TopicNames {
         }
     }
 
-    /// Namespace and database of plain names; `None` without them.
+    /// The namespace and database of plain names; `None` if plain names are not enabled.
     pub fn plain_database(&self) -> Option<&(String, String)> {
         self.database.as_ref().filter(|_| self.form != NameForm::Parts)
     }
@@ -161,14 +162,14 @@ impl TopicNames {
         self.form == NameForm::Plain || !name.contains('.')
     }
 
-    /// The topic's name without its database, if that is valid here.
+    /// The topic's name without its database, if that short name is valid on this node.
     pub fn short_name<'t>(&self, topic: &'t Topic) -> Option<&'t str> {
         let (namespace, database) = self.database.as_ref()?;
         let is_inside = topic.namespace_name == *namespace && topic.database_name == *database;
         (is_inside && (self.form == NameForm::Plain || is_part(&topic.name))).then_some(&topic.name)
     }
 
-    /// The topic's name in lists; `None` if no name reaches it.
+    /// The name under which lists show the topic; `None` if no valid name refers to the topic.
     pub fn listed_name(&self, topic: &Topic) -> Option<String> {
         match self.form {
             NameForm::Plain => self.short_name(topic).map(str::to_owned),
@@ -232,7 +233,7 @@ impl TopicNames {
         Some(state.database(namespace, database)?.id)
     }
 
-    /// How the full names in the database of short names begin, such as `main.main.`.
+    /// The prefix of the full names in the default database, such as `main.main.`.
     pub fn default_prefix(&self) -> Option<String> {
         self.database
             .as_ref()

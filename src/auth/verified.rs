@@ -1,4 +1,4 @@
-//! Passwords that were verified a moment ago. Many clients of one user then cost one Argon2id check.
+//! Caches recently verified passwords, so that many clients of one user cost only one Argon2id check.
 //!
 //! Only keyed digests are kept, in memory. The key is random and never leaves the process.
 
@@ -8,12 +8,12 @@ use std::collections::HashMap;
 use storage::ids::UserId;
 use zeroize::Zeroizing;
 
-/// How long a password is recognised after its check, in milliseconds. Using it does not extend that.
+/// How long a password is recognised after its check, in milliseconds. A cache hit does not extend this time.
 const LIFETIME_MS: i64 = 5 * 60 * 1000;
 
 pub(super) struct VerifiedPasswords {
     key: hmac::Key,
-    /// By user, and by the number of its password.
+    /// Keyed by user and password version.
     users: HashMap<(UserId, u64), Verified>,
 }
 
@@ -33,14 +33,14 @@ impl Default for VerifiedPasswords {
 }
 
 impl VerifiedPasswords {
-    /// Remembers the password that has this number among those of the user.
+    /// Remembers a verified password of the user. `credential` is the password's version.
     pub(super) fn add(&mut self, user: &User, credential: u64, password: &[u8], at_ms: i64) {
         self.users.retain(|_, verified| verified.is_recent(at_ms));
         let digest = hmac::sign(&self.key, password);
         self.users.insert((user.id, credential), Verified { digest, at_ms });
     }
 
-    /// The number of a valid password of the user, if it is this one and was verified a moment ago.
+    /// The version of `password`, if it is still valid for the user and was verified recently.
     pub(super) fn find(&self, user: &User, password: &[u8], now_ms: i64) -> Option<u64> {
         user.passwords().map(|(credential, _)| credential).find(|credential| {
             self.users.get(&(user.id, *credential)).is_some_and(|verified| {

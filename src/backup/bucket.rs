@@ -11,34 +11,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-/// A request gets a further second for this many bytes.
+/// A request gets one more second of time per this many bytes.
 const BYTES_PER_SECOND: u64 = 128 << 10;
-/// A list takes a request for each thousand objects.
+/// Listing takes one request for each thousand objects, so it gets a longer time limit.
 const LIST_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// An entry of a list.
+/// An object in the listing of a bucket.
 #[derive(Clone, Debug)]
 pub struct StoredObject {
-    /// Its name below the prefix, such as `manifest/000000000007`.
+    /// The object's name below the prefix, such as `manifest/000000000007`.
     pub name: String,
-    /// Its size.
     pub bytes: u64,
 }
 
 /// What a write does if the object exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
-    /// It leaves the object as it is.
+    /// The write leaves the existing object as it is.
     Create,
-    /// It replaces the object.
+    /// The write replaces the existing object.
     Overwrite,
 }
 
 /// The objects below a prefix. A request that fails or is dropped may still take effect, at any later time.
 pub trait ObjectStorage: Debug + Send + Sync {
-    /// Writes an object atomically and durably. `false` if [`WriteMode::Create`] found it there.
+    /// Writes an object atomically and durably. Returns `false` if the mode is [`WriteMode::Create`] and the object
+    /// exists.
     fn put(&self, name: String, parts: Vec<Bytes>, mode: WriteMode) -> BoxFuture<'static, io::Result<bool>>;
-    /// Reads an object, or what it has of a range of bytes. `None` if it does not exist.
+    /// Reads a whole object, or the part of `range` that lies within the object. Returns `None` if the object does not
+    /// exist.
     fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>>;
     /// The objects in a directory, in any order.
     fn list(&self, directory: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>>;
@@ -46,7 +47,7 @@ pub trait ObjectStorage: Debug + Send + Sync {
     fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>>;
 }
 
-/// Counts requests, and limits their time. Cheap to clone.
+/// A client of the bucket that counts requests and limits their time. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Bucket {
     storage: Arc<dyn ObjectStorage>,
@@ -67,13 +68,13 @@ impl Bucket {
         Ok(is_written)
     }
 
-    /// A missing object counts as damaged.
+    /// Reads an object, or a range of its bytes. A missing object counts as damaged.
     pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
         self.get_within(time_limit(bytes), name, range).await
     }
 
-    /// Like [`Self::get`], for all of an object of about this size.
+    /// Like [`Self::get`], but reads the whole object. `bytes` is its approximate size, which sets the time limit.
     pub async fn get_whole(&self, name: &str, bytes: u64) -> Result<Bytes> {
         self.get_within(time_limit(bytes), name, None).await
     }

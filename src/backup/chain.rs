@@ -1,7 +1,8 @@
 //! Writes manifests, one after another. Of two backup leaders, at most one continues the chain.
 //!
-//! The fence: manifest n+1 is created only if it does not exist, and counts only if n is still there afterwards.
-//! Manifests are deleted oldest first, so a backup leader that was frozen can't take the place of a deleted one.
+//! Fencing: manifest n+1 is created only if it does not exist, and is confirmed only if manifest n still exists
+//! afterwards. Manifests are deleted oldest first, so a backup leader that was frozen can't confirm a manifest under
+//! the number of a deleted manifest.
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result, separate_damage};
@@ -18,23 +19,23 @@ use storage::planted::{self, Bug};
 use storage::version::FIRST_STORE_VERSION;
 use tokio::time::Instant;
 
-/// The end of a store's manifests.
+/// The end of a store's chain of manifests, to which the backup leader appends.
 pub(crate) struct Chain {
     pub bucket: Bucket,
     /// The last confirmed restore point, with the staged updates and the pending manifest.
     pub point: RestorePoint,
     pub confirmed: ManifestId,
-    /// Set if the next manifest must not depend on earlier ones.
+    /// Set if the next manifest must be full, so that it does not depend on earlier manifests.
     pub needs_full: bool,
     /// Updates for the next manifest.
     staged: Vec<PartitionUpdate>,
     /// The next manifest, while it is not known whether the bucket has it.
     pending: Option<Bytes>,
-    /// It is set if the bucket does not end with the confirmed manifest. The chain must be opened again.
+    /// Set if the confirmed manifest is not the last manifest in the bucket. The chain must then be opened again.
     pub is_broken: bool,
-    /// When the chain was opened, and the elapsed time of its last manifest then.
+    /// When the chain was opened, and the `elapsed_ms` of its last manifest at that moment.
     opened: (Instant, i64),
-    /// The time of that manifest. After damage, the restore point is an earlier one.
+    /// The time of the last manifest when the chain was opened. After damage, `point` is older than that manifest.
     last_time_ms: i64,
 }
 
@@ -43,8 +44,8 @@ impl Chain {
         let history = loop {
             let history = History::read(bucket).await?;
             check_owner(&history.last_header, catalog)?;
-            // The last backup leader may have ended between the two copies. A repair that was delayed may bring back a
-            // deleted manifest, so the list is read again after it.
+            // The previous backup leader may have stopped between writing a manifest and its mirror. A delayed repair
+            // may bring back a deleted manifest, so the history is read again after a repair.
             if separate_damage(mirror::repair(bucket, history.last_number).await)? != Ok(true) {
                 break history;
             }
@@ -54,7 +55,7 @@ impl Chain {
         if let Some(damage) = &read.damage {
             tracing::warn!(%damage, "the backup continues from the last restore point that can be read");
             let name = manifest_name(history.last_number);
-            // The fence needs a predecessor, even if only a damaged mirror is left of it.
+            // Fencing needs a previous manifest in the bucket, even if only its damaged mirror is left.
             if separate_damage(bucket.get(&name, None).await)?.is_err() {
                 bucket
                     .put(&name, vec![Bytes::from_static(b"lost")], WriteMode::Create)
@@ -80,13 +81,13 @@ impl Chain {
         })
     }
 
-    /// The milliseconds for which backup leaders have run. The time between two of them does not count.
+    /// The total time for which backup leaders have run, in milliseconds. Time without a backup leader does not count.
     pub fn elapsed_ms(&self) -> i64 {
         let (at, elapsed_ms) = self.opened;
         elapsed_ms + at.elapsed().as_millis() as i64
     }
 
-    /// Asks for a full manifest if one is missing on which the next restore point would depend.
+    /// Sets `needs_full` if the bucket lacks a manifest on which the next restore point would depend.
     pub async fn check_links(&mut self) -> Result<()> {
         let listed = self.bucket.list(MANIFESTS).await?;
         let names: BTreeSet<_> = listed.into_iter().map(|object| object.name).collect();
@@ -151,8 +152,8 @@ impl Chain {
             .changed_to(scheduled_ms, oldest_ms, self.elapsed_ms())
     }
 
-    /// Writes the changes of a round, or all of the restore point if a full manifest is needed. [`Self::settle`] must
-    /// have succeeded.
+    /// Writes a manifest with the changes of a round, or with the whole restore point if a full manifest is needed.
+    /// [`Self::settle`] must have succeeded before.
     pub async fn append(&mut self, mut changes: Manifest) -> Result<()> {
         self.assert_continued_by(&changes);
         let mut point = std::mem::take(&mut self.point);
@@ -212,7 +213,8 @@ impl Chain {
         Ok(())
     }
 
-    /// Creates a copy of a manifest. If it exists, an earlier attempt may have written it.
+    /// Creates a manifest or its mirror. An existing object with the same bytes is accepted, because an earlier attempt
+    /// may have written it.
     async fn create(&mut self, name: &str, object: &Bytes) -> Result<()> {
         if self.bucket.put(name, vec![object.clone()], WriteMode::Create).await? {
             return Ok(());
@@ -225,10 +227,11 @@ impl Chain {
     }
 }
 
-/// Writes the first manifest, which has no restore point yet, unless the store has begun a backup there.
+/// Writes the first manifest, which has no restore point yet, unless this store has already begun a backup under the
+/// prefix.
 pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) -> Result<()> {
     if History::find(bucket).await?.is_none() {
-        // The clean-up would delete them.
+        // Refuse a prefix with foreign data objects, because the clean-up would delete them.
         if let Some(object) = bucket.list(DATA).await?.first() {
             return Err(BackupError::Invalid(format!(
                 "the prefix is in use: it has {}. Give --bucket an unused prefix",
@@ -248,9 +251,9 @@ pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) 
     check_owner(&History::read(bucket).await?.last_header, catalog)
 }
 
-/// Some servers ignore the condition of a write, and the fence depends on it.
+/// Checks that the server supports conditional writes. Some servers ignore the condition, and fencing depends on it.
 async fn check_conditions(bucket: &Bucket) -> Result<()> {
-    // If it stays behind, the clean-up deletes it.
+    // If the probe object is left behind, the clean-up deletes it.
     let name = format!("{}-{:016x}", manifest_name(0), rand::random::<u64>());
     let create = || bucket.put(&name, vec![Bytes::from_static(b"probe")], WriteMode::Create);
     create().await?;

@@ -1,4 +1,4 @@
-//! Reads and verifies all that the kept restore points need, and repairs it.
+//! Reads, verifies and repairs every object that the kept restore points need.
 
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, separate_damage};
@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 
 const PARALLEL_MANIFESTS: usize = 16;
 const PARALLEL_OBJECTS: usize = 4;
-/// Most damaged objects that an error names.
+/// Maximum number of damaged objects that an error names.
 const MAX_NAMED: usize = 10;
 
-/// The newest of the restore points that were verified.
+/// Describes the newest of the restore points that were verified.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckReport {
     /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
-    /// The number of its objects with records.
+    /// The number of data objects that the restore point needs.
     pub objects: u64,
-    /// The size of its records.
+    /// The size of the restore point's records.
     pub bytes: u64,
 }
 
@@ -33,7 +33,7 @@ struct Damage {
 }
 
 impl Backup {
-    /// Verifies all kept restore points. If this store's backup runs, it repairs what is damaged.
+    /// Verifies all kept restore points. If this store's backup is running, also repairs the damaged objects.
     ///
     /// # Errors
     /// There is no restore point, or the bucket can't be read. `Invalid` names the damaged objects, even if they are
@@ -53,7 +53,8 @@ impl Backup {
         })
     }
 
-    /// Succeeds only if all that seemed damaged has expired during the check.
+    /// Repairs the damage if possible, and reports it as an error. Succeeds only if every object that seemed damaged
+    /// has expired during the check.
     async fn report_and_repair(&self, bucket: &Bucket, mut damage: Damage) -> Result<()> {
         let history = History::read(bucket).await?;
         let kept = history.kept();
@@ -100,7 +101,7 @@ async fn find_damage(bucket: &Bucket, history: &History) -> Result<Damage> {
     if let Some(error) = &history.newest.damage {
         damage.manifests.insert(history.newest.id.number + 1, error.clone());
     }
-    // The backup leader may be about to write this one.
+    // A missing mirror of the last manifest is no damage: the backup leader may be about to write it.
     let unwritten = BackupError::damaged(&mirror_name(history.last_number), "is missing");
     let mut sizes = BTreeMap::new();
     let reads = stream::iter(history.kept()).map(|number| async move { (number, Copies::read(bucket, number).await) });
@@ -132,7 +133,7 @@ async fn find_damage(bucket: &Bucket, history: &History) -> Result<Damage> {
     Ok(damage)
 }
 
-/// Verifies the checksum of an object, and decodes these runs of it.
+/// Verifies the checksum of an object, and decodes the given runs in it.
 async fn check_object(bucket: &Bucket, id: ObjectId, bytes: u64, runs: Vec<Run>) -> Result<()> {
     let object = bucket.get_whole(&id.name(), bytes).await?;
     blocking(move || {

@@ -1,4 +1,4 @@
-//! Deletes what no kept restore point needs, and repairs what is missing from the bucket's lists.
+//! Deletes the objects that no kept restore point needs, and repairs needed objects that the bucket's listing lacks.
 
 use crate::bucket::{Bucket, StoredObject};
 use crate::error::{Result, separate_damage};
@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 const PARALLEL_DELETES: usize = 8;
 const PARALLEL_PROBES: usize = 16;
-/// Up to this many objects are looked up one by one. For more, a list of all is quicker.
+/// Up to this many objects are looked up one by one. For more objects, listing the bucket is quicker.
 const MAX_PROBES: usize = 512;
 
-/// What a clean-up needs to know of the last confirmed restore point.
+/// The facts about the last confirmed restore point that a clean-up needs.
 pub(crate) struct CleanUp {
-    /// The first of these manifests is full.
+    /// The numbers of the kept manifests. The first kept manifest is full.
     kept: RangeInclusive<u64>,
-    /// After damage, the list of kept manifests may lack earlier ones that have not expired.
+    /// Whether older manifests may be deleted. After damage, `kept` may lack earlier manifests that have not expired.
     may_delete: bool,
     base: u64,
     /// The restore point's objects, with the sizes of their runs.
@@ -27,7 +27,7 @@ pub(crate) struct CleanUp {
     adopted: Vec<ObjectId>,
 }
 
-/// What the restore point needs, and the clean-up could not repair.
+/// The lost objects and manifests that the restore point needs, and that the clean-up could not repair.
 #[derive(Default)]
 pub(crate) struct Losses {
     pub objects: BTreeSet<ObjectId>,
@@ -108,7 +108,7 @@ impl CleanUp {
             .into_iter()
             .partition(|name| name.starts_with(MIRRORS));
         delete_all(bucket, mirrors).await?;
-        // One by one, the oldest first: the fence relies on it.
+        // Manifests are deleted one by one, oldest first. Fencing relies on this order.
         for name in manifests {
             bucket.delete(name).await?;
         }
@@ -140,7 +140,7 @@ pub(crate) async fn find_lost(bucket: &Bucket, needed: BTreeMap<ObjectId, u64>) 
 }
 
 fn lost_in(listed: &BTreeMap<String, u64>, needed: &BTreeMap<ObjectId, u64>) -> BTreeSet<ObjectId> {
-    // An index follows the runs.
+    // An index follows the runs, so a complete object is larger than its runs.
     let lost = needed
         .iter()
         .filter(|(id, bytes)| listed.get(&id.name()) <= Some(*bytes));

@@ -1,7 +1,8 @@
 //! Converts declarations to and from their stored form, `proto/tessaridb/declarations/v1`.
 //!
-//! The catalog's own encoding may change with each directory format, but a bucket outlives builds. The decoders name
-//! every field of a row, so a new field does not compile until it has a stored form, or a default for older backups.
+//! The catalog's own encoding may change with each format of the data directory, but a bucket outlives builds. The
+//! decoders name every field of a row, so a new field does not compile until it has a stored form, or a default for
+//! older backups.
 
 mod groups;
 mod topics;

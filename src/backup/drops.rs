@@ -1,7 +1,8 @@
 //! Saves dropped topics up to their last records.
 //!
-//! The catalog keeps such a topic. A round closes it in its ranges, and then uploads it like any other. Once a
-//! confirmed restore point has all of it, the backup leader releases it, and its logs are deleted.
+//! The catalog keeps a dropped topic hidden. A round closes the topic in its ranges, and then uploads it like any other
+//! topic. Once a confirmed restore point has the whole topic, the backup leader releases the topic, and its logs are
+//! deleted.
 
 mod closed;
 mod lookup;
@@ -27,14 +28,14 @@ use storage::ids::{DatabaseId, RangeId, TopicId};
 #[derive(Default)]
 pub(crate) struct Drops {
     kept: Vec<Arc<KeptTopic>>,
-    /// The ranges in which they are closed.
+    /// The ranges that have closed the kept topics in this round.
     closed: BTreeSet<RangeId>,
     committed_offsets: BTreeMap<u64, TopicCommittedOffsets>,
 }
 
 impl Drops {
-    /// Closes the kept topics, except in the ranges that have `failed` in this round. Call it before their ends are
-    /// read.
+    /// Closes the kept topics, except in the ranges that have `failed` in this round. Call this before the round reads
+    /// the topics' end offsets.
     pub async fn close(backup: &Backup, catalog: &CatalogState, failed: &BTreeSet<RangeId>) -> Self {
         let mut drops = Self {
             kept: catalog.kept_topics().cloned().collect(),
@@ -71,8 +72,8 @@ impl Drops {
         kept.ranges().is_subset(&self.closed)
     }
 
-    /// Adds the changes of the restore point's closed topics. It may raise the time of the manifest by a few
-    /// milliseconds.
+    /// Adds the newly closed, changed and released topics to the manifest `changes`. This may raise the manifest's time
+    /// by a few milliseconds.
     pub fn add_to(&mut self, changes: &mut Manifest, point: &RestorePoint, catalog: &CatalogState) {
         for (id, closed) in &point.closed {
             if catalog.kept_topic(*id).is_none_or(|kept| !closed.is(&kept.topic)) {
@@ -111,7 +112,8 @@ impl Drops {
         }
     }
 
-    /// Notes the partitions and the group scopes that may still change.
+    /// Marks the partitions and group scopes of the kept topics that are not closed yet as lagging, because they may
+    /// still change.
     pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {
@@ -127,7 +129,7 @@ impl Drops {
         }
     }
 
-    /// The topics that `point` has in full. That must be the confirmed restore point of this round.
+    /// The kept topics that `point` has in full. `point` must be the confirmed restore point of this round.
     fn saved_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
         let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
         closed
@@ -136,7 +138,8 @@ impl Drops {
             .collect()
     }
 
-    /// The objects of the saved topics that the bucket has lost. Only the kept logs can still replace them.
+    /// Finds the objects of the saved topics that the bucket has lost. They can be replaced only while the topics' logs
+    /// are still kept.
     pub async fn find_lost(&self, bucket: &Bucket, point: &RestorePoint) -> Result<BTreeSet<ObjectId>> {
         let runs = self.saved_in(point).into_iter().flat_map(|id| point.runs_of(id));
         let needed = runs.map(|run| (run.object, run.object_bytes)).collect();
@@ -193,7 +196,8 @@ fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &RestorePoi
 }
 
 impl Backup {
-    /// Responds as the leader of the range.
+    /// Serves a `CloseRequest` on the range's leader: closes the topics, and returns their final committed offsets and
+    /// queue starts.
     pub(crate) async fn close_topics(&self, request: CloseRequest) -> Result<CloseResponse> {
         let topics = request.topics.into_iter().map(TopicId).collect();
         let led_range = self.confirm_leadership(RangeId(request.range)).await?;
@@ -220,7 +224,7 @@ impl Backup {
         Ok(response)
     }
 
-    /// Resolves once a topic is kept that `before` did not keep.
+    /// Waits until the catalog has a kept topic that `before` does not have.
     pub(crate) async fn until_dropped(&self, before: &CatalogState) {
         let find = |now: &CatalogState| {
             now.kept_topics()

@@ -6,10 +6,10 @@ use std::time::Duration;
 /// The result of a step of the backup.
 pub type Result<T> = std::result::Result<T, BackupError>;
 
-/// The texts are for operators, and contain no keys.
+/// Why a step of the backup failed. The messages are for operators, and contain no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// Rejected or unknown: the bucket or a member failed, or did not answer. Every step may be repeated.
+    /// Rejected or unknown: the bucket or a member failed, or did not respond. Every step may be repeated.
     #[error("{0}")]
     Unavailable(String),
     /// Invalid: the step fails until an operator changes something.
@@ -18,9 +18,9 @@ pub enum BackupError {
     /// Invalid: an object is missing, or is not what was written.
     #[error("the object {object} of the backup {why}")]
     Damaged {
-        /// Its name below the bucket's prefix.
+        /// The object's name below the bucket's prefix.
         object: String,
-        /// The rest of the sentence, such as `is missing`.
+        /// What is wrong with the object, as the end of the error message, such as `is missing`.
         why: String,
     },
 }
@@ -37,7 +37,7 @@ impl BackupError {
         }
     }
 
-    /// The store no longer continues its backup.
+    /// The error for a store whose data no longer continues its backup.
     pub(crate) fn diverged(how: impl Display) -> Self {
         Self::Invalid(format!(
             "{how}. Restore what you need from the backup; then BACKUP STORE FORCE saves the store as it is now"
@@ -53,14 +53,17 @@ pub(crate) fn separate_damage<T>(result: Result<T>) -> Result<Result<T>> {
     }
 }
 
-/// Limits the time of a call to `who`. All its errors may pass.
+/// Awaits `call` for at most `limit`. Every failure becomes `Unavailable`, so the caller retries. `target` names the
+/// called component in the error message.
 pub(crate) async fn within<T>(
     limit: Duration,
-    who: &str,
+    target: &str,
     call: impl Future<Output = std::result::Result<T, impl Display>>,
 ) -> Result<T> {
     match tokio::time::timeout(limit, call).await {
-        Ok(result) => result.map_err(|error| BackupError::Unavailable(format!("{who}: {error}"))),
-        Err(_) => Err(BackupError::Unavailable(format!("{who}: no response within {limit:?}"))),
+        Ok(result) => result.map_err(|error| BackupError::Unavailable(format!("{target}: {error}"))),
+        Err(_) => Err(BackupError::Unavailable(format!(
+            "{target}: no response within {limit:?}"
+        ))),
     }
 }

@@ -1,13 +1,14 @@
-//! Decides which restore points have expired. All times here are elapsed times, so no wrong clock can delete a restore
-//! point.
+//! Decides which restore points have expired. All times in this module count how long backup leaders have run, so a
+//! wrong clock can't delete a restore point.
 
 use crate::proto::{FullManifest, Keep};
 
-/// A shorter `KEEP` deletes nothing for this many milliseconds, unless the earlier one would have.
+/// For at least this many milliseconds after `KEEP` was shortened, the new value deletes nothing that the old value
+/// would have kept.
 const MIN_GRACE_MS: u64 = 60_000;
 
 impl Keep {
-    /// How far back restore points are kept at this time.
+    /// How far back restore points are kept at the elapsed time `now_ms`.
     pub fn duration_ms(self, now_ms: i64) -> u64 {
         if now_ms < self.grace_end_ms {
             self.grace_ms.max(self.scheduled_ms)
@@ -21,8 +22,8 @@ impl Keep {
         now_ms.saturating_sub_unsigned(self.duration_ms(now_ms))
     }
 
-    /// Follows the schedule. A shorter `KEEP` may be an operator error, so the restore points from `oldest_ms` on still
-    /// expire no faster than they were made. It takes effect when they are gone.
+    /// Applies a new `KEEP` from the schedule. A shorter `KEEP` may be an operator error, so the restore points from
+    /// `oldest_ms` on still expire no faster than they were made. The shorter value takes effect once they are gone.
     pub fn changed_to(self, scheduled_ms: u64, oldest_ms: i64, now_ms: i64) -> Self {
         if scheduled_ms >= self.scheduled_ms {
             return Self { scheduled_ms, ..self };
@@ -39,8 +40,8 @@ impl Keep {
     }
 }
 
-/// How many of the kept full manifests have expired. The last one up to the horizon stays, as the base of that time's
-/// restore point. `needed`: the oldest manifest that a restore reads.
+/// How many of the kept full manifests have expired. The last full manifest up to the horizon stays, because the
+/// restore point at the horizon builds on it. `needed` is the oldest manifest that a restore reads.
 pub(crate) fn expired(kept: &[FullManifest], horizon_ms: i64, needed: u64) -> usize {
     let old = kept
         .iter()

@@ -1,4 +1,4 @@
-//! Finds restore points in the bucket. It only reads.
+//! Finds restore points in the bucket. This module never writes.
 
 use crate::blocking;
 use crate::bucket::Bucket;
@@ -9,23 +9,24 @@ use futures::future::try_join;
 use futures::{StreamExt, stream};
 use std::ops::RangeInclusive;
 
-/// Manifests that are read at once.
+/// How many manifests are read in parallel.
 const PARALLEL_READS: usize = 16;
 
-/// Clocks that are right differ by fewer milliseconds.
+/// The largest difference between two correct clocks, in milliseconds.
 pub(crate) const MAX_SKEW_MS: i64 = 120_000;
 
-/// The time up to which a restore point is wanted.
+/// The upper time limit of a search for a restore point.
 #[derive(Clone, Copy)]
 struct Until {
     time_ms: i64,
-    /// No clock that is right has shown this time yet.
+    /// A time that no correct clock has reached yet.
     future_ms: i64,
 }
 
 impl Until {
-    /// The times of restore points never fall, so they stay in the future after a clock was ahead. A search for a past
-    /// time finds such restore points by what the clock showed.
+    /// Whether a restore point with these times lies within the limit. The times of restore points never decrease, so
+    /// they stay in the future after a clock was ahead. A search for a past time compares such restore points by
+    /// `clock_ms`, the time that the clock showed.
     fn includes(self, time_ms: i64, clock_ms: i64) -> bool {
         if self.time_ms < self.future_ms && self.future_ms < time_ms {
             clock_ms <= self.time_ms
@@ -40,7 +41,7 @@ impl Until {
 pub(crate) struct LoadedRestorePoint {
     pub point: RestorePoint,
     pub id: ManifestId,
-    /// Set if the wanted restore point may be a later one, which can't be read.
+    /// Set if a later manifest can't be read, and might have been the wanted restore point.
     pub damage: Option<BackupError>,
 }
 
@@ -50,7 +51,7 @@ impl LoadedRestorePoint {
         Ok(self.point)
     }
 
-    /// The time before which the restore point has everything.
+    /// The time before which the restore point has all changes of the store.
     pub fn complete_ms(&self) -> Result<i64> {
         let none = || {
             BackupError::Invalid("no backup round was complete by then; SKIP DAMAGED restores what it has".to_owned())
@@ -78,7 +79,7 @@ pub(crate) struct History {
     bucket: Bucket,
     /// The highest number of a manifest.
     pub last_number: u64,
-    /// Of the last manifest that is not damaged.
+    /// The header of the last manifest that is not damaged.
     pub last_header: Header,
     /// The last restore point that can be read. It is empty if there is none.
     pub newest: LoadedRestorePoint,
@@ -92,7 +93,7 @@ impl History {
             .ok_or_else(|| BackupError::Invalid(none.to_owned()))
     }
 
-    /// `None` if the bucket has no manifest.
+    /// Reads the history. Returns `None` if the bucket has no manifest.
     pub async fn find(bucket: &Bucket) -> Result<Option<Self>> {
         let (manifests, mirrors) = try_join(bucket.list(MANIFESTS), bucket.list(MIRRORS)).await?;
         let numbers = manifests.into_iter().chain(mirrors).filter_map(|object| {
@@ -147,7 +148,7 @@ impl History {
         oldest.map_or(self.last_header.base, |oldest| oldest.number)..=self.last_number
     }
 
-    /// The last restore point up to a time, or else the newest.
+    /// The last restore point up to `time_ms`, or the newest restore point if no time is given.
     pub async fn at(mut self, time_ms: Option<i64>) -> Result<LoadedRestorePoint> {
         let newest = &self.newest.point;
         let future_ms = storage::clock::own_ms() + MAX_SKEW_MS;
@@ -174,13 +175,14 @@ impl History {
     }
 }
 
-/// The restore point of one manifest.
+/// Loads the restore point that ends with the manifest `number`.
 pub(crate) async fn read_restore_point(bucket: &Bucket, number: u64) -> Result<LoadedRestorePoint> {
     let base = Manifest::read(bucket, number).await?.1.header.base;
     replay(bucket, base, number, None).await
 }
 
-/// Applies the manifests from a full one up to `last`, and up to a time. Damage after the first one ends the replay.
+/// Applies the manifests from the full manifest `base` up to `last`, or up to the time `until`. Damage in a manifest
+/// after `base` ends the replay early, and is noted in the result.
 async fn replay(bucket: &Bucket, base: u64, last: u64, until: Option<Until>) -> Result<LoadedRestorePoint> {
     let mut manifests = stream::iter(base..=last)
         .map(|number| Manifest::read(bucket, number))

@@ -1,4 +1,4 @@
-//! Looks into a bucket for a node that does not run.
+//! Inspects a bucket on behalf of a stopped node.
 
 use crate::ObjectStorage;
 use crate::bucket::Bucket;
@@ -15,11 +15,11 @@ use storage::ids::PartitionId;
 pub struct SavedOffsets {
     /// The time of the restore point, as TessariQL writes it.
     pub point: String,
-    /// In ascending order.
+    /// The saved offsets, in ascending order.
     pub offsets: Vec<Range<i64>>,
 }
 
-/// Finds those of the `wanted` offsets whose batches are in the newest restore point. It reads and verifies them.
+/// Finds the `wanted` offsets whose batches are in the newest restore point. The batches are read and verified.
 ///
 /// # Errors
 /// The bucket has no backup, or can't be read. An object with these offsets is damaged.

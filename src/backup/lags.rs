@@ -1,4 +1,4 @@
-//! What the restore point of a partial round lacks.
+//! Tracks the data that the restore point of an incomplete round lacks.
 
 use crate::proto::{Lags, NamespaceLag, PartitionLag};
 use crate::restore_point::{RestorePoint, SavedPartition};
@@ -11,14 +11,14 @@ use storage::ids::{PartitionId, TopicId};
 pub(crate) struct Lack {
     pub partition: u32,
     pub from: i64,
-    /// The offset after the last, if it is known.
+    /// The offset after the last missing offset, if it is known.
     pub to: Option<i64>,
     pub why: &'static str,
 }
 
 impl Lags {
     /// The lags of the restore point that follows `point`, at the elapsed time `now_ms`. A dropped topic does not make
-    /// its namespace wait: it may lag for good, and no restored store has it.
+    /// its namespace lag, because the topic may lag forever, and a restored store does not contain it.
     pub(crate) fn after(
         point: &RestorePoint,
         catalog: &CatalogState,
@@ -75,13 +75,14 @@ impl Lags {
 }
 
 impl RestorePoint {
-    /// The time before which the restore point has all records of a topic. `None` if no round has saved them all.
+    /// The time before which the restore point has all records of a topic. `None` if no round has saved the topic
+    /// completely.
     pub fn complete_ms(&self, topic: &Topic) -> Option<i64> {
         let times = self.lags.of_topic(topic.id).iter().map(|lag| lag.complete_ms);
         times.min().unwrap_or(Some(self.header.time_ms))
     }
 
-    /// The offsets of a topic that the store had, and the restore point has not.
+    /// The offsets of a topic that the store had, but that the restore point lacks.
     pub fn lacks(&self, topic: &Topic) -> Vec<Lack> {
         let id = |index| PartitionId::new(topic.id.0, index);
         let mut lacks = Vec::new();
@@ -117,8 +118,8 @@ impl RestorePoint {
         lacks
     }
 
-    /// Whether the restore point has no committed offset in a topic, while a group scope that could not be read may
-    /// have some.
+    /// Whether all committed offsets in a topic may be missing: the restore point has none, and some group scope could
+    /// not be read.
     pub fn may_lack_all_offsets(&self, topic: TopicId) -> bool {
         let ids = || PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
         let mut committed_offsets = self

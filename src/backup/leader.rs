@@ -1,4 +1,4 @@
-//! The backup leader: the task on the catalog's leader that makes the rounds.
+//! The backup leader: the task on the catalog's leader that runs the backup rounds.
 
 mod maintenance;
 
@@ -19,15 +19,16 @@ use storage::planted::{self, Bug};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The least time between the starts of two rounds, however many are requested.
+/// The minimum time between the starts of two rounds, however many rounds are requested.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after a round that was not complete grows up to this, or up to the schedule's interval.
+/// The pause after an incomplete round grows up to this limit, or up to the schedule's interval if that is shorter.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A manifest is full after this many milliseconds or a quarter of `KEEP`, and after this many others.
+/// A full manifest is written after this many milliseconds, or after a quarter of `KEEP` if that is shorter.
 const FULL_AFTER_MS: u64 = 20 * 60 * 1000;
+/// A full manifest is also written after this many incremental manifests.
 const FULL_AFTER_MANIFESTS: u64 = 1000;
 
-/// What statements ask of the backup leader.
+/// Requests from statements that wait for the backup leader's next round.
 #[derive(Default)]
 pub(crate) struct Inbox {
     saves: Mutex<Vec<(SaveRequest, oneshot::Sender<Result<i64>>)>>,
@@ -43,7 +44,7 @@ impl Inbox {
 }
 
 impl Backup {
-    /// The result of the next round that begins on this member.
+    /// Requests a round, and returns the result of the next round that begins on this member.
     pub(crate) async fn request_round(&self, request: SaveRequest) -> Result<i64> {
         if self.own_schedule().is_none() && current_catalog(self).await?.backup_schedule().is_none() {
             return Err(BackupError::Invalid(
@@ -72,7 +73,8 @@ impl Backup {
     }
 }
 
-/// Runs until it is dropped. A round goes on if the leadership is lost meanwhile: the fence decides whether it counts.
+/// Runs rounds while this member is the backup leader, until the future is dropped. A round continues if the leadership
+/// is lost meanwhile: the fencing in `chain.rs` decides whether its manifest counts.
 pub(crate) async fn run(backup: Arc<Backup>) {
     loop {
         backup.wait_for(|| backup.own_schedule()).await;
@@ -102,7 +104,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
         let result = make_round(backup, &mut leader, schedule, &requests).boxed().await;
         report(backup, &result);
         for sender in senders {
-            // The statement may have ended.
+            // The statement that requested the round may have ended.
             let _ = sender.send(result.clone());
         }
         backup.note_restore_point().boxed().await;
@@ -123,7 +125,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
     }
 }
 
-/// Returns the time of the new restore point, if that is complete.
+/// Runs one round. Returns the time of the new restore point if the round was complete.
 async fn make_round(
     backup: &Arc<Backup>,
     slot: &mut Option<BackupLeader>,
@@ -156,7 +158,8 @@ fn report(backup: &Backup, result: &Result<i64>) {
     }
 }
 
-/// The state between rounds. It is discarded if another backup leader has written, or the last manifest is damaged.
+/// The backup leader's state between rounds. It is discarded if another backup leader has written a manifest, or if the
+/// last manifest is damaged.
 struct BackupLeader {
     backup: Arc<Backup>,
     chain: Chain,
@@ -184,7 +187,8 @@ impl BackupLeader {
             self.maintenance.damaged.extend(repair.objects);
             self.chain.needs_full = true;
         }
-        // A dropped topic may lag for days, and the list of all manifests is too long for each round.
+        // Only a dropped topic that does not lag causes a check of the links. A topic may lag for days, and listing all
+        // manifests in each round would be too slow.
         let catalog = self.backup.broker.catalog().view();
         let has_drops = catalog
             .kept_topics()
@@ -239,7 +243,8 @@ impl BackupLeader {
         Ok(time_ms)
     }
 
-    /// Decides whether the next manifest is full. Such a one also gives up the restore points that have expired.
+    /// Decides whether the next manifest is full. A full manifest also removes the expired restore points from the kept
+    /// list.
     fn plan_full(&mut self, next: &Header) {
         let horizon_ms = self.horizon_ms();
         let interval_ms = FULL_AFTER_MS.min(next.keep.duration_ms(next.elapsed_ms) / 4);
@@ -261,7 +266,8 @@ impl BackupLeader {
         }
     }
 
-    /// The elapsed time `KEEP` ago. A long round may have begun before `KEEP` was raised.
+    /// The elapsed time `KEEP` ago. `KEEP` is read from the current catalog, because it may have been raised during a
+    /// long round.
     fn horizon_ms(&self) -> i64 {
         let keep = self.chain.keep(&self.backup.broker.catalog().view());
         keep.horizon_ms(self.chain.elapsed_ms())
@@ -271,7 +277,7 @@ impl BackupLeader {
         let mut status = self.backup.status.lock();
         status.damaged = self.maintenance.damaged.first().map(|object| object.name());
         if status.contents.manifest != self.chain.point.header.number {
-            // Rounds without changes have moved the time on.
+            // Rounds without changes write no manifest, but have advanced `newest_ms`.
             let newest_ms = status.contents.newest_ms.max(self.chain.point.header.complete_ms);
             status.contents = self.chain.point.contents();
             status.contents.newest_ms = newest_ms;

@@ -67,7 +67,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub enum IfDiverged {
     /// Stop: the backup may have the only copy of some records.
     Refuse,
-    /// Save the store as it is now. Earlier restore points stay.
+    /// Save the store as it is now. Earlier restore points are kept.
     Overwrite,
 }
 
@@ -79,12 +79,13 @@ pub struct Backup {
     inbox: Inbox,
     holds: upload::Holds,
     pack_size: Arc<pack::PackSize>,
-    /// Of the backup leader and the restores on this member.
+    /// The status of the backup leader and of the restores that run on this member.
     status: Mutex<Status>,
 }
 
 impl Backup {
-    /// Answers other members from now on. `storage`: `None` for a node without `--bucket`.
+    /// Creates the backup, which serves other members' requests from now on. `storage` is `None` for a node without
+    /// `--bucket`.
     pub fn new(broker: Arc<Broker>, storage: Option<Arc<dyn ObjectStorage>>) -> Arc<Self> {
         let metrics = BackupMetrics::default();
         let backup = Arc::new(Self {
@@ -100,7 +101,7 @@ impl Backup {
         backup
     }
 
-    /// Makes rounds and carries out restores while this member leads the catalog. Runs until it is dropped.
+    /// Runs rounds and restores while this member leads the catalog, until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
             leader::run(self.clone()).boxed(),
@@ -109,7 +110,8 @@ impl Backup {
         );
     }
 
-    /// Makes the bucket this store's, unless it is already. Call it before the catalog gets a schedule.
+    /// Claims the bucket's prefix for this store, unless the store already owns it. Call this before the catalog gets a
+    /// schedule.
     ///
     /// # Errors
     /// The bucket can't be reached, belongs to another store, or ignores the condition of a write.
@@ -134,7 +136,7 @@ impl Backup {
         let attempts = async {
             loop {
                 match self.ask_backup_leader(request).await {
-                    Err(BackupError::Unavailable(now)) => why = now,
+                    Err(BackupError::Unavailable(reason)) => why = reason,
                     result => return result,
                 }
                 sleep(RETRY_DELAY).await;
@@ -167,7 +169,8 @@ impl Backup {
             .is_some_and(|leader| leader.serves_here)
     }
 
-    /// Waits until `find` returns something. It is called after each change of the catalog or of a leader.
+    /// Waits until `find` returns `Some`. `find` is called again after each change of the catalog or of a range's
+    /// leader.
     async fn wait_for<T>(&self, find: impl Fn() -> Option<T>) -> T {
         let mut catalog = self.broker.catalog().changed();
         let mut routes = self.broker.routes().changed();
@@ -184,7 +187,7 @@ impl Backup {
     }
 }
 
-/// Runs work that reads the disk, or takes much CPU time.
+/// Runs work that reads the disk or takes much CPU time on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     storage::threads::blocking(work)
         .await

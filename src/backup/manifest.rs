@@ -28,7 +28,8 @@ pub(crate) fn manifest_name(number: u64) -> String {
     format!("{MANIFESTS}/{number:012}")
 }
 
-/// The number in the name of a manifest or of an object with runs, or of what an interrupted write has left of one.
+/// The number in the name of a manifest or data object, or in the name of a temporary file that an interrupted write
+/// has left.
 pub(crate) fn number_in(name: &str) -> Option<u64> {
     let digits = name.split_once('/')?.1.split(['-', '#']).next()?;
     if digits.len() == 12 { digits.parse().ok() } else { None }
@@ -65,8 +66,8 @@ impl Manifest {
         Ok(object.into())
     }
 
-    /// Reads either copy. The mirror comes first: a stale backup leader can take the place of a lost manifest, but not
-    /// of both.
+    /// Reads a manifest from either of its two copies. The mirror is tried first, because a former backup leader can
+    /// write its own manifest in place of a lost one, but can't replace both copies.
     pub async fn read(bucket: &Bucket, number: u64) -> Result<(ManifestId, Self)> {
         let (object, manifest) = match separate_damage(Self::read_copy(bucket, mirror_name(number), number).await)? {
             Ok(read) if !planted::has(Bug::TrustsManifests) => read,
@@ -111,8 +112,8 @@ impl Manifest {
 }
 
 impl Header {
-    /// Refuses a restore point whose declarations or positions may have forms that a store of this version must not
-    /// hold yet.
+    /// Refuses a restore point whose declarations or committed offsets may have formats that a store of this version
+    /// must not hold yet.
     pub(crate) fn check_restorable(&self, store_version: u32) -> Result<()> {
         if self.store_version > store_version.max(FIRST_STORE_VERSION) {
             return Err(BackupError::Invalid(format!(
@@ -130,12 +131,12 @@ impl PartitionUpdate {
         PartitionId::new(self.topic, self.index)
     }
 
-    /// Whether it replaces all runs up to its end.
+    /// Whether the update replaces all runs up to its end.
     pub fn is_whole(&self) -> bool {
         self.replaces_from == i64::MIN
     }
 
-    /// Whether it also discards all later runs, because the log does not continue them.
+    /// Whether the update also discards all later runs, because the log does not continue them.
     pub fn is_forced(&self) -> bool {
         self.replaces_to == i64::MAX
     }

@@ -1,4 +1,4 @@
-//! Gives each request between members the type of its response.
+//! Maps each type of request between members to the type of its response.
 
 use crate::proto::backup_request::Kind;
 use crate::proto::{

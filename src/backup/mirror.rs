@@ -7,10 +7,10 @@ use crate::manifest::{Manifest, manifest_name, mirror_name};
 use bytes::Bytes;
 use futures::future::try_join;
 
-/// A manifest with at least one intact copy.
+/// The result of reading both copies of a manifest, at least one of which is intact.
 pub(crate) struct Copies {
     pub manifest: Manifest,
-    /// It names the other copy, if that is not the same.
+    /// Set if the other copy is missing, damaged or different. The error names that copy.
     pub damage: Option<BackupError>,
     intact: Bytes,
 }
@@ -37,7 +37,7 @@ impl Copies {
     }
 }
 
-/// Writes a damaged copy of a manifest again. Returns whether there was one. Fails like [`Copies::read`].
+/// Rewrites a damaged copy of a manifest. Returns whether a copy was damaged. Fails like [`Copies::read`].
 pub(crate) async fn repair(bucket: &Bucket, number: u64) -> Result<bool> {
     let copies = Copies::read(bucket, number).await?;
     let Some(BackupError::Damaged { object, why }) = copies.damage else {

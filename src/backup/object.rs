@@ -17,7 +17,7 @@ use storage::ids::PartitionId;
 pub(crate) struct Chunk {
     pub bytes: Bytes,
     pub offsets: Range<i64>,
-    /// They reach from the first to the last batch that has fewer records than offsets.
+    /// The offsets from the first to the last batch that has fewer records than offsets.
     pub gaps: Option<Range<i64>>,
     pub last: Option<BatchStamp>,
 }
@@ -56,7 +56,7 @@ impl Run {
         blocking(move || self.batches(bytes)).await
     }
 
-    /// What an object has at the place of this run.
+    /// The bytes of `object` at this run's position. The slice is shorter if the object is truncated.
     pub fn slice_of(&self, object: &Bytes) -> Bytes {
         let [from, to] = [self.position, self.position + self.bytes].map(|at| object.len().min(at as usize));
         object.slice(from..to)
@@ -78,7 +78,7 @@ impl Run {
         let decoded: io::Result<Vec<_>> = decode_chunk(bytes).and_then(|(_, batches)| batches.collect());
         let mut batches = decoded.map_err(|_| damaged("has a batch that can't be read"))?;
         batches.retain(|batch| batch.last_offset.0 >= self.from);
-        // The upload of a whole partition may have replaced a part of a gap.
+        // The upload of a whole partition may have replaced the beginning of this filler, so trim it.
         if let Some(first) = batches
             .first()
             .filter(|first| first.rest.is_empty() && first.base_offset.0 < self.from)
@@ -97,7 +97,7 @@ impl Run {
 }
 
 impl ObjectIndex {
-    /// `names`: the full names of topics, by their ids.
+    /// `names` maps topic ids to full names.
     pub fn new(store: String, object: ObjectId, runs: &[(PartitionId, Run)], names: &BTreeMap<u64, String>) -> Self {
         let mut topics: BTreeMap<u64, Vec<IndexedRun>> = BTreeMap::new();
         for (id, run) in runs {
@@ -122,7 +122,7 @@ impl ObjectIndex {
         }
     }
 
-    /// Completes an object whose runs are in `parts`.
+    /// Appends this index and the checksum to `parts`, which holds the object's runs.
     pub fn append_to(&self, parts: &mut Vec<Bytes>) {
         let mut trailer = self.encode_to_vec();
         trailer.extend((trailer.len() as u32).to_be_bytes());

@@ -1,4 +1,4 @@
-//! Puts the runs of many partitions into few objects, and writes those.
+//! Packs the runs of many partitions into few objects, and writes the objects to the bucket.
 
 use crate::Backup;
 use crate::bucket::{Bucket, WriteMode};
@@ -22,11 +22,12 @@ const FIRST_PACK_BYTES: u64 = 1 << 20;
 const MAX_PACK_BYTES: u64 = 8 << 20;
 /// The write of an object should take at most this long.
 const WRITE_TIME: Duration = Duration::from_secs(5);
-/// How long the deletion of an unused object may take. The clean-up deletes those that stay.
+/// How long the deletion of an unused object may take. The clean-up later deletes any object that remains.
 const DELETE_TIME: Duration = Duration::from_secs(1);
 const PARALLEL_DELETES: usize = 16;
 
-/// The size at which this member writes an object. It follows the speed of the link, so that no write times out.
+/// The size at which this member writes an object. The size adapts to the speed of the link, so that no write times
+/// out.
 pub(crate) struct PackSize(AtomicU64);
 
 impl Default for PackSize {
@@ -45,7 +46,7 @@ impl PackSize {
         if time > WRITE_TIME {
             self.0.fetch_min(fitting.max(MIN_PACK_BYTES), Relaxed);
         } else {
-            // A small write may only have met an empty buffer, so the size grows in steps.
+            // A small write may have been quick only because a buffer was empty, so the size grows in steps.
             self.0.fetch_max(fitting.min(8 * bytes).min(MAX_PACK_BYTES), Relaxed);
         }
     }
@@ -55,10 +56,11 @@ impl PackSize {
     }
 }
 
-/// How a packer writes.
+/// The limits on a packer's writes.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteLimits {
-    /// The packer holds this many objects, and the one that it fills.
+    /// The maximum number of concurrent writes. The packer holds these objects in memory, plus the object that it is
+    /// filling.
     pub parallel: usize,
     pub attempts: usize,
 }
@@ -74,18 +76,18 @@ pub(crate) struct Packer<'c> {
     runs: Vec<(PartitionId, Run)>,
     parts: Vec<Bytes>,
     bytes: u64,
-    /// It covers the last run.
+    /// The running checksum of the last run.
     checksum: Digest,
     writes: JoinSet<Result<(ObjectId, u64)>>,
     begun: BTreeSet<ObjectId>,
     /// The size of the runs in each object that is durable.
     durable: BTreeMap<ObjectId, u64>,
-    /// No write begins after one has failed.
+    /// The error of a failed write. No write begins after a failure.
     failure: Option<BackupError>,
 }
 
 impl<'c> Packer<'c> {
-    /// Fails unless this member sees the bucket of the backup leader.
+    /// Fails unless this member's bucket has the backup leader's last confirmed manifest.
     pub async fn open(backup: &Backup, context: &'c UploadContext, limits: WriteLimits) -> Result<Self> {
         let bucket = backup.bucket()?.clone();
         let member = backup.name_of(backup.broker.node());
@@ -130,7 +132,7 @@ impl<'c> Packer<'c> {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// Adds a chunk to the last run of an update, or to a new one. The runs count only after [`Self::confirm`].
+    /// Adds a chunk to the last run of `update`, or to a new run. The runs are valid only after [`Self::confirm`].
     pub async fn push(&mut self, update: &mut PartitionUpdate, chunk: Chunk) -> Result<()> {
         self.check()?;
         let open = update
@@ -189,13 +191,14 @@ impl<'c> Packer<'c> {
         self.object.random = rand::random();
     }
 
-    /// Writes the rest, and waits until all writes have ended.
+    /// Writes the object that is being filled, and waits until all writes have ended.
     pub async fn flush(&mut self) {
         self.seal().await;
         self.wait_for_writes(0).await;
     }
 
-    /// Cuts the runs before the first one that is not durable, and fails if there is one. Call it after [`Self::flush`].
+    /// Truncates `runs` at the first run that is not durable, and fails if there is such a run. Call this after
+    /// [`Self::flush`].
     pub fn confirm(&self, runs: &mut Vec<Run>) -> Result<()> {
         for (at, run) in runs.iter_mut().enumerate() {
             let Some(bytes) = self.durable.get(&run.object) else {
@@ -207,8 +210,8 @@ impl<'c> Packer<'c> {
         Ok(())
     }
 
-    /// Deletes the objects that no update needs, so that a lasting fault does not fill the bucket. A write that has
-    /// failed may have left one, too.
+    /// Deletes the objects that no update needs, so that a lasting fault does not fill the bucket. This includes the
+    /// objects of failed writes, which may exist nevertheless.
     pub async fn delete_unused(mut self, updates: &[PartitionUpdate]) {
         for run in updates.iter().flat_map(|update| &update.runs) {
             self.begun.remove(&run.object);

@@ -1,4 +1,4 @@
-//! Sends the requests of the backup to a member, which may be this one, and answers them.
+//! Sends the backup's requests to a member, which may be this member, and serves such requests.
 
 use crate::error::{BackupError, Result, within};
 use crate::manifest::SavedReader;
@@ -22,17 +22,17 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::time::timeout;
 
-/// A member that works on a request says so at this interval.
+/// A member that is working on a request sends a keep-alive at this interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// A member or a range that is silent for this long has failed.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request waits for a range without a leader. The other ranges of a round wait that long, too.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
-/// The longest request is the upload of a whole partition.
+/// The time limit of a request. It must allow for the upload of a whole partition.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Backup {
-    /// A member, for a message.
+    /// The name of a member, for use in error messages.
     pub(crate) fn name_of(&self, node: NodeId) -> String {
         let name = self
             .broker

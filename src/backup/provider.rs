@@ -1,6 +1,6 @@
-//! Real buckets, by the crate `object_store`.
+//! Access to real buckets, through the crate `object_store`.
 //!
-//! Requests run on threads of their own. So signing and encrypting them delays no client, and a directory that hangs
+//! Requests run on dedicated threads. So signing and encrypting them delays no client, and a `file` bucket that hangs
 //! blocks none of the node's threads.
 
 use crate::bucket::{ObjectStorage, StoredObject, WriteMode};
@@ -24,17 +24,19 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, oneshot};
 use url::Url;
 
-/// Most writes under way, including those that the caller has given up. Each holds up to a pack.
+/// Maximum number of concurrent writes, including writes that the caller has abandoned. Each holds up to one object in
+/// memory.
 const MAX_WRITES: usize = 6;
-/// The same for other requests.
+/// Maximum number of concurrent reads, listings and deletions.
 const MAX_OTHERS: usize = 64;
 
-/// The client's limit for a transfer. The caller has a shorter one, which depends on the size.
+/// The HTTP client's time limit for a transfer. The caller has a shorter limit, which depends on the size.
 const TRANSFER_TIMEOUT: &str = "1h";
-/// The client's limit for one page of a list.
+/// The HTTP client's time limit for one page of a listing.
 const PAGE_TIMEOUT: &str = "30s";
 
-/// It is never dropped, because that would wait for a directory that hangs.
+/// The runtime for requests to buckets. It is never dropped, because dropping it would wait for a `file` bucket that
+/// hangs.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -43,11 +45,11 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
-/// Prepares the access to `s3://name/prefix`, `gs://..`, `az://..` or `file:///directory`. Sends no request. Keys come
-/// from the provider's environment variables.
+/// Prepares the access to `s3://name/prefix`, `gs://..`, `az://..` or `file:///directory`. Sends no request.
+/// Credentials come from the provider's environment variables.
 ///
 /// # Errors
-/// The URL or a variable is invalid. The message does not repeat the URL, which may have keys by mistake.
+/// The URL or a variable is invalid. The message does not repeat the URL, which may hold credentials.
 pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
     let invalid = |why: &str| BackupError::Invalid(format!("--bucket: {why}"));
     let malformed = || invalid("expected s3://NAME/PREFIX, gs://NAME/PREFIX, az://NAME/PREFIX or file:///DIRECTORY");
@@ -74,7 +76,7 @@ pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
 }
 
 fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore>> {
-    // An error means that the provider is installed already.
+    // An error means that a crypto provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
         max_retries: 4,
@@ -110,13 +112,14 @@ fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore
 struct Provider {
     store: Arc<dyn ObjectStore>,
     lists: Box<dyn ObjectStore>,
-    /// Of a `file` URL. `object_store` neither lists nor deletes the files that interrupted writes leave there.
+    /// The directory of a `file` URL. It is accessed directly, because `object_store` neither lists nor deletes the
+    /// files that interrupted writes leave there.
     directory: Option<PathBuf>,
     writes: Arc<Semaphore>,
     others: Arc<Semaphore>,
 }
 
-/// The store's own output may have keys.
+/// Omits all fields, because the debug output of `object_store` may contain credentials.
 impl fmt::Debug for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Provider").finish_non_exhaustive()
@@ -183,7 +186,7 @@ async fn read(store: &dyn ObjectStore, path: &Path, range: Option<Range<u64>>) -
         return store.get(path).await?.bytes().await;
     };
     match store.get_range(path, range.clone()).await {
-        // Providers have no common error for a range behind the end of an object.
+        // Providers have no common error for a range beyond the end of an object.
         Err(_) if store.head(path).await?.size <= range.start => Ok(Bytes::new()),
         result => result,
     }
@@ -215,8 +218,8 @@ async fn on_files<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
 }
 
 impl Provider {
-    /// Runs a request, and holds one of `slots` that long. A request to a server ends when its caller gives up, which
-    /// frees the link. One to a directory can't be interrupted.
+    /// Runs a request, and holds a permit of `slots` until the request ends. A request to a server is cancelled when
+    /// its caller gives up, which frees the link. A request to a local directory can't be interrupted.
     fn run<T: Send + 'static>(
         &self,
         slots: &Arc<Semaphore>,
@@ -239,7 +242,8 @@ impl Provider {
     }
 }
 
-/// An error with its root cause, in one line and without keys. Servers and URLs repeat them.
+/// Formats an error with its root cause, in one line. Credentials are removed, because servers' messages and URLs may
+/// repeat them.
 fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     if let Some(cause) = std::iter::successors(error.source(), |cause| cause.source()).last()
@@ -263,14 +267,14 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 fn redact(text: &str, mut keys: Vec<String>) -> String {
-    // After its message, S3 quotes the request. That may have keys that no variable has.
+    // After its message, S3 quotes the request. The quote may contain credentials that are in no environment variable.
     let text = text.split("</Message>").next().unwrap_or_default();
     let without_queries = text.split_whitespace().map(|word| match word.split_once('?') {
         Some((url, _)) if url.contains("://") => url,
         _ => word,
     });
     let text = without_queries.collect::<Vec<_>>().join(" ");
-    // One key may contain another.
+    // Replace the longest credential first, because one may contain another.
     keys.sort_by_key(|key| std::cmp::Reverse(key.len()));
     keys.iter()
         .filter(|key| !key.is_empty())

@@ -1,5 +1,5 @@
-//! Repairs damaged objects in place. A run gets the very bytes that it had, so all restore points that name it are
-//! intact again.
+//! Repairs damaged objects in place. Each run gets exactly the bytes that it had, so all restore points that refer to
+//! it are intact again.
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{Result, separate_damage};
@@ -15,10 +15,10 @@ use storage::ids::{PartitionId, RangeId};
 
 const PARALLEL_READS: usize = 16;
 
-/// Runs with their partitions, by their objects.
+/// Runs and their partitions, grouped by the object that contains them.
 type RunsByObject = BTreeMap<ObjectId, Vec<(PartitionId, Run)>>;
 
-/// The runs that these manifests have in the `objects`.
+/// Finds the runs that are listed in `manifests` and stored in `objects`.
 pub(crate) async fn runs_in(
     bucket: &Bucket,
     manifests: RangeInclusive<u64>,
@@ -53,7 +53,7 @@ async fn find_runs(
     Ok(found.into_values().collect())
 }
 
-/// Writes the `damaged` objects again, from the logs and from other objects. Returns those that stay damaged.
+/// Rewrites the `damaged` objects from the logs and from other objects. Returns the objects that stay damaged.
 pub(crate) async fn objects(
     backup: &Backup,
     manifests: RangeInclusive<u64>,
@@ -92,12 +92,13 @@ pub(crate) async fn objects(
 struct Repair<'b> {
     backup: &'b Backup,
     bucket: &'b Bucket,
-    /// These runs may have the same records as a damaged one, because of a merge.
+    /// Runs that overlap a damaged run. They may have the same records because of a merge.
     others: BTreeMap<PartitionId, Vec<Run>>,
 }
 
 impl Repair<'_> {
-    /// Returns whether all runs are intact now. Otherwise the object gets no index, so that it still counts as damaged.
+    /// Repairs one object, and returns whether all its runs are intact now. If they are not, the object gets no index,
+    /// so that it still counts as damaged.
     async fn object(&self, object: ObjectId, runs: Vec<(PartitionId, Run)>) -> Result<bool> {
         let size = runs[0].1.object_bytes;
         let old = separate_damage(self.bucket.get_whole(&object.name(), size).await)?.unwrap_or_default();
@@ -109,9 +110,9 @@ impl Repair<'_> {
         let mut rebuilt = rebuilt.buffered(PARALLEL_READS);
         let mut has_changed = false;
         while let Some((run, bytes)) = rebuilt.next().await {
-            let place = content.get_mut(run.position as usize..(run.position + run.bytes) as usize);
-            if let Some((place, bytes)) = place.zip(bytes?) {
-                place.copy_from_slice(&bytes);
+            let target = content.get_mut(run.position as usize..(run.position + run.bytes) as usize);
+            if let Some((target, bytes)) = target.zip(bytes?) {
+                target.copy_from_slice(&bytes);
                 has_changed = true;
             }
         }

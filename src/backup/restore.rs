@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   any member         finds the restore point           --> BeginRestore: the topics exist, but are not served
-//!   catalog's leader   records, then positions   --> FinishRestore: topics, users and groups appear at once
+//!   catalog's leader   records, then offsets     --> FinishRestore: topics, users and groups appear at once
 //! ```
 //!
 //! Each step may be repeated, so the next leader of the catalog simply begins again. It skips the records that are
-//! stored.
+//! already stored.
 
 mod differences;
 mod download;
@@ -33,47 +33,48 @@ use uuid::Uuid;
 
 /// The saved store may have held this many elections after its last manifest.
 const TERM_MARGIN: u64 = 1000;
-/// And it may have issued this many producer ids.
+/// The saved store may have issued this many producer ids after its last manifest.
 const PRODUCER_ID_MARGIN: i64 = 1 << 24;
-/// After this time, a command is proposed again.
+/// A command without a result after this time is proposed again.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What to restore.
 #[derive(Clone, Debug, Default)]
 pub struct RestoreRequest {
-    /// `None`: the whole store.
+    /// The topic to restore; `None` restores the whole store.
     pub topic: Option<TopicRestore>,
-    /// The last restore point up to this time, in milliseconds since the epoch. `None`: the last one that has the
-    /// topic.
+    /// Selects the last restore point up to this time, in milliseconds since the epoch. `None` selects the last restore
+    /// point that has the topic.
     pub at_ms: Option<i64>,
-    /// Whether the topics lose their limits of time and size, so that old records do not expire at once.
+    /// Whether the topics lose their retention limits, so that old records do not expire at once.
     pub lifts_retention: bool,
-    /// Whether to go on without what is damaged.
+    /// Whether to skip damaged data instead of failing.
     pub skips_damaged: bool,
 }
 
 /// A restore that has not begun.
 #[derive(Clone, Debug)]
 pub struct RestorePlan {
-    /// Its id in the catalog.
+    /// The restore's id in the catalog.
     pub id: Uuid,
-    /// The command that begins it.
+    /// The catalog command that begins the restore.
     pub command: BackupCommand,
-    /// The last restore point of an earlier topic with the same name. A client may have created the dropped topic anew.
+    /// The time of the last restore point of an earlier, dropped topic with the same name. A client may have created
+    /// the topic again after the drop.
     pub earlier_topic_ms: Option<i64>,
     /// The full names that the topics get.
     pub topics: BTreeSet<String>,
-    /// The group scope and the id of each consumer group that is set back. A copy under another name sets no group
-    /// back.
+    /// The group scope and the id of each consumer group whose offsets the restore resets. Empty if the topic is
+    /// restored under another name.
     pub groups: BTreeSet<(Scope, String)>,
 }
 
-/// The names of a topic: namespace, database and its own.
+/// The old and the new name of a restored topic, each as namespace, database and topic.
 #[derive(Clone, Debug)]
 pub struct TopicRestore {
-    /// In the backup.
+    /// The topic's name in the backup.
     pub from: [String; 3],
-    /// In the store.
+    /// The name that the topic gets in the store.
     pub to: [String; 3],
 }
 
@@ -101,7 +102,7 @@ impl Backup {
         read.point.header.check_restorable(store_version)?;
         let time_ms = read.point.header.time_ms;
         let topic = request.topic.as_ref().and_then(|names| names.find(&read.point));
-        // The restore of one topic does not depend on others that lag.
+        // The restore of one topic does not depend on other topics that lag.
         let complete_ms = topic
             .and_then(|topic| read.point.complete_ms(topic))
             .or(read.point.header.complete_ms);
@@ -158,7 +159,7 @@ impl Backup {
         within(COMMAND_TIMEOUT, "the catalog", proposed).await.map(drop)
     }
 
-    /// Repeats a step of a restore while it fails for a reason that may pass. The end of the restore ends this.
+    /// Repeats a step of a restore while it fails with a transient error. The future is dropped when the restore ends.
     async fn repeat<T, F: Future<Output = Result<T>>>(&self, step: impl Fn() -> F) -> Result<T> {
         loop {
             match step().await {
@@ -170,7 +171,7 @@ impl Backup {
     }
 }
 
-/// What the restore declares at its begin.
+/// The declarations that the restore makes when it begins.
 fn declarations(point: &RestorePoint, request: &RestoreRequest) -> Result<SavedCatalog> {
     let saved = &point.declarations;
     let prepare = |saved: &Arc<Topic>| {
@@ -198,7 +199,7 @@ fn declarations(point: &RestorePoint, request: &RestoreRequest) -> Result<SavedC
         .with_topics([topic].into_iter()))
 }
 
-/// Carries out one restore after another. Runs until it is dropped.
+/// Runs one restore after another, until the future is dropped.
 pub(crate) async fn run(backup: Arc<Backup>) {
     loop {
         let restore = backup.wait_for(|| backup.own_restore()).await;
@@ -221,14 +222,15 @@ async fn carry_out(backup: &Arc<Backup>, restore: &Restore) {
             why: error.to_string(),
         }
     });
-    // All its errors are repeated.
+    // Every error of `propose_step` is transient and retried, so the result is always `Ok`.
     let _ = backup.repeat(|| backup.propose_step(last.clone())).await;
 }
 
-/// A member whose bucket is missing or empty does not end the restore. An operator can mend that.
+/// Reads the restore point that is being restored. A missing or empty bucket on this member is a transient error,
+/// because an operator can fix that.
 async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<RestorePoint> {
     let bucket = backup.bucket().map_err(BackupError::unavailable)?;
-    let elsewhere = || {
+    let wrong_bucket = || {
         BackupError::Unavailable(format!(
             "{} has a different --bucket",
             backup.name_of(backup.broker.node())
@@ -239,12 +241,12 @@ async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<RestorePoint
             &manifest_name(spec.manifest),
             "is not the expected one",
         )),
-        Err(BackupError::Damaged { .. }) if bucket.list(MANIFESTS).await?.is_empty() => Err(elsewhere()),
+        Err(BackupError::Damaged { .. }) if bucket.list(MANIFESTS).await?.is_empty() => Err(wrong_bucket()),
         read => read?.undamaged(),
     }
 }
 
-/// Stores records and positions. Returns the command that ends the restore.
+/// Stores records and committed offsets. Returns the command that ends the restore.
 async fn fill(backup: &Arc<Backup>, restore: &Restore) -> Result<BackupCommand> {
     let spec = &restore.spec;
     let mut point = backup.repeat(|| read_source(backup, spec)).await?;

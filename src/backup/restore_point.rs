@@ -1,4 +1,4 @@
-//! A point in time: a full manifest, with the later ones applied to it.
+//! A restore point: the state that results from a full manifest and the later manifests applied to it.
 
 use crate::declarations;
 use crate::error::{BackupError, Result};
@@ -15,40 +15,42 @@ use cluster::catalog::{Queue, SavedCatalog, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{DatabaseId, PartitionId, TopicId};
 
-/// Most dropped topics that a restore point lists. Those dropped earlier are found by a time.
+/// Maximum number of dropped topics that a restore point lists. To restore a topic that was dropped earlier, the
+/// operator must give a time.
 const MAX_DROPPED: usize = 10_000;
 
 #[derive(Clone, Default)]
 pub(crate) struct RestorePoint {
     pub header: Header,
     pub declarations: SavedCatalog,
-    /// Those that have stored a record.
+    /// The partitions that have ever stored a record.
     pub partitions: BTreeMap<PartitionId, SavedPartition>,
-    /// They may have positions in topics that the restore point lacks.
+    /// The committed offsets of each reader. They may refer to topics that the restore point lacks.
     pub readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
-    /// Queues that are not listed still have the starts of their declarations.
+    /// The first unfinished offset of each queue partition. A queue without an entry starts where its declaration says.
     pub queue_starts: BTreeMap<QueuePartition, i64>,
-    /// The oldest first.
+    /// The full manifests that have not expired, oldest first.
     pub kept: Vec<FullManifest>,
-    /// The oldest first.
+    /// The dropped topics that earlier restore points have, oldest first.
     pub dropped: Vec<DroppedTopic>,
     pub closed: BTreeMap<TopicId, ClosedTopic>,
     pub lags: Lags,
-    /// Each stays until the oldest kept manifest has its objects.
+    /// The objects that restored topics have adopted. Each entry stays until the oldest kept manifest refers to its
+    /// objects.
     pub adoptions: Vec<Adoption>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedPartition {
     pub start: i64,
-    /// The first may begin before `start`. The offsets before a run are missing if they were deleted before a round
-    /// could save them, and the start still waits.
+    /// The saved runs, in order. The first run may begin before `start`. There is a gap before a run if records were
+    /// deleted before a round could save them, and `start` has not advanced past them yet.
     pub runs: Vec<Run>,
-    /// How often it was replaced as a whole since it was read from the bucket.
+    /// How often the partition was replaced as a whole since the restore point was read from the bucket.
     pub replacements: u64,
-    /// The clock at its end, or a little later.
+    /// The partition's append clock at its saved end, or a little later.
     pub clock: AppendClockRow,
-    /// See the field of [`PartitionUpdate`].
+    /// See `compacted_end` of [`PartitionUpdate`].
     pub compacted_end: Option<i64>,
 }
 
@@ -77,7 +79,7 @@ impl SavedPartition {
         self.runs.iter().map(|run| run.bytes).sum()
     }
 
-    /// The update that makes this partition from nothing.
+    /// The update that creates this partition in an empty restore point.
     pub fn to_update(&self, id: PartitionId) -> PartitionUpdate {
         PartitionUpdate {
             topic: id.topic.0,
@@ -97,8 +99,8 @@ impl SavedPartition {
         }
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
-        // A run begins with a batch. If all replaced offsets are deleted, they end at the start, which may be within
-        // one.
+        // A run must begin at a batch boundary. So the next run is not trimmed if all replaced offsets are deleted:
+        // they then end at the log start, which may be inside a batch.
         if update.replaces_to > update.start
             && let Some(overlapped) = self.runs.get_mut(kept)
         {
@@ -187,7 +189,8 @@ impl RestorePoint {
         self.dropped.drain(..self.dropped.len().saturating_sub(MAX_DROPPED));
     }
 
-    /// A store that was set back to an old directory uses ids again, so the uuid must match, too.
+    /// Whether the restore point has `topic`. A store that was set back to an old data directory reuses ids, so the
+    /// uuid must match, too.
     pub fn has_topic(&self, topic: &Topic) -> bool {
         self.declarations
             .topic_by_id(topic.id)
@@ -216,7 +219,7 @@ impl RestorePoint {
         self.runs().map(|run| (run.object, run.object_bytes)).collect()
     }
 
-    /// Makes the restore point the base of later ones, and returns all of it as one manifest.
+    /// Makes this restore point the base of later ones, and returns it as a full manifest.
     pub fn make_full(&mut self) -> Manifest {
         let Header {
             number,

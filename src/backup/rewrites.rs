@@ -1,4 +1,4 @@
-//! Plans which offsets are uploaded again, beside the rounds. A rewrite replaces runs.
+//! Plans which offsets are uploaded again, in the background. A rewrite replaces runs.
 //!
 //! | reason | what is uploaded |
 //! |---|---|
@@ -20,12 +20,12 @@ use storage::ids::PartitionId;
 const MERGED_RUNS: usize = 8;
 /// Runs of this size are not merged.
 const LARGE_RUN_BYTES: u64 = 1 << 20;
-/// A merge takes no further run once it has this size. It is held in memory.
+/// A merge takes no further run once it has this size, because the merged run is held in memory.
 const MERGE_BYTES: u64 = MERGED_RUNS as u64 * LARGE_RUN_BYTES;
-/// A plan has about this many runs at most, which limits the size of its requests.
+/// The approximate maximum number of runs in a plan, which limits the size of its requests.
 const PLAN_RUNS: usize = 200_000;
 
-/// Plans rewrites that do not overlap. `old_ms`: the elapsed time `KEEP` ago.
+/// Plans rewrites that do not overlap. `old_ms` is the elapsed time `KEEP` ago.
 pub(crate) fn plan<'t>(
     point: &RestorePoint,
     topics: impl Iterator<Item = &'t Arc<Topic>>,
@@ -55,7 +55,7 @@ pub(crate) fn plan<'t>(
             }));
         }
     }
-    // Rewrites that always fail must not keep the others out.
+    // Shuffle, so that rewrites that always fail can't keep other rewrites out of every plan.
     planned.shuffle(&mut rand::rng());
     let mut runs = 0;
     planned.retain(|rewrite| {
@@ -73,7 +73,7 @@ fn whole_below(bytes: u64) -> Rewrite {
     }
 }
 
-/// The old objects that have deleted or replaced records.
+/// The objects older than `old_ms` that contain deleted or replaced records.
 fn shrinkable(point: &RestorePoint, old_ms: i64) -> BTreeSet<ObjectId> {
     let mut unneeded: BTreeMap<ObjectId, u64> = BTreeMap::new();
     for partition in point.partitions.values() {

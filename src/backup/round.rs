@@ -1,10 +1,10 @@
-//! Collects the changes for one manifest: the starts, the committed offsets, the declarations, and then the records.
+//! Collects the changes for one manifest, in this order: log starts, committed offsets, declarations, records.
 //!
 //! A pipeline writes its output, commits, and deletes its input. A round reads in the opposite order, so a restore
 //! point has the output for each commit and deletion in it. A restored pipeline may repeat work, but skips none.
 //!
-//! Any partition that lags may be such an output. So the starts and committed offsets of its namespace wait for it, at
-//! most for `KEEP`. Other namespaces go on.
+//! Any partition that lags may be such an output. So the saved log starts and committed offsets of its namespace do not
+//! advance until it catches up, or until `KEEP` has passed. Other namespaces are not affected.
 
 mod adoption;
 mod committed_offsets;
@@ -34,19 +34,20 @@ use storage::planted::{self, Bug};
 
 type Topics = BTreeMap<TopicId, Arc<Topic>>;
 
-/// What a round knows from the earlier ones. By default, that is nothing.
+/// What a round remembers from earlier rounds. The default value remembers nothing.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Baseline {
     catalog_version: Option<u64>,
     /// See [`broker::LedRange::changed_readers`].
     readers_token: u64,
-    /// It is set while a log does not continue its runs. No manifest would name an upload then.
+    /// Set while a log does not continue its saved runs. Rounds then upload nothing, because no manifest would refer to
+    /// the objects.
     has_diverged: bool,
 }
 
 pub(crate) struct Round {
     pub changes: Manifest,
-    /// It is set if the round is partial.
+    /// Why the round is incomplete; `None` if it is complete.
     pub problem: Option<String>,
     /// These partitions lag until they are uploaded as a whole.
     pub overtaken: Vec<PartitionAddress>,
@@ -54,7 +55,8 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// After a success, `baseline` assumes that the changes are applied to the restore point.
+    /// Runs the reads and uploads of a round. On success, `baseline` is updated on the assumption that the caller
+    /// applies the changes to the restore point.
     pub async fn collect(backup: &Backup, chain: &Chain, baseline: &mut Baseline, overwrites: bool) -> Result<Self> {
         let point = &chain.point;
         let clock_ms = backup.broker.now_ms();
@@ -118,7 +120,8 @@ impl Round {
                 .await;
         }
 
-        // The version may have risen during the round, and a forced recovery may have set the catalog back.
+        // The store version may have risen during the round. It must not fall, even if a forced recovery has set the
+        // catalog back.
         let store_version = backup.broker.catalog().view().store_version();
         changes.header.store_version = store_version.max(point.header.store_version);
         changes.header.term = changes.header.term.max(uploaded.term);
@@ -177,7 +180,7 @@ pub(crate) fn topics_to_save(catalog: &CatalogState) -> Topics {
         .collect()
 }
 
-/// The catalog with all earlier changes. Fails unless this member leads it.
+/// The catalog after a read barrier, so with all earlier changes. Fails unless this member leads the catalog.
 pub(crate) async fn current_catalog(backup: &Backup) -> Result<Arc<CatalogState>> {
     let catalog = backup.broker.catalog();
     within(SILENCE_TIMEOUT, "the catalog", catalog.confirm_leadership()).await?;
@@ -227,7 +230,7 @@ async fn upload(
     let mut ready = Vec::new();
     let mut failed = Vec::new();
     for (id, task) in tasks {
-        // A partition that was declared during the round keeps its start.
+        // A partition that was declared during the round has no entry in `starts`, and keeps its saved log start.
         match starts.offsets.get(id).copied().unwrap_or(Some(task.start)) {
             Some(start) => ready.push((
                 task.partition,
@@ -252,14 +255,15 @@ async fn upload(
     uploaded
 }
 
-/// The topics whose starts and committed offsets must not advance.
+/// The topics whose saved log starts and committed offsets must not advance, because their namespace lags.
 fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicId> {
     let horizon_ms = changes.header.keep.horizon_ms(changes.header.elapsed_ms);
     let waits = |topic: &&Arc<Topic>| changes.lags.since_ms(topic.namespace.0) > Some(horizon_ms);
     catalog.topics().filter(waits).map(|topic| topic.id).collect()
 }
 
-/// Returns a lag for each waiting partition that ends with offsets which were deleted before a round could save them.
+/// Adds the updates to the manifest, without advancing the log starts of `waiting` topics. Returns a lag for each
+/// waiting partition whose last offsets were deleted before a round could save them.
 fn add_updates(
     changes: &mut Manifest,
     updates: Vec<PartitionUpdate>,

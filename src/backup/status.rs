@@ -1,4 +1,4 @@
-//! What operators see of the backup. All times are milliseconds since the epoch.
+//! The status of the backup, as operators see it. All times are milliseconds since the epoch.
 
 use crate::Backup;
 use crate::error::{Result, within};
@@ -12,19 +12,19 @@ use std::time::Duration;
 /// The backup is late after this many rounds without a complete restore point.
 const LATE_ROUNDS: u64 = 12;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// A new backup leader is not late for this many milliseconds, unless a round has failed. An idle store's last manifest
-/// is old.
+/// A new backup leader does not count as late for this many milliseconds, unless a round has failed. It needs that time
+/// for a first round, because the last manifest of an idle store is old.
 const FIRST_ROUND_MS: u64 = 2_000;
-/// The catalog's note of the last restore point is renewed if it is off by this many milliseconds: while rounds
-/// succeed, and else.
+/// How far the catalog's time of the last restore point may lag while rounds succeed, in milliseconds.
 const NOTE_AFTER_MS: u64 = 600_000;
+/// How far the catalog's time of the last restore point may lag while rounds fail, in milliseconds.
 const NOTE_AFTER_FAILURE_MS: u64 = 2_000;
 
 impl Backup {
     /// The status on the catalog's leader, without the names of topics.
     ///
     /// # Errors
-    /// That member does not answer within two seconds.
+    /// The catalog's leader does not respond within two seconds.
     pub async fn status(&self) -> Result<Status> {
         self.query_status(StatusQuery { has_topics: false }).await
     }
@@ -38,7 +38,7 @@ impl Backup {
         within(STATUS_TIMEOUT, "the catalog's leader", self.ask_backup_leader(query)).await
     }
 
-    /// The status on this member. It is empty unless the member leads the catalog, or has just lost that lead.
+    /// The status on this member. It is empty unless the member leads the catalog, or has just lost that leadership.
     pub fn local_status(&self) -> Status {
         let mut status = self.status.lock().clone();
         let catalog = self.broker.catalog().view();
@@ -69,7 +69,7 @@ impl Backup {
             && noted_ms.is_none_or(|noted_ms| noted_ms.abs_diff(saved_ms) >= limit_ms)
             && self.leads_catalog()
         {
-            // The next round repeats a note that has failed.
+            // If this proposal fails, the next round repeats it.
             let _ = within(
                 STATUS_TIMEOUT,
                 "the catalog",
@@ -79,8 +79,8 @@ impl Backup {
         }
     }
 
-    /// Reads the last restore point up to a time from the bucket, or else the newest. The backup may be another
-    /// store's.
+    /// Reads the contents of the last restore point up to `at_ms`, or of the newest restore point if no time is given.
+    /// The backup may belong to another store.
     ///
     /// # Errors
     /// There is no such restore point, or it can't be read.
@@ -91,7 +91,7 @@ impl Backup {
         Ok(Contents { oldest_ms, ..contents })
     }
 
-    /// The metrics, with their present values.
+    /// Updates the gauges, and returns the metrics.
     pub fn metrics(&self) -> &BackupMetrics {
         let status = self.local_status();
         self.metrics.backup_lag_seconds.set((status.lag_ms / 1000) as i64);

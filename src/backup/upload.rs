@@ -1,4 +1,4 @@
-//! Uploads what is new in the partitions that this member leads. Each partition keeps its progress if a step fails.
+//! Uploads the new records of the partitions that this member leads. Each partition keeps its progress if a step fails.
 
 mod holds;
 mod rewrite;
@@ -26,17 +26,18 @@ const ROUND_WRITES: WriteLimits = WriteLimits {
     attempts: 1,
 };
 
-/// Why a task is not done.
+/// Why an upload task did not finish.
 enum TaskError {
     /// The log can't be read.
     Log(BackupError),
     /// The bucket can't be read or written.
     Bucket(BackupError),
-    /// The log does not continue its runs.
+    /// The log does not continue its saved runs: it has lost records that the backup has.
     Diverged,
-    /// The runs may have a key whose tombstone compaction has removed. Only the whole partition can replace them.
+    /// The saved runs may have a key whose tombstone compaction has removed. Only an upload of the whole partition can
+    /// replace them.
     Overtaken,
-    /// Records were deleted, and no hold has kept them.
+    /// Records were deleted before the upload, and no hold kept them readable.
     Deleted,
     OutOfTime,
 }
@@ -44,7 +45,7 @@ enum TaskError {
 type TaskResult<T> = std::result::Result<T, TaskError>;
 
 impl Uploaded {
-    /// `end`: the end of the partition's log, if it is known.
+    /// Marks a partition as lagging. `end` is the end of the partition's log, if it is known.
     pub fn note_lag(&mut self, partition: PartitionAddress, end: Option<i64>) {
         self.lags.push(PartitionLag {
             topic: partition.topic,
@@ -155,7 +156,7 @@ impl Upload<'_> {
         self.packer.flush().await;
         for (partition, end, mut update, result) in copies {
             let written = self.packer.confirm(&mut update.runs).map_err(TaskError::Bucket);
-            let counts = match written.and(result) {
+            let is_usable = match written.and(result) {
                 Ok(()) => true,
                 Err(error) => {
                     let has_diverged = matches!(error, TaskError::Diverged);
@@ -164,7 +165,7 @@ impl Upload<'_> {
                     !has_diverged && !must_be_complete && !planted::has(Bug::DiscardsProgress)
                 }
             };
-            if counts {
+            if is_usable {
                 uploaded.updates.push(update);
             }
         }
@@ -198,7 +199,7 @@ impl Upload<'_> {
         }
     }
 
-    /// Adds runs for the new offsets. Those that it has added also count after an error.
+    /// Adds runs for the new offsets to `update`. The runs that were added before an error stay valid.
     async fn append(&mut self, source: &mut Source, update: &mut PartitionUpdate) -> TaskResult<()> {
         let Some(log) = source.log().cloned() else {
             return Ok(());
@@ -225,11 +226,13 @@ impl Upload<'_> {
             if let Some(gaps) = &chunk.gaps
                 && (update.compacted_end.is_some() || log.compacted_end().0 > 0)
             {
-                // A tombstone below the compacted end has deleted no key that the runs have.
+                // A tombstone below the compacted end deleted no key that the saved runs have, so its removal is
+                // harmless.
                 if gaps.start.max(update.compacted_end.unwrap_or(0)) < gaps.end.min(log.purged_end().0) {
                     return Err(TaskError::Overtaken);
                 }
-                // The records that replace the removed ones may be anywhere in the log.
+                // The newer records that replace the compacted ones may be anywhere in the log, so upload up to its
+                // end.
                 source.offsets.end = source.offsets.end.max(log.log_end().0);
                 update.clock = encode_clock(&log.clock());
             }

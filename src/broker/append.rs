@@ -21,18 +21,18 @@ use tokio::time::Instant;
 /// A partition forgets producers that have not written to it for 24 hours.
 const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// Maximal number of idempotent producers that a range remembers over all its partitions. Beyond it, the least recent
-/// ones are forgotten early. They take some 15 MB on each member.
+/// Maximum number of idempotent producers that a range remembers over all its partitions. Beyond this limit, the least
+/// recently active producers are forgotten early. A full table takes about 15 MB on each member.
 const MAX_PRODUCERS: u32 = 100_000;
 
 type AppendResult = Result<Appended, AppendError>;
 
-/// The appends of clients through this node since its start, whichever member stores them.
+/// Totals of the successful appends that clients have sent through this node since its start, whichever member stores
+/// the records.
 #[derive(Debug, Default)]
 pub struct AppendTotals {
-    /// Number of appends.
     pub appends: AtomicU64,
-    /// The time from an append to its response, in microseconds.
+    /// The sum of the times from each append to its result, in microseconds.
     pub micros: AtomicU64,
 }
 
@@ -44,7 +44,7 @@ struct RangeAppend {
     slots: Vec<ResultSlot>,
 }
 
-/// Where the response for a batch goes.
+/// Identifies the entry in the call's results that belongs to a batch.
 #[derive(Clone, Copy)]
 struct ResultSlot {
     index: u32,
@@ -99,15 +99,15 @@ impl Appender {
         }
     }
 
-    /// Submits batches. Returns a future with one response per batch, in the order given. It resolves once the batches
-    /// are durable on a majority of the range's members and applied.
+    /// Submits batches. Returns a future with one result per batch, in the order given. The future resolves once the
+    /// batches are durable on a majority of the range's members and applied.
     ///
-    /// When this returns, the batches are ordered before those of the caller's next call. It waits while a range has
-    /// too many bytes in flight, and briefly for a range that is starting. If a range applies nothing for a while, its
-    /// batches are refused ([`ProposeError::Stalled`]).
+    /// When this function returns, the batches are ordered before the batches of the caller's next call. The function
+    /// waits while a range has too many bytes in flight, and briefly for a range that is starting. If a range applies
+    /// nothing for a while, its batches are refused ([`ProposeError::Stalled`]).
     ///
-    /// Dropping the future gives up the batches that are still on their way to a leader. The others are applied, and
-    /// the range still counts their bytes.
+    /// Dropping the future abandons the batches that are still on their way to a leader. Batches that have reached a
+    /// leader are applied, and the range still counts their bytes.
     pub async fn append(&self, batches: Vec<AppendBatch>) -> impl Future<Output = Vec<AppendResult>> + Send + use<> {
         let timer = Timer::new(self.metrics.append_seconds.clone());
         self.clock.confirmed().await;
@@ -143,11 +143,12 @@ impl Appender {
         }
     }
 
-    /// Batches beyond a storage quota get their response instead of a group.
+    /// Groups the batches by range. A batch that exceeds a storage quota joins no group, and gets its error in
+    /// `results`.
     fn group(&self, batches: Vec<AppendBatch>, results: &mut [Option<AppendResult>]) -> SmallVec<[RangeAppend; 2]> {
         let append_ms = self.clock.now_ms();
-        // If the members' clocks disagree, the stamp may be far ahead. A producer that is forgotten too early could
-        // store its retries twice.
+        // If the members' clocks disagree, `append_ms` may be far ahead, so the expiry is extended by that much. A
+        // producer that is forgotten too early could store its retries twice.
         let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
         let count = batches.len();
         let mut groups = SmallVec::<[RangeAppend; 2]>::new();
@@ -196,7 +197,7 @@ fn refuse(results: &mut [Option<AppendResult>], slots: &[ResultSlot], error: &Pr
     }
 }
 
-/// Leaves answers that can't be read empty.
+/// Decodes a range's response into `results`. An entry stays `None` if its verdict can't be read.
 fn read_results(range: RangeId, response: &[u8], slots: &[ResultSlot], results: &mut [Option<AppendResult>]) {
     for (slot, verdict) in slots.iter().zip(RangeResponse::decode(response).verdicts) {
         results[slot.index as usize] = Some(match verdict {

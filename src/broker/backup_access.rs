@@ -1,4 +1,4 @@
-//! What the backup needs of the broker: logs and readers as their leader has them, and a way to put them back.
+//! The backup's access to the broker: it reads logs and committed offsets on their leaders, and restores them.
 
 use super::command::{RangeCommand, RangeResponse, RestoreBatches};
 use super::committed_offsets::store::changed;
@@ -14,13 +14,13 @@ use storage::machine::Payload;
 
 /// Approximate limit on the memory of a [`ReaderJournal`]. Beyond it, the backup reads all readers of the range.
 const MAX_JOURNAL_BYTES: usize = 4 << 20;
-/// A move closes no segment whose records span fewer milliseconds.
+/// A migration does not close a segment whose records span fewer milliseconds than this.
 const MIN_SEGMENT_MS: u64 = 60_000;
 
 /// The readers of a range that have changed since the backup last read them.
 #[derive(Default)]
 pub(super) struct ReaderJournal {
-    /// Names that read. `None`: changes are not noted.
+    /// Identifies the backup's last read. While it is `None`, changes are not recorded.
     token: Option<u64>,
     changed: BTreeSet<(DatabaseId, String)>,
     bytes: usize,
@@ -40,27 +40,29 @@ impl ReaderJournal {
 
 /// The result of [`LedRange::changed_readers`].
 pub struct ChangedReaders {
-    /// Whether these are all readers of the range.
+    /// Whether `readers` lists all readers of the range, and not only the changed readers.
     pub is_all: bool,
-    /// Without members. A deleted reader has no committed offsets. The drop of a topic does not count as a change.
+    /// The readers, without their group members. A deleted reader has no committed offsets. The drop of a topic does
+    /// not count as a change.
     pub readers: Vec<(DatabaseId, String, ConsumerOffsets)>,
 }
 
-/// A range that this node leads. It has all that was acknowledged before [`BackupAccess::led_range`] was called.
+/// A range that this node leads. Its replica has every write that was acknowledged before [`BackupAccess::led_range`]
+/// was called.
 pub struct LedRange {
     pub(super) replica: Arc<LocalRange>,
-    /// The term of the leadership.
+    /// The Raft term in which this node leads the range.
     pub term: u64,
 }
 
 impl LedRange {
-    /// The log of a partition, if it has stored a record. It looks empty once the partition has left this replica of
-    /// the range. So believe its offsets only if [`Self::still_has`] holds afterwards.
+    /// The log of a partition, if the partition has ever stored a record. The log looks empty once the partition has
+    /// left this replica of the range. So trust its offsets only if [`Self::still_has`] returns true afterwards.
     pub fn log(&self, id: PartitionId) -> Option<Arc<PartitionLog>> {
         self.replica.view.logs.lock().get(&id).cloned()
     }
 
-    /// Whether the leadership lasts, and the partition was neither dropped nor split off.
+    /// Whether this node still leads the range in the same term, and the partition was neither dropped nor split off.
     pub fn still_has(&self, id: PartitionId) -> bool {
         let view = &self.replica.view;
         let now = self.replica.leadership();
@@ -68,7 +70,8 @@ impl LedRange {
         now.serves_here && now.term == self.term && !has_left
     }
 
-    /// The readers that have changed since the last call, if its `token` was `since`. Otherwise all readers.
+    /// The readers that have changed since the last call, if that call's `token` equals `since`. Otherwise returns all
+    /// readers.
     pub fn changed_readers(&self, since: u64, token: u64) -> ChangedReaders {
         let committed_offsets = self.replica.view.committed_offsets.lock();
         let next = ReaderJournal {
@@ -106,7 +109,7 @@ impl BackupAccess {
     /// Confirms that this node leads a range.
     ///
     /// # Errors
-    /// It does not.
+    /// This node does not lead the range, or can't confirm its leadership.
     pub async fn led_range(&self, range: RangeId) -> Result<LedRange, ProposeError> {
         let replica = self.ranges.get(range).ok_or_else(|| not_leader(range, None))?;
         let term = replica.leadership().term;
@@ -114,11 +117,12 @@ impl BackupAccess {
         Ok(LedRange { replica, term })
     }
 
-    /// Submits saved batches to a partition that is being restored, behind those of earlier calls. `start`: its log
-    /// start. The future gives the partition's end. Batches that do not begin at the end are skipped.
+    /// Submits saved batches to a partition that is being restored, after the batches of earlier calls. `start` is the
+    /// partition's log start. The future returns the partition's end. Batches that do not begin at the partition's end
+    /// are skipped.
     ///
     /// # Errors
-    /// As for any command. `NotLeader` also while the range's term is not above `min_term`.
+    /// Any [`ProposeError`]. `NotLeader` is also returned while the range's term is not above `min_term`.
     pub async fn restore_batches(
         &self,
         id: PartitionId,
@@ -136,17 +140,19 @@ impl BackupAccess {
         self.submit_batches(id, command, batches).await
     }
 
-    /// Like [`Self::restore_batches`], for batches from Kafka. An append time below that of the batch before is raised.
+    /// Like [`Self::restore_batches`], but for batches from Kafka. If a batch has an earlier append time than the
+    /// previous batch, its time is raised.
     ///
     /// # Errors
-    /// As for any command.
+    /// Any [`ProposeError`].
     pub async fn migrate_batches(
         &self,
         topic: &Topic,
         index: u32,
         batches: Vec<StampedBatch>,
     ) -> Result<impl Future<Output = Result<Offset, ProposeError>> + Send + use<>, ProposeError> {
-        // Retention deletes whole segments. With Kafka's `segment.ms`, old records expire about when they would there.
+        // Retention deletes whole segments. Using Kafka's `segment.ms` makes old records expire at about the same time
+        // as in Kafka.
         let expires = topic.cleanup.policy.deletes() && topic.retain_ms.is_some();
         let segment_ms = topic
             .cleanup
@@ -186,11 +192,11 @@ impl BackupAccess {
         })
     }
 
-    /// Gives a reader its first committed offsets in restored partitions, even if its account has no room. Does nothing
-    /// if it has one of them, so a late repeat can't undo a commit.
+    /// Gives a reader its first committed offsets in restored partitions, even if its account is over its limit. Does
+    /// nothing if the reader already has an offset in any of these partitions, so a late retry can't undo a commit.
     ///
     /// # Errors
-    /// As for any command, or the database was dropped.
+    /// The proposal failed, or the database was dropped.
     pub async fn restore_offsets(
         &self,
         database: DatabaseId,
@@ -206,10 +212,10 @@ impl BackupAccess {
         }
     }
 
-    /// Changes a reader, even if its account has no room.
+    /// Changes a reader's committed offsets, even if its account is over its limit.
     ///
     /// # Errors
-    /// As for any command, a condition does not hold, or the database was dropped.
+    /// The proposal failed, a condition of a change does not hold, or the database was dropped.
     pub async fn change_offsets(
         &self,
         database: DatabaseId,

@@ -1,4 +1,4 @@
-//! Makes the types of queues from `proto/`. They are generated in this crate, so that it can give them methods.
+//! Generates the types of queues from `proto/`. They are generated in this crate, so that it can give them methods.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=../../proto");

@@ -5,7 +5,7 @@
 //!   range_markers    range u32                                the range's marker
 //!   partition_logs   range u32 | topic u64 | index u32        LogRow
 //!   producers        range u32 | topic u64 | index u32        ProducerRow
-//!   committed offsets        range u32 | database u32 | reader       ReaderRow
+//!   positions        range u32 | database u32 | reader       ReaderRow
 //!   windows          range u32 | topic u64 | index u32 | queue u64   WindowRow of queues/window.rs
 //!   dropped_topics   range u32 | topic u64                    nothing; u8 1 while the topic is only closed
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
@@ -13,8 +13,9 @@
 //!   given_up         range u32                                u8: 0 removal in progress, 1 removed once
 //! ```
 //!
-//! Each write is atomic, and its rows belong to the applied index in the range's marker. A row that a write leaves out
-//! has not changed since the write before. Keys are big-endian, and the values are messages of `ranges.proto`.
+//! The table `positions` holds the committed offsets. Each write is atomic, and its rows belong to the applied index in
+//! the range's marker. A row that a write leaves out has not changed since the previous write. Keys are big-endian, and
+//! the values are messages of `ranges.proto`.
 
 use super::command::RangeCommand;
 use super::committed_offsets::{ConsumerOffsets, OffsetTable};
@@ -64,7 +65,7 @@ pub(super) struct RangeState {
     pub(super) windows: WindowTable,
     pub(super) dropped: BTreeSet<TopicId>,
     pub(super) closed: BTreeSet<TopicId>,
-    /// The offset of the next append, for the partitions whose logs were fetched beyond it.
+    /// The offset of the next append, for each partition whose log was fetched from another member beyond that offset.
     pub(super) applied_ends: BTreeMap<PartitionId, Offset>,
     pub(super) splits: SplitRow,
 }
@@ -126,8 +127,9 @@ fn range_of(mut key: &[u8]) -> Result<RangeId, MetaError> {
     key.try_get_u32().map(RangeId).map_err(MetaError::corrupt)
 }
 
-/// Values of [`GIVEN_UP`].
+/// The value in [`GIVEN_UP`] while a range is being removed.
 const REMOVING: [u8; 1] = [0];
+/// The value in [`GIVEN_UP`] once the removal is finished.
 const REMOVED: [u8; 1] = [1];
 
 /// Marks the range for removal from this node. The removal takes several steps; a restart resumes it.
@@ -143,8 +145,8 @@ pub fn given_up(meta: &MetaStore) -> Result<Vec<RangeId>, MetaError> {
         .collect()
 }
 
-/// Whether this node ever gave up the range. Such a range is never bootstrapped here again, even if an older catalog
-/// state says so.
+/// Whether this node ever gave up the range. Such a range is never bootstrapped here again, even if an outdated catalog
+/// assigns it to this node.
 pub(super) fn was_given_up(meta: &MetaStore, range: RangeId) -> Result<bool, MetaError> {
     Ok(meta.get(GIVEN_UP, &range.0.to_be_bytes())?.is_some())
 }
@@ -168,15 +170,15 @@ pub fn forget_range(meta: &MetaStore, range: RangeId) -> Result<Vec<PartitionId>
 }
 
 /// The checkpoints of all partition logs of the node, for [`Logs::open`](partition_log::Logs::open). Read them before
-/// any machine is created.
+/// any state machine is created.
 pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoint)>, MetaError> {
     let decode = |(key, value): (Vec<u8>, Vec<u8>)| Ok((partition_of(&key)?, decode_log(&value)?));
     let rows: io::Result<_> = meta.scan(LOGS, &[])?.into_iter().map(decode).collect();
     rows.map_err(MetaError::corrupt)
 }
 
-/// Repeats the deletions of records since the last checkpoints, without starting the ranges. Afterwards the logs have a
-/// file for each of their offsets, unless it is lost.
+/// Replays the deletions of records since the last checkpoints, without starting the ranges. Afterwards, a missing file
+/// for any offset of a log means that the file is lost.
 pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::Result<()> {
     for range in host.ranges_in_log().into_iter().filter(|range| *range != SYSTEM_RANGE) {
         host.each_command(range, range_marker(meta, range)?.as_deref(), |_, command| {
@@ -190,8 +192,8 @@ pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::
     Ok(())
 }
 
-/// Adds logs that were fetched ahead of the range's last checkpoint to it. They must be durable. Waits while the disk
-/// is full, until `stop`.
+/// Adds logs that were fetched from another member to the range's last checkpoint, although they are ahead of it. The
+/// logs must be durable. Waits while the disk is full, until `stop` is cancelled.
 pub(super) fn save_fetched_logs(
     meta: &MetaStore,
     range: RangeId,
@@ -238,8 +240,8 @@ impl CheckpointRows {
         Self { range, changes }
     }
 
-    /// First deletes all earlier rows of the range's partitions and readers. Returns these partitions. Waits as
-    /// [`Self::write`] does.
+    /// Makes the write first delete all earlier rows of the range's partitions and readers. Returns the partitions that
+    /// had rows. Waits while the disk is full, like [`Self::write`].
     pub(super) fn replace_all(&mut self, meta: &MetaStore, stop: &CancellationToken) -> io::Result<Vec<PartitionId>> {
         let mut partitions = Vec::new();
         let mut deletes = Vec::new();
@@ -256,7 +258,7 @@ impl CheckpointRows {
         Ok(partitions)
     }
 
-    /// Makes the rows durable. Waits while the disk is full, until `stop`.
+    /// Makes the rows durable. Waits while the disk is full, until `stop` is cancelled.
     pub(super) fn write(self, meta: &MetaStore, stop: &CancellationToken) -> io::Result<()> {
         meta.write_when_space(self.changes, stop, &format_args!("range {}", self.range))
     }
@@ -275,7 +277,8 @@ impl CheckpointRows {
             .extend([LOGS, PRODUCERS, APPLIED_ENDS].map(|table| Change::delete(table, key.clone())));
     }
 
-    /// The offset of a partition's next append. It has a row only while the log is ahead of it.
+    /// Stores `end`, the offset of a partition's next append. The row exists only while the log is ahead of that
+    /// offset.
     pub(super) fn applied_end(&mut self, id: PartitionId, end: Offset, log_end: Offset) {
         if end < log_end {
             self.put(APPLIED_ENDS, id, end.0.encode_to_vec());
@@ -304,7 +307,7 @@ impl CheckpointRows {
         self.changes.extend(other.changes);
     }
 
-    /// `reader`: `None` to delete it.
+    /// Stores a reader's row, or deletes the row if `reader` is `None`.
     pub(super) fn reader(&mut self, database: DatabaseId, name: &str, reader: Option<&ConsumerOffsets>) {
         let key = self.key(&[&database.0.to_be_bytes(), name.as_bytes()]);
         self.changes.push(match reader {
@@ -313,7 +316,7 @@ impl CheckpointRows {
         });
     }
 
-    /// `window`: `None` to delete it.
+    /// Stores a window's row, or deletes the row if `window` is `None`.
     pub(super) fn window(&mut self, target: QueuePartition, window: Option<&Window>) {
         let mut key = self.partition_key(target.partition());
         key.extend(target.queue.to_be_bytes());
@@ -335,7 +338,7 @@ impl CheckpointRows {
         [&self.range.0.to_be_bytes()[..], &fields.concat()].concat()
     }
 
-    /// Encodes the rows for another member.
+    /// Encodes the rows as a snapshot for another member.
     pub(super) fn into_snapshot(self, version: &DirectoryVersion) -> Bytes {
         let state = self.changes.into_iter().filter(|row| STATE.contains(&row.table));
         let rows = state.filter_map(|row| {
@@ -351,7 +354,8 @@ impl CheckpointRows {
         snapshot.encode_to_vec().into()
     }
 
-    /// Adds the rows of a snapshot, without the logs: these still have to be fetched. Returns the state.
+    /// Adds the rows of a snapshot, and returns the state that they describe. The rows of logs are left out, because
+    /// the logs still have to be fetched.
     pub(super) fn add_snapshot(&mut self, snapshot: &[u8], version: &DirectoryVersion) -> io::Result<RangeState> {
         let mut state = RangeState::default();
         let RangeSnapshot { rows, store_version } = RangeSnapshot::decode(snapshot)?;

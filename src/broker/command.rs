@@ -28,22 +28,23 @@ pub(super) enum RangeCommand {
         database: DatabaseId,
         reader: String,
         changes: Vec<ReaderChange>,
-        /// The limit on the memory of the range's committed offsets. Part of the command so that all replicas agree.
+        /// The limit on the memory of the range's committed offsets. It is part of the command, so that all replicas
+        /// use the same limit.
         max_bytes: u64,
-        /// The only term in which the command applies.
+        /// If set, the command applies only in this Raft term.
         term: Option<u64>,
     },
     /// Removes the topic's partitions and committed offsets from the range, for good.
     DropTopic(TopicId),
     /// Refuses all further changes of a dropped topic, and keeps its partitions and committed offsets for the backup.
     CloseTopic(TopicId),
-    /// Gives partitions to a new range with these voters.
+    /// Moves partitions to a new child range with these voters.
     SplitOff {
         child: RangeId,
         voters: BTreeSet<NodeId>,
         partitions: Vec<PartitionId>,
     },
-    /// Forgets the first state of a child, which a majority of its voters has.
+    /// Discards the initial state of a child range, once a majority of the child's voters has it.
     ReleaseChild(RangeId),
     /// Appends batches from a backup.
     Restore(RestoreBatches),
@@ -51,7 +52,7 @@ pub(super) enum RangeCommand {
     Window(WindowCommand),
 }
 
-/// Partitions as messages list them: the topics, and the indexes.
+/// Splits partition ids into the two lists that Protobuf messages use: topics and indexes.
 pub(super) fn to_columns<'p>(partitions: impl IntoIterator<Item = &'p PartitionId>) -> (Vec<u64>, Vec<u32>) {
     partitions.into_iter().map(|id| (id.topic.0, id.index)).unzip()
 }
@@ -243,7 +244,7 @@ fn present(offset: i64) -> Option<Offset> {
 /// The outcome for one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchVerdict {
-    /// Stored now or, for a repeat, earlier.
+    /// The batch was stored now, or earlier if `repeat` is set.
     Stored {
         base_offset: Offset,
         append_ms: i64,
@@ -259,7 +260,7 @@ pub(super) enum BatchVerdict {
         current: i16,
         got: i16,
     },
-    /// A repeat whose offset is no longer known.
+    /// The batch is a retry of a stored batch whose offset is no longer known.
     TooOld,
     /// The topic was dropped.
     Gone,
@@ -267,7 +268,7 @@ pub(super) enum BatchVerdict {
     Moved,
     /// The range has too few voters for the topic's `min.insync.replicas`.
     NotEnoughReplicas,
-    /// The part is not a record batch: a bug in the proposer.
+    /// The payload is not a record batch, which is a bug in the proposer.
     Unreadable,
 }
 
@@ -329,12 +330,13 @@ impl From<proto::BatchVerdict> for BatchVerdict {
     }
 }
 
-/// The response to a command. Only the field for its kind is set, and none if the command was not understood.
+/// The response to a command. Only the field for the command's kind is set. No field is set if the command was not
+/// understood.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RangeResponse {
     /// The outcome for each batch.
     pub verdicts: Vec<BatchVerdict>,
-    /// The log start of each trimmed partition, `None` for one that was dropped or has moved.
+    /// The log start of each trimmed partition, `None` for a partition that was dropped or split off.
     pub log_starts: Vec<Option<Offset>>,
     pub committed_offsets: Option<OffsetChangeResult>,
     /// The end of the partition, unless a restore was refused.
@@ -352,7 +354,7 @@ impl RangeResponse {
         message.encode_to_vec().into()
     }
 
-    /// A response that can't be read is empty.
+    /// Decodes a response. Returns an empty response if the bytes can't be read.
     pub(super) fn decode(response: &[u8]) -> Self {
         let message = proto::RangeResponse::decode(response).unwrap_or_default();
         Self {

@@ -1,7 +1,7 @@
-//! Readers: the offset of each reader of a database in each partition, and the state of consumer groups.
+//! The committed offsets of each reader in each partition, and the stored state of consumer groups.
 //!
-//! Part of the applied state of the coordinator range of the database's namespace. Only the range's state machine
-//! changes it.
+//! A database's readers are part of the applied state of its namespace's coordinator range. Only that range's state
+//! machine changes them.
 
 pub(super) mod store;
 
@@ -18,7 +18,7 @@ use std::ops::Bound;
 use storage::ids::{DatabaseId, PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
-/// A stored committed offset in some topic: database, reader, partition number, committed offset.
+/// A committed offset in a known topic, as (database, reader, partition number, offset).
 pub type StoredOffset = (DatabaseId, String, u32, CommittedOffset);
 
 /// The members of a group: an encoded `MemberRow` for each member id.
@@ -27,18 +27,17 @@ pub type MemberRows = BTreeMap<String, Bytes>;
 /// What is stored about a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerOffsets {
-    /// Its committed offsets.
     pub committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
-    /// Only consumer groups with members, now or earlier, have it.
+    /// Set only for a consumer group that has or once had members.
     pub group: Option<GroupMetadata>,
-    /// The members of its group. The coordinator charges them, with the names in the metadata.
+    /// The members of the reader's group. The coordinator accounts for their memory, and for the names in `group`.
     pub members: MemberRows,
-    /// Who is charged for its memory.
+    /// The account that is charged for the reader's memory.
     pub account: Account,
 }
 
 impl ConsumerOffsets {
-    /// A `ReaderRow` in Protobuf.
+    /// Encodes the reader as a Protobuf `ReaderRow`.
     pub fn encode(&self) -> Vec<u8> {
         let committed = |(id, committed): (&PartitionId, &CommittedOffset)| CommittedOffsetRow {
             topic: id.topic.0,
@@ -68,24 +67,24 @@ impl ConsumerOffsets {
         })
     }
 
-    /// A reader without committed offsets and metadata is not stored.
+    /// Whether the reader has neither committed offsets nor group metadata. An empty reader is not stored.
     pub fn is_empty(&self) -> bool {
         self.committed_offsets.is_empty() && self.group.is_none()
     }
 
-    /// Approximate memory of its committed offsets, in bytes.
+    /// Approximate memory of the reader's committed offsets, in bytes.
     pub fn offset_bytes(&self) -> usize {
         self.committed_offsets.values().map(offset_bytes).sum()
     }
 
-    /// Its committed offsets in one topic.
+    /// The reader's committed offsets in one topic.
     pub(super) fn in_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &CommittedOffset)> {
         self.committed_offsets
             .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
     }
 
-    /// Sets a committed offset. All committed offsets in a topic have one form of its name: the last that a change has
-    /// given.
+    /// Sets a committed offset. All of a reader's offsets in one topic share `has_short_name`, and the last change that
+    /// sets it wins.
     fn set(&mut self, partition: PartitionId, mut committed: CommittedOffset) {
         let topic = partition.topic;
         let in_topic = PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX };
@@ -102,7 +101,7 @@ impl ConsumerOffsets {
         self.committed_offsets.insert(partition, committed);
     }
 
-    /// The time of its last commit or, if later, [`GroupMetadata::active_ms`].
+    /// The time of the reader's last commit or, if later, [`GroupMetadata::active_ms`].
     pub fn active_ms(&self) -> i64 {
         let commits = self.committed_offsets.values().map(|committed| committed.commit_ms);
         let group = self.group.iter().map(|group| group.active_ms);
@@ -110,9 +109,10 @@ impl ConsumerOffsets {
     }
 }
 
-/// Approximate memory of a committed offset without its metadata. Its encoding is shorter.
+/// Approximate memory of a committed offset without its metadata, in bytes. The stored encoding is shorter.
 const ENTRY_BYTES: usize = 100;
-/// The same for a reader without its name. Its map has room for several committed offsets from the first on.
+/// Approximate memory of a reader without its name, in bytes. The reader's map allocates space for several offsets as
+/// soon as it has one.
 const READER_BYTES: usize = 800;
 
 /// Memory charged for a reader without its committed offsets.
@@ -174,7 +174,7 @@ pub(super) struct OffsetTable {
 
 impl OffsetTable {
     /// Applies all changes or none. Conditions are checked against the state before the command. Committed offsets in
-    /// `dropped` topics are not stored. `max_bytes`: the limit on the memory of all readers.
+    /// `dropped` topics are not stored. `max_bytes` is the limit on the memory of all readers.
     pub(super) fn change(
         &mut self,
         database: DatabaseId,
@@ -203,7 +203,7 @@ impl OffsetTable {
         }
         let more = growth(name, reader, &changes);
         let before = reader.map(|reader| charge(name, reader)).unwrap_or_default();
-        // The user who makes a reader grow pays for all of it. So no user can fill the account of another.
+        // The user who makes a reader grow is charged for the whole reader. So no user can fill another user's account.
         let may_change_account = more > 0 || reader.is_none_or(|reader| reader.committed_offsets.is_empty());
         let account = changes.iter().find_map(|change| match change {
             ReaderChange::ChargeTo(account) if may_change_account => Some(*account),
@@ -236,8 +236,8 @@ impl OffsetTable {
                 ReaderChange::ChargeTo(_) => {}
             }
         }
-        // The last member must be able to leave a group. Without room, the group then loses the name of its protocol
-        // type.
+        // The last member must always be able to leave a group. If the account has no capacity for the empty group, the
+        // name of its protocol type is dropped.
         if reader.members.is_empty()
             && charge(name, &reader).1 > capacity.max(before.1)
             && let Some(group) = &mut reader.group
@@ -254,14 +254,15 @@ impl OffsetTable {
         OffsetChangeResult::Changed
     }
 
-    /// Whether the changes add a reader, or memory to its committed offsets. Members do not count, so that groups can
-    /// rebalance.
+    /// Whether the changes create a reader, or make its committed offsets take more memory. Group members do not count,
+    /// so that groups can always rebalance.
     pub(super) fn would_grow(&self, database: DatabaseId, name: &str, changes: &[ReaderChange]) -> bool {
         let reader = self.reader(database, name);
         reader.is_none() || growth(name, reader, changes) > 0
     }
 
-    /// About how many stored bytes any change of a reader adds to the next checkpoint, which writes whole readers.
+    /// The approximate number of bytes that any change of this reader adds to the next checkpoint. A checkpoint writes
+    /// each changed reader as a whole.
     pub(super) fn rewritten_bytes(&self, database: DatabaseId, name: &str) -> u64 {
         if self.changed.contains(&(database, name.to_owned())) {
             return 0;
@@ -308,7 +309,7 @@ impl OffsetTable {
         self.databases.get(&database).into_iter().flatten()
     }
 
-    /// The readers of a database from a name on.
+    /// The readers of a database whose names are at least `from`, in order.
     pub(super) fn readers_from(
         &self,
         database: DatabaseId,
@@ -357,7 +358,7 @@ impl OffsetTable {
         changed.filter(|_| !planted::has(Bug::UnsavedOffsets)).collect()
     }
 
-    /// Adds a reader of a checkpoint.
+    /// Adds a reader that was loaded from a checkpoint.
     pub(super) fn restore(&mut self, database: DatabaseId, name: String, reader: ConsumerOffsets) {
         self.charges.add(charge(&name, &reader));
         self.databases.entry(database).or_default().insert(name, reader);

@@ -1,4 +1,4 @@
-//! Declarations: a DDL statement is answered once all live members know its effect.
+//! Declarations: a DDL statement returns once all live members know its effect.
 //!
 //! ```text
 //!   propose --> applied at the catalog's leader, and here --> every live member: applied there, leaders known?
@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The declaration is durable before this wait, and stays whatever the outcome. So the wait is bounded, and a timeout
-//! still answers with success. (Kafka's older brokers answered REQUEST_TIMED_OUT; a client that retried then got "topic
-//! exists".) Until a member knows the declaration, it answers retriable errors (3, 5 or 6).
+//! still counts as success. (Kafka's older brokers responded with REQUEST_TIMED_OUT; a client that retried then got
+//! "topic exists".) Until a member knows the declaration, it responds with retriable errors (Kafka's codes 3, 5 or 6).
 
 use super::BrokerParts;
 use super::follower_reads::READ_LEASE;
@@ -23,13 +23,14 @@ use storage::ids::{NodeId, TopicId};
 use storage::machine::LogIndex;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Lists the members heard of recently, maybe with this node: they should know a declaration before it is answered.
+/// Lists the members that were heard from recently, possibly including this node. A declaration waits for these members
+/// before it returns.
 pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
 /// How long to wait for the other members and for elections. An election takes a second.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What all members should know.
+/// The catalog entry and the partition leaders that all members should know before a declaration returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclarationTarget {
     /// The index of the last command in the catalog's log.
@@ -39,7 +40,7 @@ pub struct DeclarationTarget {
 }
 
 impl DeclarationTarget {
-    /// Combines two.
+    /// Combines two targets into one that waits for both.
     pub fn and(mut self, other: Self) -> Self {
         self.index = self.index.max(other.index);
         self.topics.extend(other.topics);
@@ -47,7 +48,7 @@ impl DeclarationTarget {
     }
 }
 
-/// Topics in a reply of the catalog.
+/// The ids of the topics in the catalog's reply.
 fn topics(reply: &CatalogReply) -> Vec<TopicId> {
     match reply {
         CatalogReply::Topic(topic) => vec![topic.id],
@@ -78,21 +79,22 @@ impl Declarations {
         }
     }
 
-    /// Proposes a declaration. Answers once every live member has applied it and knows a leader for each partition of
+    /// Proposes a declaration. Returns once every live member has applied it and knows a leader for each partition of
     /// its topics.
     ///
     /// # Errors
-    /// The catalog's. A member that takes too long is not an error.
+    /// The catalog refused the command, or the proposal failed. A member that takes too long is not an error.
     pub async fn declare(&self, command: CatalogCommand) -> Result<CatalogReply, CatalogFailure> {
         let (reply, declared) = self.declare_local(command).await?;
         self.wait_for_members(declared).await;
         Ok(reply)
     }
 
-    /// Proposes a declaration. Answers once this node has applied it. Pass the result to [`Self::wait_for_members`].
+    /// Proposes a declaration. Returns once this node has applied it. Pass the returned target to
+    /// [`Self::wait_for_members`].
     ///
     /// # Errors
-    /// The catalog's.
+    /// The catalog refused the command, or the proposal failed.
     pub async fn declare_local(
         &self,
         command: CatalogCommand,
@@ -102,8 +104,9 @@ impl Declarations {
         Ok((reply, DeclarationTarget { index, topics }))
     }
 
-    /// New partitions should have leaders at once, so they avoid the members that are down or full. They should
-    /// have all their replicas at once, so they avoid the ranges that still wait for voters.
+    /// Adds to the command the members and ranges that new partitions should avoid. Avoiding members that are down or
+    /// full gives the partitions leaders at once. Avoiding ranges that still wait for voters gives them all their
+    /// replicas at once.
     fn with_avoided(&self, command: CatalogCommand) -> CatalogCommand {
         let live = (self.live)();
         let view = self.catalog.view();
@@ -147,7 +150,8 @@ impl Declarations {
                     Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
                     Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
                 }
-                // A member that is cut off may still serve its replicas, by the permissions and topics that it knows.
+                // A member that is cut off may serve reads by its outdated permissions and topics until its read leases
+                // expire.
                 sleep_until(leases_expired).await;
             }
         });
@@ -179,8 +183,8 @@ impl Declarations {
         timeout(MEMBER_TIMEOUT, known).await.unwrap_or(false)
     }
 
-    /// Whether each partition of the topics has a known leader. If that is this node, it must be ready to answer.
-    /// Dropped topics are skipped.
+    /// Whether each partition of the topics has a known leader. If this node is the leader, it must also be ready to
+    /// serve requests. Dropped topics are skipped.
     fn all_led(&self, topics: &[TopicId]) -> bool {
         let table = self.routes.table();
         let state = self.catalog.view();

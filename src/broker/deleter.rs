@@ -19,8 +19,9 @@ pub struct Deleter {
 }
 
 impl Deleter {
-    /// Raises the log start to `to` (`None`: the high watermark) and returns the new log start. Above the high
-    /// watermark: `ReadError::OutOfRange`. Once it returns, no replica serves the deleted records.
+    /// Raises the log start to `to`, or to the high watermark if `to` is `None`, and returns the new log start. An
+    /// offset above the high watermark fails with `ReadError::OutOfRange`. Once the call returns, no replica serves the
+    /// deleted records.
     pub async fn delete_records(
         &self,
         topic: &Arc<Topic>,
@@ -40,8 +41,8 @@ impl Deleter {
         self.delete_below(PartitionId { topic: topic.id, index }, to).await
     }
 
-    /// Like [`Self::delete_records`], for a caller that knows that `to` is at most the high watermark. It saves the
-    /// request that checks this.
+    /// Like [`Self::delete_records`], but for a caller that knows that `to` is at most the high watermark. This saves
+    /// the request that checks the bound.
     pub async fn delete_below(&self, partition: PartitionId, to: Offset) -> Result<Offset, DeleteError> {
         let range = self.ranges.current(partition).ok_or(AccessError::NotLeader)?;
         let (entry, log_starts) = self.ranges.trim(range, vec![(partition, to)]).await?;
@@ -51,11 +52,12 @@ impl Deleter {
         Ok(log_start)
     }
 
-    /// Drops a topic: first the catalog row, then its data and positions in each range. If a range can't be reached,
-    /// its leader removes them later, also after a crash. Answers once no live member knows the topic any more.
-    /// While the backup is on, the data stays until it is saved.
+    /// Drops a topic: first its catalog row, then its records and committed offsets in each range. If a range can't be
+    /// reached, its leader removes them later, also after a crash. Returns once no live member knows the topic any
+    /// more. While the backup is on, the data stays until it is saved.
     ///
-    /// `by`: the drop is refused if this user's permissions have changed. `None`: no permissions are checked.
+    /// The drop is refused if the permissions of the user `by` have changed. If `by` is `None`, no permissions are
+    /// checked.
     pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {
         let view = self.catalog.view();
         let group_scopes = view.scopes_around(Scope::Database(topic.database));
@@ -63,7 +65,7 @@ impl Deleter {
             .filter_map(|group_scope| view.coordinator_range(group_scope.storage_id()))
             .collect();
         let command = CatalogCommand::DropTopic { topic: topic.id };
-        // Use the final row: the caller's may be outdated and have fewer partitions.
+        // Use the topic's final row from the reply, because the caller's row may be outdated and have fewer partitions.
         let (reply, declared) = self.declarations.declare_local(command.on_behalf_of(by)).await?;
         let last = match reply {
             CatalogReply::Topic(last) => last,

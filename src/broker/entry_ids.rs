@@ -1,4 +1,5 @@
-//! The ids by which Redis clients know records: a time that never falls within a partition, and the record's position.
+//! The ids by which Redis clients know records. An id consists of a time that never decreases within a partition, and
+//! the record's offset plus one.
 //!
 //! [`partition_log::AppendClock`] explains the time. All functions that take a log may block on the disk.
 
@@ -18,13 +19,13 @@ pub fn entry_id(id_ms: i64, offset: Offset) -> EntryId {
     }
 }
 
-/// The only offset that can have this id. The record there may have another time.
+/// The only offset that can have this id. The record at that offset may have another time, and so another id.
 pub fn offset_of(id: EntryId) -> Option<Offset> {
     let position = i64::try_from(id.position).ok()?;
     (position > 0).then(|| Offset(position - 1))
 }
 
-/// The smallest id above this one. The largest id stays as it is: no record has it.
+/// The smallest id above `id`. The largest possible id is returned unchanged, because no record has it.
 pub fn successor(id: EntryId) -> EntryId {
     match (id.position.checked_add(1), id.ms.checked_add(1)) {
         (Some(position), _) => EntryId { position, ..id },
@@ -33,7 +34,8 @@ pub fn successor(id: EntryId) -> EntryId {
     }
 }
 
-/// Adds its times to a batch. `None` if it was deleted since it was read. Compaction must not have run in between.
+/// Adds the append time and the id time to a batch. Returns `None` if the batch was deleted since it was read.
+/// Compaction must not have run since the read.
 pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes) -> Option<StoredBatch> {
     let first = header.base_offset.max(log.log_start());
     if first >= header.base_offset + header.offset_count() {
@@ -57,10 +59,11 @@ pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes)
     })
 }
 
-/// The id time at an offset; `None` outside of the log. A gap of compaction has the time of the record behind it.
+/// The id time at an offset; `None` outside of the log. An offset that compaction has removed has the time of the next
+/// record.
 ///
 /// # Errors
-/// The time is lost with a damaged index. It is never guessed, because an id must not change.
+/// A damaged index has lost the time. The time is never guessed, because an id must not change.
 pub(crate) fn id_ms_at(log: &PartitionLog, offset: Offset) -> Result<Option<i64>, ReadError> {
     let Some(append_ms) = log.append_ms(offset) else {
         return Ok(None);
@@ -109,7 +112,8 @@ pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, Read
         _ => {}
     }
     let is_below = |offset| id_ms_at(log, offset).map(|found| found.is_none_or(|ms| entry_id(ms, offset) < id));
-    // Nearly all ids are those of a record, or plain times. Probes around these two guesses save the bisection.
+    // Nearly every id is the id of a record, or only a time. Probing around the offset that each case implies usually
+    // avoids the binary search.
     let by_time = || log.offset_since(id.ms.try_into().ok()?).ok()?;
     let guess = offset_of(id)
         .filter(|offset| *offset <= high)
@@ -123,14 +127,14 @@ pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, Read
                 Err(_) if id_ms_at(log, guess).ok().flatten().map(|ms| entry_id(ms, guess)) == Some(id) => {
                     return Ok(guess);
                 }
-                // The bisection reports the damage if the result depends on it.
+                // The binary search below reports the damage if the result depends on it.
                 Err(_) => {}
             }
         }
     }
     while low < high {
         let middle = low + (high - low) / 2;
-        // Damage in the middle matters only if the id is not behind it.
+        // Damage in the middle matters only if the id does not lie after it, so probe further to the right.
         let mut probe = middle;
         let mut found = is_below(probe);
         while found.is_err() && probe < high - 1 {

@@ -1,7 +1,7 @@
 //! Decides when a follower's replica may serve a read, so that records cross the link between members only once.
 //!
-//! A replica has only committed records. It can't know whether there are newer ones, or whether some were deleted
-//! since.
+//! A replica has only committed records. But it can't know whether newer records exist, or whether some of its records
+//! have been deleted.
 //!
 //! ```text
 //!   the read ends before the replica does, under a read lease  --> serve it                             leases.rs
@@ -44,12 +44,12 @@ use watch::Watchers;
 
 /// How long a reader waits for a replica to apply what the leader has committed.
 pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
-/// A replica that has lagged serves no reads for at least this long, so that a slow disk delays few of them.
+/// A replica that has lagged serves no reads for at least this long, so that a slow disk delays only few reads.
 const LAG_PAUSE: Duration = Duration::from_millis(250);
-/// A leader that does not name its commits within this time counts as lost.
+/// A leader that does not respond to a query for its commits within this time counts as lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a follower knows about its replica of a range. It ends with the replica.
+/// What a follower knows about its replica of a range. The state is dropped with the replica.
 #[derive(Default)]
 pub(crate) struct FollowerState {
     /// The last commit that the replica did not apply in time, and when that was noticed.
@@ -92,10 +92,12 @@ impl FollowerReads {
         }
     }
 
-    /// Returns those of the ranges whose replicas now have all that their leaders had committed at this call. The
-    /// catalog is as new as that of these leaders, too. The other ranges must be read at their leaders.
+    /// Waits for the local replicas of `ranges` to catch up, and returns the ranges that did. Their replicas now have
+    /// every entry that their leaders had committed at the time of the call, and the local catalog is as new as the
+    /// catalogs of these leaders. The other ranges must be read at their leaders.
     ///
-    /// It takes one round trip. Calls share no request: one that is under way may miss an acknowledged record.
+    /// The call takes one round trip. Calls never share a request, because a request that is already in flight may miss
+    /// an acknowledged record.
     pub async fn catch_up(&self, ranges: &BTreeSet<RangeId>) -> BTreeSet<RangeId> {
         let mut leaders: BTreeMap<NodeId, Vec<Arc<LocalRange>>> = BTreeMap::new();
         for (leader, replica) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
@@ -123,7 +125,7 @@ impl FollowerReads {
         join_all(waits).await.into_iter().flatten().collect()
     }
 
-    /// The commits of those ranges that `leader` leads. Empty if it does not answer.
+    /// The last commit of each of `ranges` that `leader` leads. Empty if the leader does not respond.
     async fn commits_at(&self, leader: NodeId, ranges: &[RangeId], purpose: Purpose) -> Vec<RangeCommit> {
         let query = self.query(ranges, purpose);
         if leader == self.ranges.node {
@@ -154,8 +156,8 @@ impl FollowerReads {
         }
     }
 
-    /// Whether a replica applies its leader's commit in time. If not, or without a commit, its readers turn to the
-    /// leader.
+    /// Whether a replica applies its leader's commit in time. If it does not, or if `commit` is `None`, reads of the
+    /// range are redirected to the leader.
     async fn keeps_up(&self, replica: &LocalRange, commit: Option<&RangeCommit>) -> bool {
         if let Some(commit) = commit
             && self.apply(replica, commit, MAX_LAG).await
@@ -181,7 +183,7 @@ impl FollowerReads {
         }
     }
 
-    /// Whether the replica and the catalog get as far as those of the leader `within` this time.
+    /// Whether the replica and the local catalog catch up with the leader's `commit` before the time `within` is over.
     async fn apply(&self, replica: &LocalRange, commit: &RangeCommit, within: Duration) -> bool {
         let term = commit.term;
         let index = commit.index;

@@ -1,4 +1,4 @@
-//! Takes ranges into service on this node, splits them, and removes those that have moved away.
+//! Takes ranges into service on this node, splits them, and removes the ranges that were reassigned to other members.
 
 use super::checkpoint;
 use super::command::RangeCommand;
@@ -15,14 +15,15 @@ use storage::meta::MetaError;
 use storage::tasks;
 use tokio::sync::watch;
 
-/// Starts and ends the service of ranges. Only the composition root uses it.
+/// Starts and ends the service of ranges. Only the code that assembles the node (`src/node`) uses it.
 pub struct Hosting {
     ranges: Arc<Ranges>,
     catalog: Catalog,
     machines: MachineParts,
-    /// State views of machines whose range is not yet added.
+    /// The views of the state machines whose ranges have not been passed to `add_range` yet.
     starting: Mutex<HashMap<RangeId, Arc<RangeView>>>,
-    /// The partitions of ranges that were given up, until they are removed. Some may be in no checkpoint.
+    /// The partitions of ranges that were given up, until they are removed. They are kept here because some may be in
+    /// no checkpoint.
     leaving: Mutex<HashMap<RangeId, Vec<PartitionId>>>,
 }
 
@@ -84,7 +85,7 @@ impl Hosting {
         self.ranges.until_hosted(id).await;
     }
 
-    /// Stops serving a range that has moved to other members, and marks it for removal. The range must be stopped.
+    /// Stops serving a range that was reassigned to other members, and marks it for removal. The range must be stopped.
     ///
     /// # Errors
     /// The metadata store can't be written; nothing has changed.
@@ -100,7 +101,8 @@ impl Hosting {
         Ok(())
     }
 
-    /// Whether this node ever gave up the range. Other members hold it then, and it is never bootstrapped here again.
+    /// Whether this node ever gave up the range. If so, other members hold the range, and it is never bootstrapped here
+    /// again.
     ///
     /// # Errors
     /// The metadata store can't be read.
@@ -131,19 +133,20 @@ impl Hosting {
         self.machines.stored_ranges.get(&self.machines.meta)
     }
 
-    /// Signals that a replica on this node has passed a split.
+    /// A signal that fires whenever a replica on this node has applied a split.
     pub fn splits_passed(&self) -> watch::Receiver<()> {
         self.machines.stored_ranges.changed()
     }
 
-    /// Whether this node's replica of `parent` runs, and has given up the partitions of `child` for good.
+    /// Whether this node's replica of `parent` is running, and has given up the partitions of `child` for good.
     pub fn has_passed(&self, parent: RangeId, child: RangeId) -> bool {
         self.ranges
             .get(parent)
             .is_some_and(|replica| replica.view.saved_child.load(Acquire) >= child.0)
     }
 
-    /// Lets a range give partitions to its child. It refuses them from then on. May be repeated.
+    /// Makes a range give partitions to its child. The parent refuses commands for these partitions from then on. Safe
+    /// to repeat.
     ///
     /// # Errors
     /// The range has no leader, or the outcome is unknown.
@@ -156,12 +159,13 @@ impl Hosting {
         self.ranges.propose(parent.id, command).await.map(drop)
     }
 
-    /// Completes a split once the child works: clients are sent to the child from then on. May be repeated.
+    /// Completes a split once the child range works: clients are sent to the child from then on. Safe to repeat.
     ///
     /// # Errors
     /// One of the two ranges or the catalog has no leader, or an outcome is unknown.
     pub async fn finish_split(&self, range: RangeId, child: RangeId) -> Result<(), CatalogFailure> {
-        // A command that changes nothing. Once it is applied, a majority has the child's first state.
+        // This command changes nothing. Once it is applied, a majority of the child's voters has the child's initial
+        // state.
         self.ranges.trim(child, Vec::new()).await?;
         let release = RangeCommand::ReleaseChild(child);
         let index = self.ranges.propose_at(range, release).await?.index;

@@ -20,17 +20,17 @@ use storage::machine::Payload;
 /// The committed offsets that a range has in closed topics.
 #[derive(Default)]
 pub struct FinalOffsets {
-    /// Each has only its committed offsets in these topics.
+    /// The readers, each with only its committed offsets in the closed topics.
     pub readers: Vec<(DatabaseId, String, ConsumerOffsets)>,
     /// The first unfinished offset of each window.
     pub queue_starts: Vec<(QueuePartition, i64)>,
 }
 
 impl LedRange {
-    /// Closes kept topics in this range, unless they are closed already. The caller must limit the time.
+    /// Closes kept topics in this range, unless they are closed already. The caller must limit the time of the call.
     ///
     /// # Errors
-    /// As for any command.
+    /// Any [`ProposeError`].
     pub async fn close_topics(&self, topics: &BTreeSet<TopicId>) -> Result<(), ProposeError> {
         let mut submitted = Vec::new();
         for topic in topics {
@@ -67,8 +67,8 @@ impl LedRange {
 }
 
 impl ConsumerOffsets {
-    /// The reader with only its account and its committed offsets in these topics. `None` if it has no such committed
-    /// offset.
+    /// A copy of the reader with only its account and its committed offsets in `topics`. `None` if it has no offset in
+    /// these topics.
     pub fn only_in(&self, topics: &BTreeSet<TopicId>) -> Option<Self> {
         let committed_offsets = self
             .committed_offsets
@@ -89,7 +89,7 @@ impl BackupAccess {
     /// Deletes kept topics for good. If a range can't be reached, its leader deletes them later.
     ///
     /// # Errors
-    /// The catalog's.
+    /// The catalog refused the command, or the proposal failed.
     pub async fn release(&self, topics: BTreeSet<TopicId>) -> Result<(), CatalogFailure> {
         let catalog = self.ranges.catalog.view();
         let mut drops = Vec::new();

@@ -1,16 +1,16 @@
-//! Kafka semantics over ranges: append, read, list offsets, reader committed offsets, retention.
+//! Kafka semantics over ranges: append, read, list offsets, committed offsets, retention.
 //!
-//! The single entry point for protocol servers and group coordinators. It knows offsets and partitions, but no wire
-//! formats.
+//! This crate is the single entry point for protocol servers and group coordinators. It knows offsets and partitions,
+//! but no wire formats.
 //!
 //! ```text
 //!   protocol server --> Appender::append --> Range::submit --> log --> PartitionMachine::apply --> PartitionLog::append
 //!                   --> LocalReader::fetch <---------------------------- PartitionLog::read
 //! ```
 //!
-//! Requests for partitions that another member leads are forwarded to it.
+//! A request for a partition that another member leads is forwarded to that member.
 //!
-//! Start order, for the composition root:
+//! The node starts the parts in this order:
 //!
 //! 1. open the metadata store; pass its [`log_checkpoints`] to [`Logs::open`](partition_log::Logs::open);
 //! 2. start the system range, and with it the catalog;
@@ -108,31 +108,31 @@ pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader,
 /// A batch that passed `record::validate` and may be stored.
 #[derive(Clone, Debug)]
 pub struct AppendBatch {
-    /// The target partition.
     pub partition: PartitionId,
-    /// The range that holds the partition, from the topic's row. A later row takes precedence.
+    /// The range that holds the partition, according to the caller's view of the catalog. If the catalog has a newer
+    /// assignment, that is used instead.
     pub range: RangeId,
     /// The batch's parsed header.
     pub header: BatchHeader,
     /// The whole batch, a slice of the request's frame.
     pub bytes: Bytes,
-    /// The topic uses the broker's append time (`LogAppendTime`).
+    /// Whether the topic uses the broker's append time (`LogAppendTime`).
     pub log_append_time: bool,
-    /// The producer may have written to an earlier topic of this name. If the partition does not know it, any first
-    /// sequence is accepted.
+    /// Whether the producer may have written to an earlier topic of this name. If so, a partition that does not know
+    /// the producer accepts any first sequence.
     pub resumes: bool,
 }
 
 /// The result of a stored batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Offset of its first record. For a repeat, the offset of the original.
+    /// The offset of the batch's first record. For a retry, this is the offset of the original batch.
     pub base_offset: Offset,
     /// The append time if the topic uses it, else -1.
     pub log_append_time: i64,
     /// The append time, in milliseconds since the epoch.
     pub append_ms: i64,
-    /// The time in the [ids](entry_ids) of its records.
+    /// The time part of the [Redis ids](entry_ids) of the batch's records.
     pub id_ms: i64,
     /// The partition's log start.
     pub log_start: Offset,
@@ -141,23 +141,22 @@ pub struct Appended {
 /// Why a batch was not stored, or may not have been.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// Not proposed, or the outcome is unknown: see the class of the inner error.
+    /// The batch was not proposed, or the outcome is unknown. The inner error names the class.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// Invalid: the sequence is neither the next one nor a repeat (Kafka 45).
     #[error("out of order sequence {got}, expected {expected}")]
     OutOfOrderSequence {
-        /// The expected sequence.
         expected: i32,
-        /// The sequence received.
+        /// The first sequence of the refused batch.
         got: i32,
     },
     /// Invalid: a newer epoch of this producer has written (Kafka 47).
     #[error("producer epoch {got} is fenced by epoch {current}")]
     InvalidProducerEpoch {
-        /// The current epoch.
+        /// The producer's newest epoch that the partition knows.
         current: i16,
-        /// The epoch received.
+        /// The epoch of the refused batch.
         got: i16,
     },
     /// Invalid: a repeat of a batch so old that its offset is no longer known (Kafka 45).
@@ -179,8 +178,8 @@ pub enum AppendError {
 pub enum ReaderChange {
     /// Sets a committed offset.
     Set(PartitionId, CommittedOffset),
-    /// Sets a committed offset if its offset is still the given one (`None`: there was no committed offset). Otherwise
-    /// the whole change is refused.
+    /// Sets a committed offset only if the stored offset is still the given one, where `None` means that no offset is
+    /// stored. Otherwise the whole change is refused.
     SetIf(PartitionId, Option<Offset>, CommittedOffset),
     /// Deletes one partition's committed offset.
     Delete(PartitionId),
@@ -188,7 +187,7 @@ pub enum ReaderChange {
     SetGroup(GroupMetadata),
     /// Sets the metadata if the stored generation is still the given one. Otherwise the whole change is refused.
     SetGroupIf(i32, GroupMetadata),
-    /// Sets the row of a member of the reader's group, or deletes it.
+    /// Sets the row of a member of the reader's group, or deletes the member if the row is `None`.
     SetMember(String, Option<Bytes>),
     /// Deletes all members of the reader's group.
     DeleteMembers,
@@ -196,20 +195,21 @@ pub enum ReaderChange {
     DeleteGroup,
     /// Deletes everything that is stored about the reader. If its group has members, the whole change is refused.
     DeleteAll,
-    /// Charges the reader's memory to an account from now on, if the reader has no committed offsets or if they grow.
+    /// Charges the reader's memory to this account from now on. Takes effect only if the reader has no committed
+    /// offsets yet, or if the change makes them grow.
     ChargeTo(Account),
 }
 
 /// Why committed offsets could not be changed or read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OffsetStoreError {
-    /// See the class of the inner error.
+    /// The proposal or the read barrier failed. The inner error names the class.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// Invalid: the reader's committed offset was changed concurrently.
-    #[error("the reader's position was changed by another client")]
+    #[error("the reader's committed offset was changed by another client")]
     Moved,
-    /// Invalid: the committed offsets would take more memory than their account may have.
+    /// Invalid: the committed offsets would exceed their account's memory limit.
     #[error("too many committed offsets are stored for this user; delete unused readers or groups")]
     NoCapacity,
     /// Invalid: there is no such database.
@@ -220,7 +220,7 @@ pub enum OffsetStoreError {
 /// Why a partition can't be read on this node.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
-    /// Rejected: this node does not lead the partition, or does not know yet that it does.
+    /// Rejected: this node does not lead the partition, or does not know yet that it is the leader.
     #[error("this node does not lead the partition")]
     NotLeader,
     /// Invalid: the caller's leader epoch is older than the current one (Kafka 74).
@@ -236,7 +236,6 @@ pub enum AccessError {
 
 /// A partition's offsets and size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct PartitionOffsets {
     pub log_start: Offset,
     pub high_watermark: Offset,
@@ -247,7 +246,8 @@ pub struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
-    /// Number of messages that a reader at `committed` has yet to read; `None`: a reader without a committed offset.
+    /// The number of messages that a reader at `committed` has yet to read. `None` stands for a reader without a
+    /// committed offset.
     pub fn unread(&self, committed: Option<Offset>) -> i64 {
         let next = committed.unwrap_or(Offset(0)).max(self.log_start);
         (self.high_watermark - next).max(0)
@@ -261,7 +261,7 @@ impl PartitionOffsets {
         })
     }
 
-    /// Checks the caller's leader epoch (KIP-320). -1: unknown, accepted.
+    /// Checks the caller's leader epoch (KIP-320). An epoch of -1 means unknown, and is accepted.
     pub fn check_epoch(&self, known: i32) -> Result<(), AccessError> {
         match known.cmp(&self.leader_epoch) {
             _ if known < 0 => Ok(()),
@@ -275,10 +275,10 @@ impl PartitionOffsets {
 /// Why records could not be deleted.
 #[derive(Debug, thiserror::Error)]
 pub enum DeleteError {
-    /// Not the leader, or the offset is out of range.
+    /// This node is not the leader, or the offset is out of range.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// See the class of the inner error.
+    /// The proposal failed. The inner error names the class.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -286,16 +286,16 @@ pub enum DeleteError {
 /// The broker's limits and intervals.
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
-    /// How long a request waits for a range that is starting or electing. Default 3 s.
+    /// How long a request waits for a range that is starting or electing a leader. Default 3 s.
     pub range_wait: Duration,
     /// Interval between retention runs. Default 30 s.
     pub retention_interval: Duration,
-    /// Approximate limit on the memory of all committed offsets in one coordinator range, in bytes. One account gets
-    /// half of what the others leave. Default 256 MiB.
+    /// Approximate limit on the memory of all committed offsets in one coordinator range, in bytes. One account may use
+    /// half of what the other accounts leave free. Default 256 MiB.
     pub max_offset_bytes: u64,
     /// A member that catches up makes its progress durable after fetching this many bytes. Default 256 MiB.
     pub transfer_step_bytes: usize,
-    /// The pace of the scrubber.
+    /// The rate and the pauses of the scrubber.
     pub scrub: ScrubConfig,
 }
 
@@ -313,28 +313,24 @@ impl Default for BrokerConfig {
 
 /// Dependencies of a broker.
 pub struct BrokerParts {
-    /// This node.
     pub node: NodeId,
-    /// The catalog, its system range started.
+    /// The catalog. Its system range must already be started.
     pub catalog: Catalog,
     /// The leader of each range.
     pub routes: Routes,
-    /// Forwards to ranges that other members lead. Create it with [`command_check`].
+    /// Forwards requests to ranges that other members lead. Create it with [`command_check`].
     pub forward: Forward,
     /// The partition logs, opened with [`log_checkpoints`] of `meta`.
     pub logs: Arc<Logs>,
-    /// The metadata store.
     pub meta: Arc<MetaStore>,
-    /// Lists the members that should know a declaration before it is answered.
+    /// Lists the members that should know a declaration before it returns.
     pub live_members: LiveMembers,
     /// The clock for record timestamps and retention.
     pub clock: Arc<Clock>,
-    /// Limits and intervals.
     pub config: BrokerConfig,
 }
 
-/// The broker: it connects its parts, and does nothing itself. Share it behind an `Arc`.
-#[allow(missing_docs)]
+/// The broker only connects its parts, which do the work. Share it behind an `Arc`.
 pub struct Broker {
     pub appender: Appender,
     pub producer_ids: ProducerIds,
@@ -498,12 +494,11 @@ impl Broker {
         tasks::spawn(name, self.stop.clone().run_until_cancelled_owned(task));
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.parts.node
     }
 
-    /// Stops the broker's tasks. Commands that were submitted are still answered.
+    /// Stops the broker's tasks. Commands that were already submitted still get their results.
     pub fn stop(&self) {
         self.stop.cancel();
     }
@@ -513,12 +508,11 @@ impl Broker {
         &self.parts.routes
     }
 
-    /// Forwards to other members.
+    /// Forwards requests to other members.
     pub fn forward(&self) -> &Forward {
         &self.parts.forward
     }
 
-    /// The catalog.
     pub fn catalog(&self) -> &Catalog {
         &self.parts.catalog
     }
@@ -528,23 +522,23 @@ impl Broker {
         self.parts.clock.now_ms()
     }
 
-    /// The same. Directly after a start, it first waits up to two seconds for the clocks of the other members.
+    /// Like [`Self::now_ms`], but directly after a start it first waits up to two seconds for the clocks of the other
+    /// members.
     pub async fn confirmed_now_ms(&self) -> i64 {
         self.parts.clock.confirmed().await;
         self.now_ms()
     }
 
-    /// A time that has passed for certain, even if a member's clock is wrong. Use it to delete by age.
+    /// A time that has certainly passed, even if a member's clock is wrong. Use it to delete by age.
     pub fn passed_ms(&self) -> i64 {
         self.parts.clock.surely_passed_ms()
     }
 
-    /// What the databases and namespaces with a storage quota hold.
+    /// The last measured sizes of the databases and namespaces that have a storage quota.
     pub fn storage_use(&self) -> Arc<StorageUse> {
         self.appender.storage.load_full()
     }
 
-    /// The broker's metrics.
     pub fn metrics(&self) -> &BrokerMetrics {
         &self.metrics
     }

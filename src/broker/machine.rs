@@ -1,5 +1,5 @@
-//! The state machine of a data range. It applies committed commands to partition logs, producer tables, reader
-//! committed offsets and the windows of queues.
+//! The state machine of a data range. It applies committed commands to partition logs, producer tables, committed
+//! offsets and the windows of queues.
 //!
 //! ```text
 //!   apply(Append) --> check the producer --> stamp base offset and leader epoch --> PartitionLog::append
@@ -10,7 +10,8 @@
 //!
 //! The state depends on the commands alone. Replaying an entry after a restart gives the same result, because the logs
 //! are truncated to the applied index at which producer tables, committed offsets and tombstones were saved. Only a log
-//! that was fetched from another member may be ahead of that index. Appends that it has already are not repeated.
+//! that was fetched from another member may be ahead of that index. A replay skips the batches that such a log already
+//! has.
 
 mod append;
 mod install;
@@ -51,17 +52,17 @@ use tokio_util::sync::CancellationToken;
 /// State that the machine shares with readers. Only the machine writes it, except for `leadership`.
 #[derive(Default)]
 pub(super) struct RangeView {
-    /// This node, and the range's leadership. Set when the range is served.
+    /// This node's id, and the range's current leadership. Set when the range is taken into service.
     pub(super) leadership: OnceLock<(NodeId, watch::Receiver<Leadership>)>,
     pub(super) committed_offsets: Mutex<OffsetTable>,
-    /// Which of them the backup must read again. Lock it after `committed_offsets`.
+    /// The readers that the backup must read again. Lock this after `committed_offsets`.
     pub(super) journal: Mutex<ReaderJournal>,
     pub(super) windows: Mutex<WindowTable>,
     /// The logs of the partitions that have stored a record.
     pub(super) logs: Mutex<BTreeMap<PartitionId, Arc<PartitionLog>>>,
     /// The partitions that splits have given to other ranges.
     pub(super) moved: ArcSwap<BTreeSet<PartitionId>>,
-    /// The last child whose partitions are no longer in this replica's checkpoint; 0 if there is none.
+    /// The id of the last split's child range whose partitions have left this replica's checkpoint; 0 if there is none.
     pub(super) saved_child: AtomicU32,
     /// Set while records are fetched for a snapshot.
     pub(super) is_installing: AtomicBool,
@@ -70,7 +71,7 @@ pub(super) struct RangeView {
     pub(super) topics: Mutex<BTreeSet<TopicId>>,
     /// Tombstones of dropped topics. Their ids are never reused, so appends to them are always refused.
     pub(super) dropped: Mutex<BTreeSet<TopicId>>,
-    /// Dropped topics that are kept for the backup. They take no changes. Lock it after all others.
+    /// Dropped topics that are kept for the backup. They accept no changes. Lock this after all other fields.
     pub(super) closed: Mutex<BTreeSet<TopicId>>,
 }
 
@@ -79,8 +80,8 @@ impl RangeView {
         self.closed.lock().contains(&topic)
     }
 
-    /// Whether this node leads the range in this term. Only then the machine counts the appends of the term. So the sum
-    /// over all members contains each append once, and a restart does not count it again.
+    /// Whether this node leads the range in this term. Only the leader counts a term's appends in its metrics. So the
+    /// sum over all members contains each append once, and a replay after a restart does not count it again.
     fn leads(&self, term: u64) -> bool {
         self.leadership.get().is_some_and(|(node, leadership)| {
             let now = *leadership.borrow();
@@ -101,7 +102,8 @@ pub(super) struct MachineParts {
     pub(super) metrics: Arc<BrokerMetrics>,
     /// Cancelled when the node stops. Ends waits for a full disk.
     pub(super) stop: CancellationToken,
-    /// Whether the catalog lists a topic as deleted. Not for `apply`: members learn it at different times.
+    /// Whether the catalog lists a topic as deleted. `apply` must not use this, because members learn of a deletion at
+    /// different times.
     pub(super) was_dropped: Arc<dyn Fn(TopicId) -> bool + Send + Sync>,
     /// See [`BrokerConfig::transfer_step_bytes`](super::BrokerConfig::transfer_step_bytes).
     pub(super) transfer_step_bytes: usize,
@@ -129,7 +131,7 @@ struct Partition {
     producers: ProducerTable,
     /// The offset of the next append.
     end: Offset,
-    /// Whether the last checkpoint may say that the log is ahead of `end`.
+    /// Whether the last checkpoint may record that the log is ahead of `end`.
     was_ahead: bool,
 }
 
@@ -144,7 +146,7 @@ impl Partition {
         }
     }
 
-    /// A partition that gets its first batch.
+    /// Creates a partition that is about to store its first batch.
     fn create(id: PartitionId, logs: &Logs, view: &RangeView) -> Self {
         view.topics.lock().insert(id.topic);
         let log = logs.partition(id);
@@ -155,7 +157,7 @@ impl Partition {
     /// Adds the partition's rows to a snapshot.
     fn add_to_snapshot(&self, rows: &mut CheckpointRows) {
         let mut checkpoint = self.log.checkpoint();
-        // Other members have their own segments.
+        // These sizes belong to local segments, and the receiving member has its own segments.
         checkpoint.extent_bytes.clear();
         checkpoint.log_end = self.end;
         checkpoint.log_start = checkpoint.log_start.min(self.end);
@@ -165,12 +167,12 @@ impl Partition {
     }
 }
 
-/// Logs, and the ends that a checkpoint has of them.
+/// Partition logs, each with the end offset that a checkpoint records for it.
 type LogEnds = Vec<(Arc<PartitionLog>, Offset)>;
 
 #[derive(Default)]
 struct PartitionChange {
-    /// Whether the producer table has changed, too. It is large, and most appends and trims leave it as it is.
+    /// Whether the producer table has changed, too. The table is large, and most appends and trims do not change it.
     has_producers: bool,
 }
 
@@ -202,7 +204,7 @@ impl PartitionMachine {
         Ok(machine)
     }
 
-    /// Replaces the state. Returns the logs of its partitions, and how far they should reach.
+    /// Replaces the state. Returns the logs of the new state's partitions, and how far each should reach.
     fn restore(&mut self, state: RangeState) -> install::WantedLogs {
         self.partitions.clear();
         let mut logs = Vec::with_capacity(state.partitions.len());
@@ -351,7 +353,8 @@ impl Machine for PartitionMachine {
         }
     }
 
-    /// Log starts are left out: a member with a full disk raises its own ahead of the range's log.
+    /// Log starts are left out of the digest, because a member with a full disk raises its log starts before it applies
+    /// the command.
     fn digest(&self) -> Option<u64> {
         let hash = |numbers: [u64; 4]| u64::from(crc_fast::crc32_iscsi(numbers.map(u64::to_be_bytes).as_flattened()));
         let stored = self

@@ -12,7 +12,7 @@ const PRODUCER_ID_BLOCK: u32 = 1000;
 /// Issues the ids of idempotent producers.
 pub struct ProducerIds {
     catalog: Catalog,
-    /// Allocated from the catalog, and not yet issued.
+    /// The ids that were allocated from the catalog, and are not issued yet.
     block: Mutex<Range<i64>>,
 }
 

@@ -12,10 +12,10 @@
 //! ```
 //!
 //! A producer that never wrote to the partition must begin at 0. During a change of leader, its first batch may be
-//! refused while the second, already in flight, reaches the new leader. Accepting the second would shut out the first
-//! for good. Producer ids are issued once, in rising order, so an id above all forgotten ones belongs to a new
+//! refused while the second, already in flight, reaches the new leader. Accepting the second batch would shut out the
+//! first for good. Producer ids are issued once, in rising order, so an id above all forgotten ids belongs to a new
 //! producer. (Kafka accepts any sequence.) A producer that wrote to a dropped topic of the same name continues its
-//! sequence. The proposer flags its batches, because a state machine must not depend on the catalog.
+//! sequence. The proposer flags the batches of such a producer, because a state machine must not depend on the catalog.
 //!
 //! The table is deterministic: time is an argument. It is part of a range's applied state, so it survives restarts and
 //! changes of leader. It does not depend on the log's content: retention deletes records, not producers.
@@ -42,7 +42,7 @@ pub(super) struct BatchSequence {
     pub(super) first: i32,
     /// Number of sequences after the first: the batch's last offset delta, not negative.
     pub(super) delta: i32,
-    /// The producer may have written to an earlier topic of this name.
+    /// Whether the producer may have written to an earlier topic of this name.
     pub(super) resumes: bool,
 }
 
@@ -53,21 +53,21 @@ impl BatchSequence {
     }
 }
 
-/// The sequence `steps` (not negative) later.
+/// The sequence that comes `steps` after `sequence`, with wrap-around. `steps` must not be negative.
 fn after(sequence: i32, steps: i32) -> i32 {
     sequence.wrapping_add(steps) & i32::MAX
 }
 
-/// The verdict on a batch, by its producer's state.
+/// The verdict on a batch, based on its producer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SequenceVerdict {
     Accept,
-    /// Stored already.
+    /// The batch is a retry of a stored batch.
     Repeat {
         base_offset: Offset,
         append_ms: i64,
     },
-    /// Already stored, but its offset is no longer known.
+    /// The batch is a retry of a stored batch whose offset is no longer known.
     TooOld,
     OutOfOrder {
         expected: i32,
@@ -80,7 +80,8 @@ pub(super) enum SequenceVerdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Producer {
     epoch: i16,
-    /// All sequences from 0 to the window were stored under this epoch, so any batch below the window is a repeat.
+    /// Whether all sequences from 0 to the window were stored under this epoch. If so, any batch below the window is a
+    /// repeat.
     from_zero: bool,
     last_ms: i64,
     /// Inline capacity 1: most producers write a single batch, so an entry is small.
@@ -90,9 +91,9 @@ struct Producer {
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProducerTable {
     producers: HashMap<i64, Producer>,
-    /// `(time, id)`: for each producer at least one entry that is not later than its last write. Writes don't update
-    /// it; an outdated entry is corrected when it becomes the oldest. So an append by a known producer costs nothing
-    /// here.
+    /// `(time, id)` pairs. Each producer has at least one entry that is not later than its last write. Writes don't
+    /// update this set: an outdated entry is corrected when it becomes the oldest. So an append by a known producer
+    /// costs nothing here.
     by_last_write: BTreeSet<(i64, i64)>,
     /// The largest forgotten id plus one; 0 if none was forgotten.
     forgotten: i64,
@@ -109,9 +110,9 @@ impl PartialEq for ProducerTable {
 impl ProducerTable {
     /// Judges a batch received at `now_ms`.
     pub(super) fn judge(&self, claim: BatchSequence, now_ms: i64, expiry_ms: i64) -> SequenceVerdict {
-        let held = self.producers.get(&claim.producer_id);
-        let Some(producer) = held.filter(|p| !expired(p.last_ms, now_ms, expiry_ms)) else {
-            let may_have_written = claim.resumes || held.is_some() || claim.producer_id < self.forgotten;
+        let known = self.producers.get(&claim.producer_id);
+        let Some(producer) = known.filter(|p| !expired(p.last_ms, now_ms, expiry_ms)) else {
+            let may_have_written = claim.resumes || known.is_some() || claim.producer_id < self.forgotten;
             return if claim.first == 0 || claim.first > 0 && may_have_written {
                 SequenceVerdict::Accept
             } else {
@@ -172,7 +173,7 @@ impl ProducerTable {
             last_ms: i64::MAX,
             window: SmallVec::new(),
         });
-        // A new producer, or the clock of the new leader is behind.
+        // Add an entry if the producer is new, or if the new leader's clock is behind the last write.
         if now_ms < producer.last_ms {
             self.by_last_write.insert((now_ms, claim.producer_id));
         }
@@ -202,7 +203,8 @@ impl ProducerTable {
         while self.producers.len() > keep && self.remove_oldest(|_| true) {}
     }
 
-    /// Removes the least recent producer if its last write is `old`. Ties: the lowest id first.
+    /// Removes the least recently active producer if `old` accepts the time of its last write. Of producers with equal
+    /// times, the lowest id goes first.
     fn remove_oldest(&mut self, old: impl Fn(i64) -> bool) -> bool {
         while let Some(&(known_ms, id)) = self.by_last_write.first()
             && old(known_ms)
@@ -260,8 +262,8 @@ impl ProducerTable {
     }
 }
 
-/// Whether the whole batch lies before `oldest` and can't be a gap after `expected`; sequences wrap. In doubt, `false`:
-/// a batch wrongly taken for a repeat would be lost.
+/// Whether the whole batch lies before `oldest`, and can't be a gap after `expected` with wrapped sequences. In doubt
+/// the result is `false`, because a batch wrongly taken for a repeat would be lost.
 fn is_behind(claim: BatchSequence, oldest: i32, expected: i32) -> bool {
     let ahead = claim.first.wrapping_sub(expected) & i32::MAX;
     claim.first >= 0 && claim.first <= claim.last() && claim.last() < oldest && ahead > i32::MAX / 2

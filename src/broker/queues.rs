@@ -55,16 +55,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use waiting::WaitingLines;
 
-/// Most records that one request acquires, reads or lists.
+/// Maximum number of records that one request acquires, reads or lists.
 pub const MAX_RECORDS: usize = 10_000;
 
-/// Most bytes of a worker's name.
+/// Maximum length of a worker's name, in bytes.
 pub const MAX_WORKER_NAME: usize = 255;
 
-/// A longer wait ends early.
+/// The longest wait for records. A request for a longer wait returns after this time.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// The response for one partition.
+/// The result of a request in one partition.
 pub type QueueResult<T> = Result<T, QueueError>;
 
 /// Why a request failed in a partition.
@@ -79,7 +79,7 @@ pub enum QueueError {
     /// Invalid: the queue or its topic was dropped.
     #[error("the group was dropped")]
     Dropped = 2,
-    /// Invalid: the session does not hold all records that it acknowledges. None was changed.
+    /// Invalid: the session does not hold all records that it acknowledges. No record was changed.
     #[error("the member does not hold these records; their locks may have expired")]
     NotHeld = 3,
     /// Rejected: the queue's account has used up its memory.
@@ -88,7 +88,7 @@ pub enum QueueError {
     /// Rejected: a disk is full.
     #[error("the disk is full")]
     NoSpace = 5,
-    /// Rejected: the next record is damaged. It is never skipped.
+    /// Rejected: the next record is damaged. A damaged record is never skipped.
     #[error("the stored records can't be read")]
     Unreadable = 6,
 }
@@ -104,8 +104,9 @@ impl From<ProposeError> for QueueError {
     }
 }
 
-/// Uses queues, whichever members lead their partitions. No method waits for an election. Answers are in the order of
-/// the partitions, and each succeeds or fails by itself. A change is durable before its method returns.
+/// The operations on queues, whichever members lead their partitions. No method waits for an election. Results are in
+/// the order of the partitions, and each partition succeeds or fails by itself. A change is durable before its method
+/// returns.
 pub struct Queues {
     leader: QueueLeader,
     follower_reads: Arc<FollowerReads>,
@@ -115,7 +116,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// Starts to answer other members.
+    /// Creates the service, and starts to serve the requests of other members.
     pub(crate) fn open(
         parts: &BrokerParts,
         machines: &MachineParts,
@@ -157,8 +158,8 @@ impl Queues {
         self.leader.run().await;
     }
 
-    /// Gives records to a worker: first those that are available again, then new ones. Does not wait for any. The locks
-    /// are durable before this returns. If the response is dropped, the records stay held.
+    /// Gives records to a worker: first records that are available again, then new records. Does not wait for records
+    /// to arrive. The locks are durable before this returns. If the result is dropped, the records stay held.
     pub async fn acquire(
         &self,
         worker: &Worker,
@@ -174,20 +175,21 @@ impl Queues {
                 worker: worker.clone(),
                 limits,
             };
-            for (place, response) in self.send(part, request).await {
+            for (index, response) in self.send(part, request).await {
                 response.iter().for_each(|response| limits.subtract(response));
-                responses[place] = response;
+                responses[index] = response;
             }
         }
         responses
     }
 
-    /// Acknowledges the records of any worker. Returns how many it has changed.
+    /// Acknowledges records, whichever worker holds them. Returns the number of changed records.
     pub async fn acknowledge(&self, target: QueuePartition, all: Acknowledgements) -> QueueResult<i64> {
         Ok(self.change(None, target, WindowChange::Acknowledge(all)).await?.count)
     }
 
-    /// The same in the name of a worker. A session must hold all records that it names in a partition.
+    /// Like [`Self::acknowledge`], but on behalf of `worker`, and for several partitions. A worker with a session must
+    /// hold all records that it names in a partition.
     pub async fn acknowledge_as(
         &self,
         worker: &Worker,
@@ -197,7 +199,8 @@ impl Queues {
         results.into_iter().map(|result| Ok(result?.count)).collect()
     }
 
-    /// Returns records that were acquired, but did not fit into the worker's response. If this fails, they stay held.
+    /// Gives back records that were acquired, but did not fit into the worker's response. If this fails, they stay
+    /// held.
     pub async fn give_back(&self, worker: &Worker, target: QueuePartition, offsets: Vec<Range<i64>>) {
         if offsets.is_empty() {
             return;
@@ -208,7 +211,7 @@ impl Queues {
         }
     }
 
-    /// Moves held records to a worker. Returns a span for each one, in the order of the claim.
+    /// Moves held records to a worker. Returns a span for each moved record, in the order of the claim.
     pub async fn claim(&self, worker: &Worker, target: QueuePartition, claim: Claim) -> QueueResult<Vec<Span>> {
         Ok(self
             .change(Some(worker), target, WindowChange::Claim(claim))
@@ -222,19 +225,20 @@ impl Queues {
         results.into_iter().map(|result| result.map(drop)).collect()
     }
 
-    /// Releases all records of a worker's session. Where that fails, their locks expire.
+    /// Releases all records of a worker's session. In a partition where that fails, the records stay held until their
+    /// locks expire.
     pub async fn end_session(&self, worker: &Worker, targets: Vec<QueuePartition>) {
         let targets = targets.into_iter().map(|target| (target, ())).collect();
         self.change_all(Some(worker), targets, WindowChange::EndSession).await;
     }
 
-    /// Lists a worker. Returns whether it is new.
+    /// Adds a worker to a window's list of workers. Returns whether the worker is new.
     pub async fn add_worker(&self, worker: &Worker, target: QueuePartition) -> QueueResult<bool> {
         let changed = self.change(Some(worker), target, WindowChange::AddWorker(())).await?;
         Ok(changed.count > 0)
     }
 
-    /// Accepts all records of a worker, and forgets it. Returns their number.
+    /// Accepts all records that a worker holds, and removes the worker. Returns the number of accepted records.
     pub async fn remove_worker(&self, worker: &Worker, target: QueuePartition) -> QueueResult<i64> {
         Ok(self
             .change(Some(worker), target, WindowChange::RemoveWorker(()))
@@ -251,7 +255,7 @@ impl Queues {
         self.send_all(&[target], |_| request.clone()).await.remove(0)
     }
 
-    /// Shows windows, with all changes that were confirmed before.
+    /// Returns the state of windows, including all changes that were confirmed before the call.
     pub async fn inspect(
         &self,
         targets: &[QueuePartition],
@@ -270,7 +274,7 @@ impl Queues {
         self.leader.windows(|window| window.spans.dead() > 0)
     }
 
-    /// Those records of such a partition, in ascending order.
+    /// The records of `target` that wait for their dead letters, in ascending order. This node must lead the partition.
     pub fn dead_records(&self, target: QueuePartition) -> Result<Vec<Span>, QueueError> {
         self.leader.dead_spans(target, MAX_RECORDS)
     }
@@ -296,11 +300,11 @@ impl Queues {
             .into_iter()
             .map(|(target, argument)| (target, Change::from(kind(argument))))
             .unzip();
-        let request = |places: &[usize]| ChangeRequest {
+        let request = |indexes: &[usize]| ChangeRequest {
             worker: worker.cloned(),
-            changes: places
+            changes: indexes
                 .iter()
-                .map(|place| std::mem::take(&mut changes[*place]))
+                .map(|index| std::mem::take(&mut changes[*index]))
                 .collect(),
         };
         self.send_all(&targets, request).await

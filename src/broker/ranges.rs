@@ -43,13 +43,13 @@ impl LocalRange {
 /// Which member leads a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderLocation {
-    /// This one.
+    /// This member leads the range.
     Here,
-    /// Another one.
+    /// Another member leads the range.
     At(NodeId),
 }
 
-/// Knows which ranges this node holds and who leads each range, and sends commands to the leaders.
+/// Knows which ranges this node holds and which member leads each range, and sends commands to the leaders.
 pub struct Ranges {
     pub(super) node: NodeId,
     pub(super) catalog: Catalog,
@@ -58,7 +58,7 @@ pub struct Ranges {
     /// See [`BrokerConfig::range_wait`](super::BrokerConfig::range_wait).
     pub(super) wait: Duration,
     replicas: ArcSwap<HashMap<RangeId, Arc<LocalRange>>>,
-    /// Notifies of changes to `replica`.
+    /// Signals that a range was added to `replicas`.
     added: watch::Sender<()>,
 }
 
@@ -86,7 +86,8 @@ impl Ranges {
             read_leases: Mutex::default(),
         });
         self.change(|ranges| drop(ranges.insert(replica.range.id(), replica.clone())));
-        // Only now: a declaration is answered once the routes name a leader, and the range must serve by then.
+        // Publish the route last: a declaration returns once the routes name a leader, and the range must serve by
+        // then.
         self.routes.follow(&replica.range);
         self.added.send_replace(());
     }
@@ -112,7 +113,7 @@ impl Ranges {
         self.replicas.load().get(&id).cloned()
     }
 
-    /// The range of a partition, which a split may have changed since the caller looked up its topic.
+    /// The current range of a partition. A split may have changed the range since the caller looked up the topic.
     pub(super) fn current(&self, id: PartitionId) -> Option<RangeId> {
         let catalog = self.catalog.view();
         catalog
@@ -135,14 +136,14 @@ impl Ranges {
         term_in(*topic.partitions.get(index as usize)?).or_else(|| term_in(self.current(id)?))
     }
 
-    /// This node's replica of a partition's range, if that follows a leader and is in sync with it.
+    /// This node's replica of a partition's range, if the replica follows a leader and is in sync with that leader.
     pub(super) fn followed(&self, id: PartitionId) -> Option<Arc<LocalRange>> {
         let (_, replica) = self.followed_range(self.current(id)?)?;
         let has_moved = replica.view.moved.load().contains(&id);
         (!has_moved).then_some(replica)
     }
 
-    /// A range's leader and this node's replica, if that is in sync with it.
+    /// A range's remote leader and this node's replica, if the replica is in sync with that leader.
     pub(super) fn followed_range(&self, range: RangeId) -> Option<(NodeId, Arc<LocalRange>)> {
         let replica = self.get(range)?;
         let table = self.routes.table();
@@ -151,7 +152,7 @@ impl Ranges {
         (is_current && !replica.view.is_installing.load(Acquire) && !replica.lags()).then_some((leader.node, replica))
     }
 
-    /// Whether another member leads the range, and this node's replica can serve reads in its place.
+    /// Whether another member leads the range, and this node's replica can serve reads instead of the leader.
     pub fn follows(&self, range: RangeId) -> bool {
         self.followed_range(range).is_some()
     }
@@ -179,7 +180,7 @@ impl Ranges {
         }
     }
 
-    /// The range's leader. Waits briefly until there is one, unless this node has no majority.
+    /// The range's leader. Waits briefly for an election, unless this node cannot reach a majority.
     pub async fn leader(&self, range: RangeId) -> Result<LeaderLocation, ProposeError> {
         let mut added = self.added.subscribe();
         let mut changed = self.routes.changed();
@@ -211,7 +212,7 @@ impl Ranges {
         self.get(range).is_some_and(|replica| replica.leadership().serves_here)
     }
 
-    /// The other member that leads a partition, if it is known.
+    /// The remote leader of a partition. `None` if this node is the leader or no leader is known.
     pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
         let known = *topic
             .partitions
@@ -220,7 +221,8 @@ impl Ranges {
         self.remote_range_leader(self.current(PartitionId { topic: topic.id, index }).unwrap_or(known))
     }
 
-    /// The longest time from giving up a forwarded command until its leader surely refuses it.
+    /// The longest time between giving up on a forwarded command and the moment from which the leader is certain to
+    /// refuse it.
     pub fn longest_fence(&self) -> Duration {
         self.forward.leases().longest_fence()
     }
@@ -230,14 +232,15 @@ impl Ranges {
         (leader.node != self.node).then_some(leader.node)
     }
 
-    /// The topic of a partition, and its range on this node.
+    /// The topic of a partition, and this node's replica of the partition's range.
     pub(super) fn holder_of(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
         let topic = self.catalog.view().stored_topic(id.topic)?.clone();
         let replica = self.get(*topic.partitions.get(id.index as usize)?)?;
         Some((topic, replica))
     }
 
-    /// The other members of a range. Raft knows those that are leaving, and the catalog those that will join.
+    /// The other members with a replica of this range. Raft's membership includes those that are leaving, and the
+    /// catalog includes those that will join.
     pub(super) fn other_replicas(&self, replica: &LocalRange) -> BTreeSet<NodeId> {
         let mut nodes = replica.range.members();
         nodes.extend(
@@ -268,8 +271,8 @@ impl Ranges {
             .is_some_and(|replica| replica.range.space().full)
     }
 
-    /// Submits a command to the range's leader, here or on another member. Waits briefly if there is none. Once this
-    /// returns `Ok`, the command is ordered before all later ones of this caller.
+    /// Submits a command to the range's leader, which may be remote. Waits briefly if the range has no leader. Once
+    /// this returns `Ok`, the command is ordered before all later commands of this caller.
     pub(super) async fn submit(
         &self,
         id: RangeId,
@@ -285,7 +288,7 @@ impl Ranges {
         Ok(self.propose_at(id, command).await?.response)
     }
 
-    /// The same, with the command's index.
+    /// Like [`Self::propose`], but also returns the command's Raft log index.
     pub(super) async fn propose_at(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
         let deadline = Instant::now() + self.wait;
         self.forward
@@ -293,15 +296,15 @@ impl Ranges {
             .await
     }
 
-    /// Proposes a deletion, which is safe to repeat. A range that can't commit must not hold up deletions in the
-    /// others.
+    /// Proposes a deletion, which is safe to repeat. It times out, so that a range that can't commit does not delay
+    /// deletions in other ranges.
     async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
         let response = timeout(self.wait + DELETE_TIMEOUT, self.propose_at(id, command)).await;
         response.unwrap_or(Err(ProposeError::Unknown("no majority of the range responded in time")))
     }
 
-    /// Raises log starts in a range. Returns the command's index and each partition's log start, `None` for one that
-    /// the range no longer has.
+    /// Raises the log starts of partitions in a range. Returns the command's index and each partition's new log start,
+    /// which is `None` if the range no longer has that partition.
     pub(super) async fn trim(
         &self,
         range: RangeId,
@@ -316,7 +319,8 @@ impl Ranges {
         Ok((index, log_starts))
     }
 
-    /// Removes a dropped topic's data and positions from a range. Only closes the topic while the backup needs it.
+    /// Removes a dropped topic's data and committed offsets from a range. While the backup still needs the topic, the
+    /// topic is only closed.
     pub(super) async fn drop_in_range(&self, range: RangeId, topic: TopicId) {
         let command = if self.catalog.view().is_deleted(topic) {
             RangeCommand::DropTopic(topic)
@@ -329,7 +333,7 @@ impl Ranges {
     }
 }
 
-/// The partitions that a range has of some topics.
+/// The partitions in `range` of the topics that satisfy `is_wanted`.
 pub(super) fn partitions_of(
     catalog: &CatalogState,
     range: RangeId,
@@ -344,9 +348,9 @@ pub(super) fn partitions_of(
         })
 }
 
-/// The check before this node, as a range's leader, accepts a command. It must understand the command and, for records,
-/// be able to write its logs. A newer member may forward a command that, once committed, would stop all nodes of this
-/// version.
+/// Builds the check that this node runs, as a range's leader, before it accepts a command. The node must understand the
+/// command and, for records, be able to write its logs. A newer member may forward a command that, once committed,
+/// would stop all nodes of this version.
 pub fn command_check(logs: &Logs) -> CommandCheck {
     let health = logs.health();
     Arc::new(move |range, command| {

@@ -1,4 +1,4 @@
-//! Reads of records and offsets, and waits for new ones. `remote` has those from other members.
+//! Reads records and offsets, and waits for new records. The module `remote` reads from other members.
 
 pub(super) mod batch_run;
 pub(super) mod changes;

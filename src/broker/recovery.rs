@@ -1,7 +1,8 @@
-//! Carries `tessaridb unsafe-recover` over to the child of a split in progress.
+//! Extends `tessaridb unsafe-recover` to the child of a split in progress.
 //!
 //! The child may not exist yet when the command runs. It would then be created with the lost voters of its parent, and
-//! never elect a leader. So the command leaves a row, which the child's first start acts on.
+//! never elect a leader. So the command writes a row to the metadata store, and the child acts on that row when it
+//! first starts.
 
 use super::checkpoint::range_marker;
 use cluster::raft::{HostError, RangeHost};
@@ -19,7 +20,7 @@ pub fn recover_child(meta: &MetaStore, child: RangeId) -> Result<(), MetaError> 
     meta.write(vec![Change::put(RECOVERING, child.0.to_be_bytes(), [])])
 }
 
-/// Does what [`recover_child`] has noted for a range that does not run, if anything.
+/// Makes this node the sole voter of `range` if [`recover_child`] has requested that. The range must not be running.
 pub(super) async fn finish(host: &RangeHost, meta: &MetaStore, range: RangeId) -> Result<(), HostError> {
     let key = range.0.to_be_bytes();
     if meta.get(RECOVERING, &key).map_err(io::Error::other)?.is_none() {

@@ -1,10 +1,10 @@
 //! Remote reads: requests to other members for partitions that they lead, and the responses to such requests.
 //!
 //! ```text
-//!   Queries, PositionStore, a fetch --> RemoteReader --> Forward::request --> MemberServer on the leader --> its logs
+//!   Queries, OffsetStore, a fetch --> RemoteReader --> Forward::request --> MemberServer on the leader --> its logs
 //! ```
 //!
-//! Records take this way only if no [copy](crate::FollowerReads) here can serve them. If the leader is unknown,
+//! Records are read remotely only if no [local replica](crate::FollowerReads) can serve them. If the leader is unknown,
 //! unreachable or deposed, the response is "not leader", which every client retries.
 
 mod messages;
@@ -47,7 +47,7 @@ use tokio::time::Instant;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Deadline for a fetch, on top of its own wait.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
-/// See [`RemoteReader::note_silent`].
+/// How long reads from a member fail at once after [`RemoteReader::note_silent`].
 const SILENT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A fetch of partitions that one other member leads.
@@ -55,28 +55,29 @@ const SILENT_PAUSE: Duration = Duration::from_millis(50);
 pub struct RemoteFetchRequest {
     /// How long the leader waits for `min_bytes`.
     pub wait: Duration,
-    /// Minimal bytes of all partitions together.
+    /// Minimum bytes of all partitions together.
     pub min_bytes: usize,
-    /// Maximal bytes of all partitions together.
+    /// Maximum bytes of all partitions together.
     pub max_bytes: usize,
-    /// The first batch is returned whatever its size.
+    /// Whether the first batch is returned even if it exceeds the limits.
     pub first_whole: bool,
-    /// In the order in which they are read.
+    /// The partitions to fetch, in the order in which they are read.
     pub parts: Vec<(PartitionId, FetchFrom)>,
 }
 
 /// A part of the leader's response.
 pub enum RemoteFetchPart {
-    /// A pass begins; this many stored bytes follow. A caller without memory for them drops the fetch now.
+    /// The leader begins to send one pass over the partitions, with this many stored bytes. A caller without memory for
+    /// those bytes drops the fetch now.
     Begins(usize),
-    /// The data of each partition, in the order of the request. The first pass arrives at once. If it was not enough, a
-    /// second one replaces it once there is enough, or at the end of the wait if anything changed.
+    /// The data of each partition, in the order of the request. The first pass arrives at once. If it has less than
+    /// `min_bytes`, a second pass replaces it once there is enough, or at the end of the wait if anything changed.
     Pass(Vec<Result<Fetched, AccessError>>),
     /// The bytes available by now ([`Fetched::available`]), over all partitions. Still fewer than `min_bytes`.
     More(usize),
 }
 
-/// A fetch that another member answers. Dropping it ends the wait there.
+/// A fetch in flight at another member. Dropping it ends the wait at that member.
 pub struct RemoteFetch {
     response: ResponseStream,
     /// The number of requested partitions.
@@ -87,7 +88,8 @@ pub struct RemoteFetch {
 }
 
 impl RemoteFetch {
-    /// The idle partitions of the session that the last pass has after the requested ones. The list only grows.
+    /// The session's idle partitions that have changed. The last pass has their results after those of the requested
+    /// partitions. The list only grows.
     pub fn woken(&self) -> &[(PartitionId, FetchFrom)] {
         &self.woken
     }
@@ -144,8 +146,8 @@ impl RemoteReader {
         }
     }
 
-    /// Lets reads at `node` fail for a moment. A reader that has waited in vain for its commits falls back to the same
-    /// member, and must not wait a second time.
+    /// Makes reads from `node` fail at once for a moment. A read that has waited in vain for the commit indexes of
+    /// `node` falls back to reading from `node`, and must not wait a second time.
     pub(super) fn note_silent(&self, node: NodeId) {
         self.silent.lock().insert(node, Instant::now());
     }
@@ -161,8 +163,8 @@ impl RemoteReader {
         self.fetch_in_session(node, requested, None).await
     }
 
-    /// Like [`Self::fetch`], and also reads the changed partitions of a session. The fetch fails if `node` has ended
-    /// it.
+    /// Like [`Self::fetch`], but also reads the changed partitions of a session. The fetch fails if `node` has ended
+    /// the session.
     pub async fn fetch_in_session(
         &self,
         node: NodeId,
@@ -220,7 +222,7 @@ impl RemoteReader {
         self.fill_in(responses, partitions.collect(), request).await
     }
 
-    /// The same for reads of batches.
+    /// Fills in the results of batch reads from partitions that other members lead.
     pub(super) async fn read_batch_runs(
         &self,
         queries: &[BatchQuery],
@@ -238,7 +240,7 @@ impl RemoteReader {
         self.fill_in(responses, partitions.collect(), request).await
     }
 
-    /// Replaces the responses that this node could not give by those of the partitions' leaders. Each leader gets one
+    /// Replaces each `NotLeader` error in `responses` with the result from the partition's leader. Each leader gets one
     /// `request` with the messages of its partitions.
     async fn fill_in<M, T: PartitionResult>(
         &self,
@@ -247,25 +249,26 @@ impl RemoteReader {
         request: fn(Vec<M>) -> Request,
     ) -> Vec<Result<T, AccessError>> {
         let mut leaders: BTreeMap<NodeId, (Vec<usize>, Vec<M>)> = BTreeMap::new();
-        for (place, (topic, index, message)) in partitions.into_iter().enumerate() {
-            if matches!(responses[place], Err(AccessError::NotLeader))
+        for (slot, (topic, index, message)) in partitions.into_iter().enumerate() {
+            if matches!(responses[slot], Err(AccessError::NotLeader))
                 && let Some(node) = self.ranges.remote_leader(topic, index)
                 && !self.is_silent(node)
             {
-                leaders.entry(node).or_default().extend([(place, message)]);
+                leaders.entry(node).or_default().extend([(slot, message)]);
             }
         }
-        let calls = leaders.into_iter().map(|(node, (places, messages))| async move {
-            let remote = self.read_remote(node, request(messages), places.len()).await;
-            places.into_iter().zip(remote)
+        let calls = leaders.into_iter().map(|(node, (slots, messages))| async move {
+            let remote = self.read_remote(node, request(messages), slots.len()).await;
+            slots.into_iter().zip(remote)
         });
-        for (place, remote) in join_all(calls).await.into_iter().flatten() {
-            responses[place] = remote;
+        for (slot, remote) in join_all(calls).await.into_iter().flatten() {
+            responses[slot] = remote;
         }
         responses
     }
 
-    /// How far the tombstones have expired in the replicas of these partitions at `node`. `None` if it does not answer.
+    /// For each partition, the offset up to which tombstones have expired in the replica at `node`. `None` if `node`
+    /// does not respond.
     pub(super) async fn expired_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
         let (topics, indexes) = to_columns(partitions);
         let request = Request::Compaction(CompactionQuery { topics, indexes });
@@ -290,7 +293,7 @@ impl RemoteReader {
         {
             Ok(Part::CommittedOffsets(list)) => return Ok(list.rows),
             Ok(_) => tracing::warn!(%node, "another member's response can't be read"),
-            Err(error) => tracing::debug!(%node, %error, "remote request for positions failed"),
+            Err(error) => tracing::debug!(%node, %error, "remote request for committed offsets failed"),
         }
         Err(ProposeError::NotLeader { range, leader: None }.into())
     }

@@ -22,8 +22,8 @@ use storage::machine::{BulkFetcher, BulkSource};
 /// Approximate bytes of batches in a chunk.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;
 
-/// So many chunks in a row are requested from the next member if they lack append times. Then no replica may have the
-/// times.
+/// How many times in a row a chunk without append times is refused and requested from the next member. After that the
+/// chunk is accepted, because possibly no replica has the times.
 const MAX_LOST_TIME_RETRIES: u32 = 4;
 
 /// Sends other members the batches of a range's partitions.
@@ -58,7 +58,7 @@ impl BulkSource for BatchSource {
     }
 }
 
-/// The receiving side. It saves its progress now and then, so that a restart goes on from there.
+/// The receiving side of a transfer. It saves its progress periodically, so that it can resume after a restart.
 pub(super) struct Transfer {
     range: RangeId,
     parts: MachineParts,
@@ -89,7 +89,8 @@ impl Transfer {
         let mut retries = 0;
         while log.log_end() < to {
             let at = log.log_end();
-            // The other replicas may not know of the drop: the range may need this replica to commit it.
+            // The other replicas may not know that the topic was dropped: the range may need this replica to commit the
+            // drop.
             let chunk = if (self.parts.was_dropped)(log.id().topic) {
                 Some(PartitionLog::empty_chunk(to))
             } else {
@@ -118,7 +119,7 @@ impl Transfer {
                 self.save_progress()?;
             }
         }
-        // An earlier transfer may have been for a later snapshot.
+        // The log may extend beyond this snapshot, if an earlier transfer was for a later snapshot.
         if log.log_end() == to {
             log.finish_transfer(wanted.log_start, wanted.epochs.clone());
         } else {

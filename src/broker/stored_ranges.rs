@@ -1,4 +1,4 @@
-//! The ranges that have state in this node's checkpoint. The child of a split has that before it has a log.
+//! The ranges that have state in this node's checkpoint. The child of a split has such state before it has a Raft log.
 
 use super::checkpoint::checkpointed_ranges;
 use parking_lot::Mutex;
@@ -7,10 +7,10 @@ use storage::ids::RangeId;
 use storage::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
 
-/// The ranges of the checkpoint at the start, and the children of splits since.
+/// The ranges that the checkpoint had at startup, plus the children of later splits.
 #[derive(Default)]
 pub(super) struct StoredRanges {
-    /// `None` until they are first needed.
+    /// Loaded lazily: `None` until the ids are first needed.
     ids: Mutex<Option<BTreeSet<RangeId>>>,
     changed: watch::Sender<()>,
 }
@@ -23,12 +23,12 @@ impl StoredRanges {
         })
     }
 
-    /// Call it after their rows are written.
+    /// Adds ranges. Call it after their checkpoint rows are written.
     pub fn add(&self, added: &[RangeId]) {
         self.ids.lock().iter_mut().for_each(|ids| ids.extend(added));
     }
 
-    /// Call it after its rows are removed.
+    /// Removes a range. Call it after its checkpoint rows are removed.
     pub fn remove(&self, id: RangeId) {
         self.ids.lock().iter_mut().for_each(|ids| _ = ids.remove(&id));
     }

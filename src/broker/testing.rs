@@ -1,5 +1,4 @@
 //! Brokers for the tests of this crate and of its users: real ranges, with files in memory.
-#![allow(missing_docs)]
 
 pub mod member;
 pub mod replicated;
@@ -12,7 +11,7 @@ use cluster::catalog::Topic;
 use partition_log::{Offset, Slice};
 
 impl LocalReader {
-    /// Fetches at least one batch, as a client that knows no epochs. May block on the disk.
+    /// Fetches at least one batch, like a client that sends no leader epochs. May block on the disk.
     pub fn read_for_test(
         &self,
         topic: &Topic,

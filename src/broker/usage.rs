@@ -1,4 +1,4 @@
-//! Measures how much a replica of a range stores and serves, for the placement.
+//! Measures how much data a replica stores and how much traffic it serves, as input for replica placement.
 
 use super::machine::RangeView;
 use parking_lot::Mutex;
@@ -11,10 +11,11 @@ use storage::ids::PartitionId;
 use storage::machine::RangeUsage;
 use tokio::time::Instant;
 
-/// Traffic is the average over this time, so that a short burst moves nothing.
+/// Traffic is averaged over this time, so that a short burst causes no reassignment.
 const AVERAGING_TIME: Duration = Duration::from_secs(30);
 
-/// The usage of one replica. While the range is idle, it looks at the partitions only once per window.
+/// Measures the usage of one replica. While the range is idle, the partitions are scanned only once per averaging
+/// window.
 #[derive(Default)]
 pub(super) struct UsageMeter {
     is_changed: AtomicBool,
@@ -22,10 +23,10 @@ pub(super) struct UsageMeter {
 }
 
 struct Window {
-    /// The term in which this node leads, and the range's last child. Each change begins a new window.
+    /// The term in which this node leads, and the range's last child. A change of either begins a new window.
     tenure: (Option<u64>, u32),
     begun: Instant,
-    /// The bytes that clients had written and read by then, in the partitions that have any.
+    /// The bytes that clients had written and read when the window began, for each partition that had any traffic.
     totals: HashMap<PartitionId, u64>,
 }
 

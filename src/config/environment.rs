@@ -1,7 +1,7 @@
 //! Combines the command line with the environment. If they conflict, the command line wins.
 //!
-//! A service's or container's variables apply to every process in it. A user who types PATH, --at or a script there
-//! means that, not the node's settings.
+//! The variables of a service or container apply to every process in it. If a user types PATH, --at or a script there,
+//! those arguments must override the variables that were meant for the node.
 
 use super::{Config, help};
 use clap::error::ErrorKind;
@@ -44,7 +44,8 @@ impl Config {
             .map_err(|(kind, message)| command.error(kind, message))
     }
 
-    /// Discards variables that conflict with `typed` flags.
+    /// Discards the environment variables that conflict with flags on the command line. `typed` says whether a flag was
+    /// given there.
     fn resolve_conflicts(mut self, typed: impl Fn(&str) -> bool) -> Result<Self, (ErrorKind, String)> {
         let any = |flags: &[&str]| flags.iter().any(|flag| typed(flag));
         let conflict = |message: &str| Err((ErrorKind::ArgumentConflict, message.to_owned()));
@@ -178,7 +179,7 @@ mod tests {
         assert_eq!(refused, ErrorKind::ArgumentConflict);
         let both = [&serve[..], &["--kafka", "127.0.0.1:9092"]].concat();
         assert!(read(&advertised, &both).unwrap().is_node());
-        // A client in the node's container has the variable, too.
+        // A client in the node's container inherits the variable, and must ignore it.
         assert!(read(&advertised, &["--at", "127.0.0.1:9080"]).is_ok());
     }
 

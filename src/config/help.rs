@@ -1,4 +1,4 @@
-//! The short help, `-h`: examples, and the flags of a first start. `--help` has all flags.
+//! The short help, `-h`: examples, and the flags needed for a first start. `--help` lists all flags.
 
 use clap::Command;
 
@@ -33,7 +33,7 @@ Examples:
 
 --help lists all flags and their environment variables, including those for clusters, limits and storage.";
 
-/// Reduces the help of the command to the short one.
+/// Replaces the command's full help with the short help.
 pub(super) fn shorten(command: Command) -> Command {
     command
         .after_help(EXAMPLES)

@@ -65,8 +65,8 @@ pub struct Limits {
           hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=604_800))]
     pub idle_seconds: u64,
 
-    /// Close connections that stall within a request or don't read a response for this many seconds. While others wait
-    /// for memory, slow connections that hold some are closed after a few seconds.
+    /// Close connections that stall within a request or don't read a response for this many seconds. While other
+    /// connections wait for memory, slow connections that hold memory are closed after a few seconds.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_STALL_SECONDS", default_value_t = 60,
           hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub stall_seconds: u64,
@@ -76,8 +76,9 @@ pub struct Limits {
           hide_short_help = true, value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
     pub send_buffer_bytes: u32,
 
-    /// How long a member may be silent before the others continue without it, and it closes its client connections.
-    /// Choose at least ten round trips between members. Health checks and clients must wait a quarter longer.
+    /// How long a member may be silent before the other members continue without it, and it closes its client
+    /// connections. Choose at least ten round trips between members. The timeouts of health checks and clients must be
+    /// a quarter longer.
     #[arg(long, value_name = "MS", env = "TESSARIDB_LEASE_MS", default_value_t = 1200,
           value_parser = clap::value_parser!(u64).range(300..=20_000))]
     pub lease_ms: u64,

@@ -1,4 +1,5 @@
-//! The Kafka listeners: the values of `--kafka`, `--kafka-advertise` and `--kafka-plaintext`, and how they fit together.
+//! The Kafka listeners: the values of `--kafka`, `--kafka-advertise` and `--kafka-plaintext`, and how they fit
+//! together.
 
 use super::{Config, values};
 use cluster::catalog::{MAX_LISTENERS, ObjectKind, check_name};
@@ -7,9 +8,8 @@ use std::collections::BTreeSet;
 /// The value of a flag for one listener: `[NAME=]VALUE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PerListener<T> {
-    /// `None`: the unnamed listener.
+    /// The listener's name; `None` for the unnamed listener.
     pub name: Option<String>,
-    /// The value.
     pub value: T,
 }
 
@@ -51,12 +51,12 @@ fn check_once<T>(flag: &str, values: &[PerListener<T>]) -> Result<(), String> {
 }
 
 impl Config {
-    /// The `--kafka` of a listener; `None` is the unnamed one.
+    /// The `--kafka` address of a listener. Pass `None` for the unnamed listener.
     pub fn kafka_address(&self, listener: Option<&str>) -> Option<&str> {
         find(&self.listen.kafka, listener).map(String::as_str)
     }
 
-    /// The same for `--kafka-advertise`.
+    /// The `--kafka-advertise` address of a listener. Pass `None` for the unnamed listener.
     pub fn advertised_address(&self, listener: Option<&str>) -> Option<(String, u16)> {
         find(&self.kafka.kafka_advertise, listener).cloned()
     }

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 /// Subcommands. To open a data directory with the name of a subcommand, write ./ before it.
 #[derive(Clone, Debug, Subcommand)]
-#[allow(missing_docs)]
 pub enum Task {
     Certs(Certs),
     Form(Form),
@@ -33,7 +32,7 @@ pub struct Connect {
 
 /// Verify every file in the data directory of a stopped node.
 ///
-/// Changes nothing. Exits with status 0 if all are intact, 1 if not.
+/// Changes nothing. Exits with status 0 if all files are intact, 1 if not.
 #[derive(Clone, Debug, Args)]
 pub struct Check {
     /// Data directory of the stopped node.

@@ -14,7 +14,7 @@ pub(super) fn address(text: &str) -> Result<String, String> {
     host_port(text).map(|_| text.to_owned())
 }
 
-/// An address for `--at`. Gives a hint if it is a URL.
+/// Parses an address for `--at`. If the text is a URL, the error says what to write instead.
 pub(super) fn bare_address(text: &str) -> Result<String, String> {
     match text.split_once("://") {
         Some(("https", _)) => Err("give HOST:PORT alone; for TLS, add --tls-authority FILE".to_owned()),
@@ -23,7 +23,7 @@ pub(super) fn bare_address(text: &str) -> Result<String, String> {
     }
 }
 
-/// An address for other hosts: no wildcard, and no port 0.
+/// Parses an address that other hosts can connect to: no wildcard, and no port 0.
 pub(super) fn advertised(text: &str) -> Result<(String, u16), String> {
     let (host, port) = host_port(text)?;
     let wildcard = host
@@ -67,7 +67,7 @@ pub(super) fn parameter(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// The name of a rack. An empty one means none.
+/// Parses the name of a rack. An empty name means no rack.
 pub(super) fn rack(text: &str) -> Result<String, String> {
     if !text.is_empty() {
         cluster::catalog::check_rack(text).map_err(|error| error.to_string())?;
@@ -75,7 +75,7 @@ pub(super) fn rack(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// A member as `NAME=HOST:PORT`.
+/// Parses a member given as `NAME=HOST:PORT`.
 pub(super) fn member(text: &str) -> Result<(String, String), String> {
     let (name, at) = text.split_once('=').ok_or("expected NAME=HOST:PORT")?;
     check_name(ObjectKind::Replica, name).map_err(|error| error.to_string())?;
@@ -83,7 +83,7 @@ pub(super) fn member(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), at.to_owned()))
 }
 
-/// An IP address, or a network in CIDR notation.
+/// Parses an IP address, or a network in CIDR notation.
 pub(super) fn network(text: &str) -> Result<IpNet, String> {
     match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_canonical().into()),

@@ -1,5 +1,5 @@
-//! When a connection last made progress, and how much. The port reads it once a second. An event costs one relaxed
-//! store.
+//! Tracks when a connection last made progress, and how much. The port reads this state once a second. Recording an
+//! event costs one relaxed store.
 
 use super::connection_share::ConnectionShare;
 use super::limits::{GRACE_PERIOD, MIN_RATE, PortLimits, READ_PERIOD};
@@ -12,28 +12,31 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of eviction guards of a connection that was evicted.
+/// The value of `eviction_guards` that marks a connection as evicted.
 const EVICTED: usize = usize::MAX;
 
-/// Times are milliseconds since the connection was accepted, plus one; 0 means that nothing is pending.
+/// The progress of one connection. Times are stored as milliseconds since the connection was accepted, plus one; 0
+/// means that nothing is pending.
 pub struct ConnectionActivity {
-    /// Who pays for the connection.
+    /// The connection's charge against the connection limits of its tenant.
     pub share: ConnectionShare,
     accepted: Instant,
-    /// Only the connection's own task uses it, so it is open then.
+    /// The socket's descriptor. Only the connection's own task uses it, so the socket is open at every use.
     pub(super) socket: OnceLock<RawFd>,
     admitted: AtomicBool,
     frame: AtomicU64,
-    /// Start of the incomplete frame, without the time it waited for memory, and the bytes received since.
+    /// When the incomplete frame began, or last resumed after waiting for memory.
     arriving: AtomicU64,
+    /// The bytes received since `arriving`.
     arrived: AtomicU64,
-    /// Length of the incomplete frame if it takes shared memory, and when that was known.
+    /// Length of the incomplete frame if it takes shared memory; otherwise 0.
     frame_length: AtomicU64,
+    /// When `frame_length` was set.
     frame_length_since: AtomicU64,
     write: AtomicU64,
     /// Bytes of response memory that the pending write holds.
     write_memory: AtomicUsize,
-    /// Bytes of request memory that its unanswered requests hold.
+    /// Bytes of request memory that the connection's requests in flight hold.
     request_memory: AtomicUsize,
     /// See [`Self::set_long_poll`].
     long_poll: AtomicBool,
@@ -46,7 +49,7 @@ pub struct ConnectionActivity {
     bytes_out: AtomicU64,
 }
 
-/// Counts the memory of a request for its connection, until it is dropped.
+/// Counts the memory of a request against its connection, until the guard is dropped.
 pub struct RequestMemoryGuard {
     activity: Arc<ConnectionActivity>,
     bytes: usize,
@@ -58,7 +61,7 @@ impl Drop for RequestMemoryGuard {
     }
 }
 
-/// Keeps a full port from closing a connection in favour of a new one, until it is dropped.
+/// Keeps a full port from closing this connection in favour of a new connection, until the guard is dropped.
 pub struct EvictionGuard(Arc<ConnectionActivity>);
 
 impl Drop for EvictionGuard {
@@ -69,7 +72,7 @@ impl Drop for EvictionGuard {
 }
 
 impl ConnectionActivity {
-    /// `admitted`: the client need not authenticate.
+    /// Starts tracking a connection. `admitted` is true if the client need not authenticate.
     pub fn new(admitted: bool) -> Self {
         Self {
             share: ConnectionShare::default(),
@@ -106,17 +109,17 @@ impl ConnectionActivity {
         }
     }
 
-    /// The client has completed the TLS handshake and the authentication, if the port wants them.
+    /// Reports that the client has completed the TLS handshake and authentication, as far as the port requires them.
     pub fn admit(&self) {
         self.admitted.store(true, Relaxed);
     }
 
-    /// Whether the client has authenticated, or need not.
+    /// Whether the client has authenticated, or does not need to.
     pub fn is_admitted(&self) -> bool {
         self.admitted.load(Relaxed)
     }
 
-    /// A frame has begun or goes on: the stall timeout starts again.
+    /// Reports that a frame has begun or made progress. Restarts the stall timeout.
     pub fn frame_progress(&self) {
         let now = self.now();
         if self.frame.load(Relaxed) == 0 {
@@ -134,13 +137,13 @@ impl ConnectionActivity {
         add(&self.bytes_in);
     }
 
-    /// The incomplete frame has this length and takes shared memory; 0: no frame does.
+    /// Sets the length of an incomplete frame that takes shared memory. Pass 0 if there is no such frame.
     pub fn set_frame_length(&self, bytes: usize) {
         self.frame_length_since.store(self.now(), Relaxed);
         self.frame_length.store(bytes as u64, Relaxed);
     }
 
-    /// Length and age of the incomplete frame; length 0 if none takes shared memory.
+    /// Length and age of the incomplete frame. The length is 0 if no frame takes shared memory.
     pub fn frame_length(&self) -> (u64, Duration) {
         (self.frame_length.load(Relaxed), self.since(&self.frame_length_since))
     }
@@ -150,22 +153,23 @@ impl ConnectionActivity {
         self.since(&self.frame)
     }
 
-    /// Between two frames, or waiting for memory. The client is not at fault, so no timeout runs.
+    /// Reports that the connection is between two frames, or waits for memory. The client is not at fault, so the stall
+    /// timeout stops.
     pub fn frame_paused(&self) {
         self.frame.store(0, Relaxed);
     }
 
-    /// The next write holds this many bytes of the shared response memory.
+    /// Sets how many bytes of the shared response memory the next write holds.
     pub fn set_write_memory(&self, bytes: usize) {
         self.write_memory.store(bytes, Relaxed);
     }
 
-    /// A write has begun or goes on: the stall timeout starts again.
+    /// Reports that a write has begun or made progress. Restarts the stall timeout.
     pub fn write_progress(&self) {
         self.write.store(self.now(), Relaxed);
     }
 
-    /// The socket takes nothing now: the stall timeout goes on.
+    /// Reports that the socket accepts no bytes now. Starts the stall timeout, unless it is already running.
     pub fn write_blocked(&self) {
         if self.write.load(Relaxed) == 0 {
             self.write_progress();
@@ -184,27 +188,28 @@ impl ConnectionActivity {
         self.write_memory.store(0, Relaxed);
     }
 
-    /// A request has arrived.
+    /// Reports that a request has arrived. It is in flight until [`Self::request_completed`].
     pub fn request_arrived(&self) {
         if self.open.fetch_add(1, Relaxed) == 0 {
             self.request.store(self.now(), Relaxed);
         }
     }
 
-    /// Reports the end of the client's input. If it has waited long for a response, its requests are late from now on.
+    /// Reports the end of the client's input. If the client has waited long for a response, its requests in flight
+    /// count as abandoned.
     pub fn input_ended(&self) {
         if self.open() > 0 {
             Origin::current().note_disconnect(self.since(&self.request));
         }
     }
 
-    /// A request has been answered.
+    /// Reports that the response to a request is complete.
     pub fn request_completed(&self) {
         self.open.fetch_sub(1, Relaxed);
         self.request.store(self.now(), Relaxed);
     }
 
-    /// Waits while the node serves nothing to the client, which is above its quota. No timeout runs meanwhile.
+    /// Pauses the connection for `time`, because the client is above its quota. No timeout runs meanwhile.
     pub async fn throttle(&self, time: Duration) {
         self.frame_paused();
         self.request_arrived();
@@ -212,7 +217,7 @@ impl ConnectionActivity {
         self.request_completed();
     }
 
-    /// A complete request holds this many bytes of the shared request memory.
+    /// Records that a complete request holds this many bytes of the shared request memory, until the guard is dropped.
     pub fn hold_request(self: &Arc<Self>, bytes: usize) -> RequestMemoryGuard {
         self.request_memory.fetch_add(bytes, Relaxed);
         RequestMemoryGuard {
@@ -221,13 +226,13 @@ impl ConnectionActivity {
         }
     }
 
-    /// Whether a request runs whose duration the client controls, such as a fetch that waits for records.
+    /// Sets whether a request is running whose duration the client controls, such as a fetch that waits for records.
     pub fn set_long_poll(&self, is_running: bool) {
         self.long_poll.store(is_running, Relaxed);
     }
 
-    /// The request memory that only the client can free: by reading its response, or by ending a long poll. A moment
-    /// proves nothing, so only what was also withheld at the previous call counts.
+    /// The request memory that only the client can free: by reading its response, or by ending a long poll. To ignore
+    /// brief peaks, only memory that was also withheld at the previous call counts.
     pub(super) fn withheld_memory(&self) -> usize {
         let is_up_to_client = self.long_poll.load(Relaxed) || self.write.load(Relaxed) != 0;
         let now = if is_up_to_client {
@@ -238,7 +243,8 @@ impl ConnectionActivity {
         now.min(self.withheld.swap(now, Relaxed))
     }
 
-    /// Returns `None` if the connection was evicted already. Its client would get no response then.
+    /// Protects the connection from eviction until the guard is dropped. Returns `None` if the connection was already
+    /// evicted, in which case its client would get no response.
     pub fn prevent_eviction(self: &Arc<Self>) -> Option<EvictionGuard> {
         let add = |guards| (guards != EVICTED).then(|| guards + 1);
         self.eviction_guards.fetch_update(Relaxed, Relaxed, add).ok()?;
@@ -262,7 +268,7 @@ impl ConnectionActivity {
         self.eviction_guards.load(Relaxed) == EVICTED
     }
 
-    /// Number of unanswered requests.
+    /// Number of requests in flight.
     pub fn open(&self) -> usize {
         self.open.load(Relaxed)
     }
@@ -348,7 +354,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_newcomer_has_little_time_unless_its_authentication_is_looked_at() {
+    async fn an_unauthenticated_connection_times_out_unless_a_request_is_in_flight() {
         let activity = ConnectionActivity::new(false);
         let expired = || expired(&activity, MemoryPressure::default());
         pass(10).await;
@@ -370,7 +376,7 @@ mod tests {
         pass(3).await;
         assert_eq!(expired(&activity, MemoryPressure::default()), None);
         assert_eq!(expired(&activity, REQUESTS), Some(CloseReason::HalfFrame));
-        // Single bytes are not enough.
+        // Trickling single bytes does not satisfy the minimum rate.
         activity.frame_progress();
         activity.received(1);
         assert_eq!(expired(&activity, REQUESTS), Some(CloseReason::HalfFrame));

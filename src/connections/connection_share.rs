@@ -1,30 +1,32 @@
 //! Charges a connection to the database of its user.
 //!
-//! Tenants behind a load balancer have the same address, so the limit of an address is divided like that of the port.
+//! Tenants behind a load balancer share one address, so the per-address limit is divided among tenants just like the
+//! port's limit.
 
 use super::shared_limit::{SharePermit, SharedLimit};
 use cluster::catalog::Account;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 
-/// A connection must close right after its authentication.
+/// The tenant has used up its share of connections. The connection must be closed right after its authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the user or its database has used up its share of the connections, and must close some")]
 pub struct TooManyConnections;
 
-/// What one connection holds of its tenant's shares.
+/// The permits that one connection holds of its tenant's share of the connection limits.
 #[derive(Default)]
 pub struct ConnectionShare {
-    /// Those of the port and of the client's address.
+    /// The connection limits of the port and of the client's address.
     pub(super) limits: OnceLock<[SharedLimit; 2]>,
     permits: Mutex<Vec<SharePermit>>,
 }
 
 impl ConnectionShare {
-    /// Call it after each authentication. A client that signs out stays charged, because it keeps its connection.
+    /// Charges the connection to `account`. Call it after each authentication. A client that logs out stays charged,
+    /// because it keeps its connection.
     ///
     /// # Errors
-    /// The account has no room for the connection.
+    /// The account has used up its share of connections.
     pub fn charge_to(&self, account: Account) -> Result<(), TooManyConnections> {
         let mut permits = self.permits.lock();
         if account == Account::default() || permits.iter().any(|permit| permit.account == account.for_transient()) {
@@ -36,7 +38,7 @@ impl ConnectionShare {
         Ok(())
     }
 
-    /// Its account, if that holds more than its share.
+    /// The connection's account, if that account holds more than its share.
     pub(super) fn exceeded_by(&self) -> Option<Account> {
         let permits = self.permits.lock();
         permits

@@ -1,7 +1,7 @@
-//! Notices that a client has disconnected, also while its connection reads nothing.
+//! Detects that a client has disconnected, even while the node is not reading from the connection.
 //!
-//! A stuck leader fills a connection's pipeline. The end of the input then waits behind unread requests, and those in the
-//! pipeline would be executed after the client has continued elsewhere.
+//! A stuck leader fills a connection's pipeline. The end of the input then waits behind unread requests. Without this
+//! check, the requests in the pipeline would be executed after the client has moved on to another member.
 
 use super::ConnectionActivity;
 use std::os::fd::{AsRawFd, RawFd};
@@ -14,7 +14,8 @@ use tokio::time::timeout;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl ConnectionActivity {
-    /// Awaits work during which the connection does not read. A disconnect counts as in [`Self::input_ended`].
+    /// Awaits `work`, during which the connection does not read. A disconnect meanwhile is reported to
+    /// [`Self::input_ended`].
     pub async fn watching_disconnect<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         while let Some(&socket) = self.socket.get() {
@@ -30,7 +31,7 @@ impl ConnectionActivity {
     }
 }
 
-/// `None` in a simulation.
+/// The file descriptor of the stream's socket. `None` in a simulation.
 pub(super) fn socket_of(stream: &ClientStream) -> Option<RawFd> {
     match stream {
         ClientStream::Plain(plain) => Some(plain.as_raw_fd()),

@@ -5,12 +5,14 @@ use cluster::lease::Tenures;
 use ipnet::IpNet;
 use std::time::Duration;
 
-/// While requests wait for memory, an incomplete one must arrive at `MIN_RATE` bytes a second after this time.
+/// While requests wait for memory, an incomplete request must arrive at `MIN_RATE` once it is older than this.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// The minimum rate of an incomplete request while requests wait for memory, in bytes per second.
 pub(super) const MIN_RATE: u64 = 32 << 10;
-/// While responses wait for memory, a client must read something of its response in each such period.
+/// While responses wait for memory, a client must read some bytes of its response at least this often.
 pub(super) const READ_PERIOD: Duration = Duration::from_secs(5);
-/// Bytes that the kernel holds for a client that does not read. It reports progress after half of them.
+/// The unsent bytes that the kernel buffers for a client that does not read. The socket becomes writable again once
+/// half of them are sent.
 #[cfg(target_os = "linux")]
 pub(super) const UNSENT_BYTES: u32 = 128 << 10;
 
@@ -21,8 +23,9 @@ pub struct PortLimits {
     pub connections: usize,
     /// Maximum number of connections per address. Default 16,384.
     pub per_address: usize,
-    /// Whether a connection beyond these two limits evicts one without an [`EvictionGuard`](crate::EvictionGuard).
-    /// By default, it evicts only a silent one that has not authenticated, or is refused.
+    /// Whether a connection beyond `connections` or `per_address` may evict any connection without an
+    /// [`EvictionGuard`](crate::EvictionGuard). If false (the default), it evicts only a silent, unauthenticated
+    /// connection, and is refused if there is none.
     pub evicts: bool,
     /// Maximum number of connections in their TLS handshake or before a required authentication. Default 1,000.
     pub unauthenticated: usize,
@@ -35,15 +38,16 @@ pub struct PortLimits {
     pub stall: Duration,
     /// Size of the socket's send buffer in bytes; `None` leaves it to the system. Default 512 KiB.
     pub send_buffer: Option<usize>,
-    /// Memory for requests and responses over all connections, which one request may exceed. Ports can share it.
-    /// Default: 512 MiB of its own.
+    /// Memory for the requests and responses of all connections. One request at a time may exceed it. Several ports can
+    /// share a budget. Default: 512 MiB for this port alone.
     pub budget: MemoryBudget,
     /// How long a stopping port waits for requests in progress. Default 5 s.
     pub drain: Duration,
     /// The addresses of load balancers, whose connections must begin with a PROXY header. The limits then apply to the
     /// client in the header. Default: none.
     pub proxies: Vec<IpNet>,
-    /// A connection ends with the tenure in which it was opened. Default: one that never ends.
+    /// This node's tenures. A connection ends with the tenure in which it was opened. Default: a single tenure that
+    /// never ends.
     pub tenures: Tenures,
 }
 

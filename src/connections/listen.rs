@@ -19,9 +19,8 @@ pub enum ListenSocket {
 /// A connection in the accept queue of a simulated kernel.
 #[derive(Debug)]
 pub struct SimulatedConnection {
-    /// The server's end.
+    /// The server's end of the connection.
     pub stream: Box<dyn SimulatedStream>,
-    /// The client's address.
     pub remote: SocketAddr,
     /// The address that the client has connected to.
     pub local: SocketAddr,
@@ -40,7 +39,8 @@ impl ListenSocket {
         }
     }
 
-    /// Takes a queued connection. It asks the kernel, because the runtime may not have noticed one yet.
+    /// Accepts a queued connection without waiting. Calls the kernel directly, because the runtime may not have noticed
+    /// the connection yet.
     pub(super) fn try_accept(&mut self) -> io::Result<Option<Accepted>> {
         let accepted = match self {
             Self::Tcp(listener) => SockRef::from(&*listener).accept(),

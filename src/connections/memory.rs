@@ -1,4 +1,4 @@
-//! Memory budgets for requests and responses. Permits are taken before the bytes.
+//! Memory budgets for requests and responses. Callers take a permit before they allocate the bytes.
 
 use super::limits::GRACE_PERIOD;
 use super::memory_shares::{SharePermits, ShareTable, Shares, share_bytes};
@@ -10,19 +10,20 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Memory limits for the requests and responses of all ports of a node. Clones share them.
+/// Memory limits for the requests and responses of all ports of a node. Clones share the limits.
 #[derive(Clone)]
 pub struct MemoryBudget {
-    /// For incomplete requests.
+    /// Memory for requests that are still arriving.
     pub arriving: Arc<BytePool>,
-    /// For complete requests.
+    /// Memory for complete requests.
     pub memory: Arc<BytePool>,
-    /// For responses, as far as their records are in memory.
+    /// Memory for responses. Records count only while they are held in memory.
     pub responses: Arc<ResponsePool>,
 }
 
 impl MemoryBudget {
-    /// `bytes` for requests, a quarter of it for incomplete ones, and as many again for responses.
+    /// Creates a budget of `bytes` for requests, a quarter of it for incomplete requests, and of another `bytes` for
+    /// responses.
     pub fn new(bytes: usize) -> Self {
         let arriving = bytes / 4;
         Self {
@@ -32,7 +33,7 @@ impl MemoryBudget {
         }
     }
 
-    /// The same memory, with the requests limited to the share of `holder`.
+    /// A view of this budget in which requests are limited to the share of `holder`.
     pub fn for_holder(&self, holder: QuotaHolder) -> Self {
         Self {
             arriving: Arc::new(self.arriving.for_holder(holder)),
@@ -41,7 +42,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Bytes in use and their limit: of incomplete requests, of complete ones, and of responses.
+    /// The bytes in use and the limit, in this order: for incomplete requests, for complete requests, and for
+    /// responses.
     pub fn usage(&self) -> [(usize, usize); 3] {
         let usage = |pool: &BytePool| (pool.used(), pool.budget());
         [usage(&self.arriving), usage(&self.memory), self.responses.usage()]
@@ -62,7 +64,8 @@ impl MemoryBudget {
     }
 }
 
-/// Whether incomplete requests or responses wait for memory. Slow clients that hold some are then closed sooner.
+/// Whether incomplete requests or responses are waiting for memory. Slow clients that hold memory are then closed
+/// sooner.
 #[derive(Clone, Copy, Default)]
 pub struct MemoryPressure {
     pub requests: bool,
@@ -84,7 +87,7 @@ pub struct BytePool {
     beyond: Arc<Semaphore>,
     waiting: Arc<Mutex<Waiters>>,
     all_shares: Arc<ShareTable>,
-    /// See [`Self::for_holder`].
+    /// The shares that limit this view of the pool. See [`Self::for_holder`].
     shares: Shares,
 }
 
@@ -96,18 +99,17 @@ struct Waiters {
     refused: Option<Instant>,
 }
 
-/// Permits for bytes. Dropping it returns them.
+/// A number of bytes taken from a pool. Dropping the permit returns them.
 #[derive(Default)]
 pub struct BytePermit {
     bytes: usize,
     permits: Option<OwnedSemaphorePermit>,
     shares: SharePermits,
-    /// Held by the one that exceeds the budget. `permits` has fewer than `bytes` then.
+    /// Set if this is the one permit that may exceed the budget. `permits` then covers fewer than `bytes`.
     beyond: Option<OwnedSemaphorePermit>,
 }
 
 impl BytePool {
-    /// A pool of `budget` bytes.
     pub fn new(budget: usize) -> Self {
         Self {
             budget,
@@ -119,7 +121,8 @@ impl BytePool {
         }
     }
 
-    /// The same pool, limited to the share of `holder`. A permit stays with the share from which it first took bytes.
+    /// A view of this pool that is limited to the share of `holder`. A permit stays with the share from which it first
+    /// took bytes.
     pub fn for_holder(&self, holder: QuotaHolder) -> Self {
         Self {
             shares: self.all_shares.shares(holder, self.budget),
@@ -127,7 +130,7 @@ impl BytePool {
         }
     }
 
-    /// The share of `holder` as a pool of its own. Its permits take nothing of this pool.
+    /// The share of `holder` as a separate pool. Its permits take no bytes from `self`.
     pub(super) fn share_as_pool(&self, holder: QuotaHolder) -> Self {
         Self {
             free: self.all_shares.get(holder, self.budget),
@@ -145,7 +148,7 @@ impl BytePool {
         self.budget.saturating_sub(self.free.available_permits())
     }
 
-    /// True if at least half of it is free.
+    /// Whether at least half of the pool is free.
     pub fn is_half_free(&self) -> bool {
         self.free.available_permits() >= self.budget / 2
     }
@@ -195,7 +198,7 @@ impl BytePool {
         let earlier = permit.shares.source();
         let shares = earlier.as_ref().unwrap_or(&self.shares);
         if permit.beyond.is_some() {
-            // It needs no more permits.
+            // A permit that already exceeds the budget grows without taking more from the pool.
         } else if let Some((of_shares, more)) = self.try_acquire(shares, count) {
             permit.add(of_shares, more);
         } else {
@@ -206,7 +209,7 @@ impl BytePool {
                     self.free.clone().acquire_many_owned(count).await,
                 )
             };
-            // The semaphores are never closed. If they were, the limit would be lost, not the service.
+            // The semaphores are never closed. If they were, requests would proceed without a limit instead of failing.
             tokio::select! {
                 biased;
                 (of_shares, Ok(more)) = Box::pin(within) => permit.add(of_shares, more),
@@ -249,12 +252,12 @@ impl BytePermit {
         self
     }
 
-    /// The bytes that it holds.
+    /// The bytes that this permit holds.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Returns what exceeds `bytes`.
+    /// Shrinks the permit to at most `bytes`, and returns the excess to the pool.
     pub fn shrink_to(&mut self, bytes: usize) {
         self.bytes = self.bytes.min(bytes);
         self.shares.shrink_to(bytes);

@@ -1,6 +1,7 @@
-//! Divides a pool of memory: a tenant gets three quarters of it, and one of its databases three quarters of that.
+//! Divides a pool of memory into shares. A tenant may use three quarters of the pool, and each of its databases three
+//! quarters of the tenant's share.
 //!
-//! Each share is a semaphore, so a request waits for its own share without holding up the requests of others.
+//! Each share is a semaphore, so a request waits for its own share without holding up the requests of other tenants.
 
 use super::response_pool::QuotaHolder;
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Default)]
 pub(super) struct ShareTable(Mutex<HashMap<QuotaHolder, Weak<Semaphore>>>);
 
-/// The shares that limit a client: that of its database, and that of its tenant.
+/// The shares that limit a client: its database's share and its tenant's share.
 #[derive(Clone, Default)]
 pub(super) struct Shares([Option<Arc<Semaphore>>; 2]);
 
@@ -30,7 +31,7 @@ pub(super) fn share_bytes(holder: QuotaHolder, budget: usize) -> usize {
 }
 
 impl ShareTable {
-    /// The free bytes of one share.
+    /// The semaphore that counts the free bytes of the share of `holder`. Creates the share if it is not in use.
     pub fn get(&self, holder: QuotaHolder, budget: usize) -> Arc<Semaphore> {
         let mut shares = self.0.lock();
         shares.get(&holder).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -41,7 +42,7 @@ impl ShareTable {
         })
     }
 
-    /// Clients without a user have no shares.
+    /// The shares that limit `holder`. Clients without a user have none.
     pub fn shares(&self, holder: QuotaHolder, budget: usize) -> Shares {
         let holders = match holder {
             QuotaHolder::Database(tenant, _) => [Some(holder), Some(QuotaHolder::Tenant(tenant))],
@@ -63,7 +64,8 @@ impl Shares {
         Some(permits)
     }
 
-    /// Waits for the database's share first, so that its backlog takes nothing of its neighbours.
+    /// Waits for `bytes` of each share. The database's share comes first, so that a database's backlog does not block
+    /// the tenant's other databases.
     pub async fn take(&self, bytes: u32) -> SharePermits {
         let mut permits = SharePermits::default();
         for (share, permit) in self.0.iter().zip(&mut permits.0) {
@@ -76,7 +78,7 @@ impl Shares {
 }
 
 impl SharePermits {
-    /// Where the bytes are from; `None` if it holds none.
+    /// The shares from which these permits were taken; `None` if there are no permits.
     pub fn source(&self) -> Option<Shares> {
         let shares = self
             .0

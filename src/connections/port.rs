@@ -29,18 +29,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a failed accept: the process is out of file descriptors, and an immediate retry would only spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// More connections than the accept queue of a listener holds.
+/// An upper bound on the number of connections in a listener's accept queue.
 const MAX_QUEUED: usize = 4096;
 
-/// Returns bytes received and sent.
+/// A function that returns the total bytes received and sent.
 pub type TrafficMeter = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
 
-/// Where a client has connected.
+/// The server's end of a client connection.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalEnd {
-    /// The address that it used.
+    /// The address that the client connected to.
     pub address: SocketAddr,
-    /// The index of the listener among those of the port.
+    /// The index of the accepting listener among the port's listeners.
     pub listener: usize,
 }
 
@@ -62,8 +62,9 @@ pub trait Protocol: Send + Sync + 'static {
     /// Cancelled when the port stops. Connections then finish the requests in progress.
     fn stopping(&self) -> &CancellationToken;
 
-    /// Serves a connection from `remote` to `local`, whose [`Origin`] is the current one. It must wait for the origin's
-    /// fences before each response, and finish when its tenure has ended.
+    /// Serves a connection from `remote` to `local`. The current [`Origin`] is that of this connection. The
+    /// implementation must wait for the origin's fences before each response, and finish when the origin's tenure has
+    /// ended.
     fn serve(
         self: Arc<Self>,
         stream: &mut ClientStream,
@@ -72,7 +73,7 @@ pub trait Protocol: Send + Sync + 'static {
         activity: Arc<ConnectionActivity>,
     ) -> impl Future<Output = Self::ConnectionEnd> + Send;
 
-    /// The reason to count and to log for this end; `None` if it is logged at debug level only.
+    /// The reason under which the end of a connection is counted and logged; `None` to log it at debug level only.
     fn reason(ended: &Self::ConnectionEnd) -> Option<CloseReason>;
 }
 
@@ -102,7 +103,7 @@ impl Port {
         Self::open_all(vec![(ListenSocket::Tcp(listener), acceptor)], protocol, limits)
     }
 
-    /// The same for several listeners, which share the limits.
+    /// Like [`Self::open`], but for several listeners, which share the limits.
     pub fn open_all(sockets: Vec<(ListenSocket, Acceptor)>, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
         let registry = Arc::new(ConnectionRegistry::new(limits));
         let connections = TaskTracker::new();
@@ -131,10 +132,10 @@ impl Port {
         }
     }
 
-    /// The address of its first listener.
+    /// The address of the port's first listener.
     ///
     /// # Panics
-    /// If the system could not tell it.
+    /// If the operating system did not report the address.
     pub fn local_addr(&self) -> SocketAddr {
         self.address.expect("a listener has an address")
     }
@@ -158,7 +159,7 @@ impl Port {
         })
     }
 
-    /// Measures the bytes received and sent since the start.
+    /// Returns a meter for the bytes received and sent since the port was opened.
     pub fn traffic(&self) -> TrafficMeter {
         let connections = self.registry.clone();
         Box::new(move || connections.traffic())
@@ -172,7 +173,7 @@ impl Port {
         let _ = (&mut self.accepting).await;
         self.connections.close();
         self.stopping.cancel();
-        // A connection ends its requests within `drain`, too, and needs some time for the last response.
+        // A connection also waits up to `drain` for its requests, and then needs extra time to send the last response.
         let drain = self.registry.limits.drain + Duration::from_secs(1);
         if tokio::time::timeout(drain, self.connections.wait()).await.is_err() {
             self.closing.cancel();
@@ -212,8 +213,8 @@ impl<P: Protocol> Listener<P> {
         }
     }
 
-    /// Empties the accept queue. The kernel fills it also while the process is frozen, so it belongs to the ended
-    /// tenure.
+    /// Empties the accept queue. The kernel fills the queue even while the process is frozen, so the queued connections
+    /// belong to the tenure that has ended.
     fn accept_queued(self: &Arc<Self>, listener: &mut ListenSocket, ended: &Tenure) -> io::Result<()> {
         for _ in 0..MAX_QUEUED {
             let Some(accepted) = listener.try_accept()? else {
@@ -282,7 +283,7 @@ impl<P: Protocol> Listener<P> {
                 if !self.acceptor.is_tls()
                     && let ClientStream::Plain(plain) = &stream
                 {
-                    // The socket may take only a part of it.
+                    // Best effort: the socket may accept only part of the response.
                     let _ = SockRef::from(plain).send(P::FULL);
                 }
                 return;
@@ -342,7 +343,8 @@ impl<P: Protocol> Listener<P> {
         } else if activity.is_evicted()
             && let (ClientStream::Plain(plain), (_, 0)) = (&stream, activity.bytes())
         {
-            // No response has begun, so the client can learn the reason. It may be gone.
+            // No response has begun, so the reason can still be sent. Errors are ignored: the client may have
+            // disconnected.
             let _ = SockRef::from(plain).send(P::FULL);
         }
         Origin::current().wait_for_fences().await;
@@ -351,7 +353,8 @@ impl<P: Protocol> Listener<P> {
         }
     }
 
-    /// Counts and logs what an operator should know, at most once a second; everything else at debug level.
+    /// Logs why a connection was closed. With a `why`, the close is counted and logged as a warning, at most once a
+    /// second. Otherwise it is logged at debug level.
     fn log(&self, remote: SocketAddr, why: Option<CloseReason>, what: &impl Display) {
         let Some(why) = why else {
             return tracing::debug!(%remote, "{} closed: {what}", P::CONNECTION);
@@ -380,8 +383,8 @@ fn configure_socket(stream: &TcpStream, send_buffer: Option<usize>) -> io::Resul
         // Linux doubles this value for its own bookkeeping.
         socket.set_send_buffer_size(bytes)?;
     }
-    // Otherwise the kernel takes nothing more until a third of the send buffer is free, and a slow reader looks like
-    // one that has stopped.
+    // Without this option, the kernel accepts no more bytes until a third of the send buffer is free, and a slow reader
+    // looks like a stopped reader.
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(super::limits::UNSENT_BYTES)?;
     let keepalive = TcpKeepalive::new()

@@ -1,7 +1,7 @@
 //! The PROXY protocol, versions 1 and 2: a load balancer names the real client before the client's first byte.
 //!
-//! A listed address must send the header, and no other may. If a node guessed, a client could send a header of its own
-//! through a balancer that sends none (section 2 of haproxy's `proxy-protocol.txt`).
+//! A listed address must send the header, and no other address may. If a node guessed whether a header is present, a
+//! client could forge one through a balancer that sends none (section 2 of haproxy's `proxy-protocol.txt`).
 
 use super::limits::PortLimits;
 use ipnet::IpNet;
@@ -14,13 +14,13 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// The longest header. Those with the extensions of cloud balancers have a few hundred bytes.
+/// The maximum size of a header. Headers with the extensions of cloud balancers have a few hundred bytes.
 const MAX_HEADER_BYTES: usize = 4096;
 
-/// Invalid: the connection is to be closed.
+/// Invalid: the PROXY header could not be read, so the connection must be closed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProxyError {
-    /// Some health checks do this.
+    /// The connection ended before its header. Some health checks connect and disconnect like this.
     #[error("it ended before its PROXY header: {0}")]
     Closed(#[from] io::Error),
     #[error("its address is in --proxy-protocol-from, but it has no valid PROXY header")]
@@ -31,7 +31,8 @@ pub(super) enum ProxyError {
     TooMany,
 }
 
-/// Reads the headers of one listener. The limits on clients before their authentication bound the number and the time.
+/// Reads the PROXY headers of one listener. The limits on unauthenticated clients also bound how many connections wait
+/// for a header, and for how long.
 pub(super) struct ProxyReader {
     proxies: Vec<IpNet>,
     permits: Semaphore,
@@ -53,7 +54,8 @@ impl ProxyReader {
             .any(|network| network.contains(&remote.ip().to_canonical()))
     }
 
-    /// Takes the header from the stream, and no byte after it. `None`: the connection is the balancer's own.
+    /// Consumes the header from the stream, and no byte after it. `None` if the balancer opened the connection for
+    /// itself, not for a client.
     pub async fn read(&self, stream: &mut TcpStream) -> Result<Option<ProxiedAddress>, ProxyError> {
         let _permit = self.permits.try_acquire().map_err(|_| ProxyError::TooMany)?;
         timeout(self.timeout, read_header(stream))
@@ -76,7 +78,7 @@ async fn read_header(stream: &mut TcpStream) -> Result<Option<ProxiedAddress>, P
                 stream.read_exact(&mut buffer[taken..length]).await?;
                 return Ok(client);
             }
-            // All of it belongs to the header. Once it is taken, the next peek waits for more.
+            // All peeked bytes belong to the header. Consume them, so that the next peek waits for more.
             Err(proxy_header::Error::BufferTooShort) => taken += stream.read_exact(&mut buffer[taken..arrived]).await?,
             _ => break,
         }

@@ -26,7 +26,7 @@ struct State {
 }
 
 impl RateLimitedLog {
-    /// Logs at most one line per `pause`. Use a long one for conditions that last until an operator changes the
+    /// Logs at most one line per `pause`. Use a long pause for conditions that last until an operator changes the
     /// configuration.
     pub fn every(pause: Duration) -> Self {
         Self {
@@ -35,7 +35,8 @@ impl RateLimitedLog {
         }
     }
 
-    /// Calls `log` with the number of lines suppressed since the last one, or suppresses this line, too.
+    /// Calls `log` with the number of lines suppressed since the last logged line. If that line is too recent, this
+    /// line is suppressed instead.
     pub fn log_limited(&self, log: impl FnOnce(u64)) {
         let mut state = self.state.lock();
         let now = Instant::now();

@@ -1,7 +1,7 @@
 //! Keeps the backlog of a throttled client out of this node's socket.
 //!
-//! librdkafka does not pause for a quota: it sends until the sockets are full. A request times out after 60 s in them,
-//! and is then sent and stored again. Linux lets a receive buffer grow to many megabytes.
+//! librdkafka does not pause for a quota: it sends until the socket buffers are full. A request that spends 60 s in
+//! those buffers times out, and is then sent and stored again. Linux lets a receive buffer grow to many megabytes.
 
 use super::disconnect::socket_of;
 use socket2::SockRef;
@@ -9,13 +9,14 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 use tls::ClientStream;
 
-/// A connection with fewer bytes per second is slow. The small buffer allows this rate up to a round trip of 250 ms.
+/// A connection below this many bytes per second counts as slow. The small buffer sustains this rate up to a round trip
+/// of 250 ms.
 const SLOW_RATE: f64 = 400e3;
-/// A shorter pause says too little about the rate.
+/// The minimum throttle pause from which the rate is estimated. A shorter pause says too little about the rate.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
-/// Kafka's default for all connections (`socket.receive.buffer.bytes`).
+/// The buffer size of a slow connection. It is Kafka's default for all connections (`socket.receive.buffer.bytes`).
 const SMALL_BYTES: usize = 100 << 10;
-/// The size once the connection is fast again. Linux no longer adapts a buffer whose size was set.
+/// The buffer size once the connection is fast again. Linux no longer adapts a buffer whose size was set.
 const LARGE_BYTES: usize = 4 << 20;
 
 /// The receive buffer of a client's socket.
@@ -28,12 +29,12 @@ pub struct ReceiveBuffer<'a> {
 }
 
 impl<'a> ReceiveBuffer<'a> {
-    /// The buffer of a stream. The stream can be used meanwhile.
+    /// Gives access to the receive buffer of `stream` without borrowing the stream.
     ///
     /// # Safety
     /// The stream's socket must stay open for `'a`.
     pub unsafe fn of(stream: &ClientStream) -> Self {
-        // SAFETY: the caller keeps it open.
+        // SAFETY: the caller keeps the socket open.
         let socket = socket_of(stream).map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
         Self {
             socket,

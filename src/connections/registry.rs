@@ -16,13 +16,13 @@ use tokio_util::sync::CancellationToken;
 pub struct ConnectionRegistry {
     open: Mutex<OpenConnections>,
     pub(super) limits: PortLimits,
-    /// Divides the connections that have authenticated among tenants.
+    /// Divides the port's limit on connections among tenants. Only authenticated connections count.
     shares: SharedLimit,
     metrics: PortMetrics,
     pub(super) log: RateLimitedLog,
 }
 
-/// What a connection does, and the token that closes it.
+/// A connection's activity, and the token that closes the connection.
 type OpenConnection = (Arc<ConnectionActivity>, CancellationToken);
 
 #[derive(Default)]
@@ -30,7 +30,7 @@ struct OpenConnections {
     next: u64,
     by_number: HashMap<u64, OpenConnection>,
     by_address: HashMap<IpAddr, BTreeSet<u64>>,
-    /// Has an entry for each address of `by_address`.
+    /// Divides the per-address limit among tenants. Has an entry for each address in `by_address`.
     address_shares: HashMap<IpAddr, SharedLimit>,
     /// Evicted connections that have not ended yet. They count against neither the port nor their address.
     evicted: usize,
@@ -40,7 +40,7 @@ struct OpenConnections {
     bytes: (u64, u64),
 }
 
-/// A place among the open connections. Dropping it frees the place.
+/// A connection's entry in the registry. Dropping the slot removes the entry.
 pub struct ConnectionSlot {
     registry: Arc<ConnectionRegistry>,
     number: u64,
@@ -58,10 +58,10 @@ impl ConnectionRegistry {
         }
     }
 
-    /// Registers a connection, unless it exceeds a limit and can evict no other.
+    /// Registers a connection, unless it exceeds a limit and no other connection can be evicted.
     ///
-    /// If too many are unauthenticated, the oldest idle one of these
-    /// is closed: a flood of connections that never authenticate must not keep out clients that do.
+    /// If too many connections are unauthenticated, the oldest idle unauthenticated connection is closed. A flood of
+    /// connections that never authenticate must not keep out clients that do.
     pub fn enter(
         self: &Arc<Self>,
         address: IpAddr,
@@ -160,7 +160,8 @@ impl ConnectionRegistry {
         self.open.lock().traffic()
     }
 
-    /// Closes idle and stalled connections, and some with large requests if these only wait for each other.
+    /// Closes idle and stalled connections. Also closes connections that block the shared request memory or exceed
+    /// their tenant's share.
     pub fn reap(&self) {
         let pressure = self.limits.budget.pressure();
         for (activity, close) in self.open.lock().by_number.values() {
@@ -196,7 +197,7 @@ impl ConnectionRegistry {
             }
         }
         let mut tenants: Vec<_> = by_account.into_values().collect();
-        // If a namespace is above its share, so are all its databases. The largest must make way, not its neighbours.
+        // If a namespace is above its share, so are all its databases. Close connections of the largest database first.
         tenants.sort_by_key(|connections| Reverse(connections.len()));
         for connections in &mut tenants {
             connections.sort_by_cached_key(|(activity, _)| (activity.open() > 0, activity.evictable_since()));
@@ -212,8 +213,9 @@ impl ConnectionRegistry {
         }
     }
 
-    /// If requests wait for memory, closes the connections that withhold most of it, until the others withhold at most
-    /// a quarter. Otherwise a few long polls with large requests would stop all other requests.
+    /// If requests wait for memory, closes the connections that withhold the most, until the remaining connections
+    /// withhold at most a quarter of the memory. Otherwise a few long polls with large requests would stop all other
+    /// requests.
     fn close_largest_holders(&self) {
         let open = self.open.lock();
         let live = open.by_number.values().filter(|(_, close)| !close.is_cancelled());
@@ -241,9 +243,9 @@ impl ConnectionRegistry {
         }
     }
 
-    /// Closes a quarter of the connections with an incomplete request, first those whose clients are silent, then
-    /// the largest. These requests hold parts of each other's memory, so none makes progress. Requests younger than the
-    /// grace period are spared.
+    /// Closes a quarter of the connections with an incomplete request: first those whose clients are silent, then those
+    /// with the largest requests. Each of these requests holds memory that the others need, so none makes progress.
+    /// Requests younger than the grace period are spared.
     fn close_largest_frames(&self) {
         let open = self.open.lock();
         let mut claims: Vec<_> = open
@@ -269,9 +271,11 @@ impl ConnectionRegistry {
 }
 
 impl OpenConnections {
-    /// Closes one connection, of the address `only` if that is given. Returns `false` if all have a guard.
+    /// Evicts one connection, from the address `only` if that is given. Returns `false` if all candidates have an
+    /// eviction guard.
     ///
-    /// It takes the least recently used one of the address that has most, so that a flood evicts its own connections.
+    /// Chooses the least recently used connection of the address with the most connections, so that a flood evicts its
+    /// own connections.
     fn evict(&mut self, only: Option<IpAddr>) -> bool {
         loop {
             let addresses = self.by_address.iter();
@@ -286,7 +290,7 @@ impl OpenConnections {
                 return false;
             };
             let (activity, close) = &self.by_number[&number];
-            // It may have got a guard since the search. The next search then skips it.
+            // The connection may have got a guard since the search. The next search then skips it.
             if activity.try_evict() {
                 close.cancel();
                 self.evicted += 1;
@@ -296,8 +300,8 @@ impl OpenConnections {
         }
     }
 
-    /// The same for the oldest silent connection that has not authenticated. No tenant pays for those, so they must not
-    /// fill the room that the shares leave.
+    /// Like [`Self::evict`], but evicts the oldest silent connection that has not authenticated. Such connections are
+    /// charged to no tenant, so they must not use up the capacity that the tenants' shares leave free.
     fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
         self.forget_admitted();
         let evicted = self.newcomers.iter().find(|(_, (address, (activity, _)))| {

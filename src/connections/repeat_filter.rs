@@ -1,10 +1,11 @@
-//! Recognises events that a client repeats, so that it can't fill the audit log with them.
+//! Recognises events that a client repeats, so that the client can't fill the audit log with them.
 
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, Hash};
 
-/// The hashes of recent events. When it has `CAPACITY` of them, it begins again: no new event is ever left out.
+/// The hashes of recent events. The set is cleared when it reaches `CAPACITY`, so a new event is never mistaken for a
+/// repeat.
 #[derive(Debug, Default)]
 pub struct RepeatFilter<const CAPACITY: usize = 256>(Mutex<HashSet<u64>>);
 

@@ -1,14 +1,14 @@
-//! Memory of responses, divided so that one client's responses don't block those of others.
+//! Memory of responses, divided so that one client's responses don't block other clients.
 //!
 //! ```text
 //!   the first 128 KiB of a response  ->  small: a sixteenth of the budget, reserved for them
 //!   the rest                         ->  large
 //! ```
 //!
-//! A tenant gets three quarters of each, and one of its databases three quarters of that.
+//! A tenant may use three quarters of each class, and each of its databases three quarters of the tenant's share.
 //!
-//! The rest is taken in one step, up to the maximum size of the response, and the surplus is returned.
-//! Responses that grow step by step would block each other.
+//! A large response takes its maximum size in one step, and returns the surplus later. Responses that grow step by step
+//! would block each other.
 
 use super::memory::{BytePermit, BytePool};
 use parking_lot::Mutex;
@@ -16,17 +16,17 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-/// Size up to which a response never waits for larger ones.
+/// Size up to which a response never waits for the memory of larger responses.
 pub const SMALL_RESPONSE_BYTES: usize = 128 << 10;
 
 /// The clients that share a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QuotaHolder {
-    /// Those without a user, at this address.
+    /// The clients without a user that connect from this address.
     Address(IpAddr),
     /// The users of a tenant, at any address.
     Tenant(u64),
-    /// Those users of a tenant who are on the database with this id.
+    /// The users of a tenant (first field) that belong to one database (second field).
     Database(u64, u32),
 }
 
@@ -42,15 +42,17 @@ pub struct ResponsePool {
     quotas: Mutex<HashMap<QuotaHolder, Weak<SizeClasses>>>,
 }
 
-/// Where the responses of one connection take their memory from: its quotas, the narrowest first, and then all memory.
+/// The pools from which one connection's responses take memory: its quotas, the narrowest first, and then the whole
+/// pool.
 #[derive(Clone)]
 pub(super) struct ResponseQuota(Vec<Arc<SizeClasses>>);
 
-/// Memory of one response. Dropping it returns the memory.
+/// The memory that one response holds. Dropping the permit returns the memory.
 #[derive(Default)]
 pub(super) struct ResponsePermit(Vec<Taken>);
 
-/// What a response holds of one quota. It stays with that one, even if its connection gets another user.
+/// The memory that a response holds of one quota. The response keeps that quota even if its connection changes its
+/// user.
 struct Taken {
     from: Arc<SizeClasses>,
     small: BytePermit,
@@ -71,7 +73,7 @@ impl SizeClasses {
 }
 
 impl ResponsePool {
-    /// Memory of `budget` bytes in all.
+    /// Creates a pool of `budget` bytes for both size classes together.
     pub fn new(budget: usize) -> Self {
         let small = budget / 16;
         Self {
@@ -86,13 +88,13 @@ impl ResponsePool {
         (small.used() + large.used(), small.budget() + large.budget())
     }
 
-    /// Takes `bytes` from `large` if they are free now.
+    /// Takes `bytes` from the memory for large responses, if they are free now.
     pub fn try_take(&self, bytes: usize) -> Option<BytePermit> {
         self.all.large.try_take(bytes)
     }
 
-    /// The memory for records that Kafka clients of `holder` fetch. They count against the quota of its other
-    /// responses.
+    /// The memory for records that the Kafka clients of `holder` fetch. These records count against the same quota as
+    /// the holder's other responses.
     pub fn for_fetches(&self, holder: QuotaHolder) -> BytePool {
         self.all.large.for_holder(holder)
     }
@@ -100,7 +102,7 @@ impl ResponsePool {
     /// True if a response waits for memory, or had to be shortened within the last two seconds.
     pub fn is_contended(&self) -> bool {
         let quotas = self.quotas.lock();
-        // A used-up quota counts, too: responses to its holder wait for it.
+        // An exhausted quota counts, too, because its holder's responses wait for it.
         self.all.is_contended()
             || quotas
                 .values()
@@ -108,7 +110,7 @@ impl ResponsePool {
                 .any(|quota| quota.is_contended())
     }
 
-    /// The response memory for a client.
+    /// The quotas from which the responses of `holder` take their memory.
     pub(super) fn quota(&self, holder: QuotaHolder) -> ResponseQuota {
         let mut chain = match holder {
             QuotaHolder::Database(tenant, _) => self.quota(QuotaHolder::Tenant(tenant)).0,
@@ -130,8 +132,8 @@ impl ResponsePool {
 }
 
 impl ResponseQuota {
-    /// Grows `permit` to at least `bytes`, and waits while too much is in use. Beyond [`SMALL_RESPONSE_BYTES`], it
-    /// takes `most` in one step.
+    /// Grows `permit` to at least `bytes`, waiting until enough memory is free. Beyond [`SMALL_RESPONSE_BYTES`], the
+    /// permit grows to `most` in one step.
     pub async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
         let reserved_bytes = permit.bytes();
         if bytes <= reserved_bytes {
@@ -156,12 +158,12 @@ impl ResponseQuota {
 }
 
 impl ResponsePermit {
-    /// The bytes that it holds.
+    /// The bytes that this permit holds.
     pub fn bytes(&self) -> usize {
         self.0.last().map_or(0, |all| all.small.bytes() + all.large.bytes())
     }
 
-    /// Returns what exceeds `bytes`.
+    /// Shrinks the permit to at most `bytes`, and returns the excess to the pool.
     pub fn shrink_to(&mut self, bytes: usize) {
         for taken in &mut self.0 {
             taken.large.shrink_to(bytes.saturating_sub(taken.small.bytes()));
@@ -193,7 +195,7 @@ mod tests {
     #[test]
     fn one_address_leaves_memory_to_the_others() {
         let (pool, greedy, other) = pool_and_quotas();
-        // Two responses fit the quota, and one more is let through.
+        // Two responses fit into the quota, and a third may exceed it.
         let permits: Vec<ResponsePermit> = (0..3).map(|_| large(&greedy).now_or_never().expect("free")).collect();
         let waiting = large(&greedy);
         let mut waiting = Box::pin(waiting);

@@ -1,8 +1,8 @@
 //! The memory of one response. A handler reserves it before it builds a part whose size depends on stored state.
 //!
-//! Only the first reservation waits: until other responses are sent, or their slow readers are closed. Responses that
-//! waited while they held memory could block each other. So later reservations fail if the memory is not free.
-//! A response with a known size limit can avoid that failure: see [`ResponseReservation::grow_to`].
+//! Only the first reservation of a response waits, until other responses are sent or their slow readers are closed.
+//! Later reservations fail if the memory is not free, because responses that waited while holding memory could block
+//! each other. A response with a known size limit can avoid that failure: see [`ResponseReservation::grow_to`].
 
 use super::response_pool::{QuotaHolder, ResponsePermit, ResponsePool, ResponseQuota};
 use futures::FutureExt;
@@ -11,13 +11,13 @@ use std::sync::{Arc, OnceLock};
 
 /// The most memory that one response may take while it is built, in bytes.
 pub const MAX_RESPONSE_MEMORY: usize = 256 << 20;
-/// Up to this size, a response takes no shared memory. A connection builds one at a time.
+/// Up to this size, a response takes no shared memory. A connection builds one response at a time.
 const FREE_BYTES: usize = 64 << 10;
 
-/// Rejected: a response was not built.
+/// Rejected: a response was not built for lack of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoMemory {
-    /// It exceeds [`MAX_RESPONSE_MEMORY`].
+    /// The response would exceed [`MAX_RESPONSE_MEMORY`].
     #[error("the response would take more than {MAX_RESPONSE_MEMORY} bytes of memory; ask for less at a time")]
     TooLarge,
     /// Other responses hold the memory.
@@ -25,13 +25,13 @@ pub enum NoMemory {
     Busy,
 }
 
-/// The part of a [`ResponsePool`] that one response holds. Dropping it returns the memory.
-/// The default only enforces [`MAX_RESPONSE_MEMORY`].
+/// The part of a [`ResponsePool`] that one response holds. Dropping it returns the memory. A default reservation has no
+/// pool, and only enforces [`MAX_RESPONSE_MEMORY`].
 #[derive(Default, derive_more::Debug)]
 #[debug("ResponseReservation")]
 pub struct ResponseReservation {
     source: Option<(Arc<ResponsePool>, QuotaHolder)>,
-    /// Most responses never need it.
+    /// Looked up lazily, because most responses are too small to need a quota.
     quota: OnceLock<ResponseQuota>,
     reserved: Mutex<Reserved>,
 }
@@ -43,7 +43,7 @@ struct Reserved {
 }
 
 impl ResponseReservation {
-    /// A response that takes its memory from the quota of `holder`.
+    /// Creates an empty reservation that takes its memory from the quota of `holder`.
     pub fn new(pool: &Arc<ResponsePool>, holder: QuotaHolder) -> Self {
         Self {
             source: Some((pool.clone(), holder)),
@@ -61,7 +61,7 @@ impl ResponseReservation {
         self.reserved.lock().bytes
     }
 
-    /// The part of them that is shared memory.
+    /// The bytes that the reservation holds of the shared pool.
     pub fn shared_bytes(&self) -> usize {
         self.reserved.lock().permit.bytes()
     }
@@ -91,7 +91,7 @@ impl ResponseReservation {
         if bytes > FREE_BYTES
             && let Some(quota) = self.quota()
         {
-            // A task that has run for long would be told to yield, although the memory is free.
+            // Without `unconstrained`, tokio would make a long-running task yield here, although the memory is free.
             let grown = tokio::task::unconstrained(quota.grow(&mut reserved.permit, bytes, bytes)).now_or_never();
             if grown.is_none() {
                 reserved.permit.shrink_to(reserved_bytes);
@@ -102,7 +102,8 @@ impl ResponseReservation {
         Ok(())
     }
 
-    /// Waits until at least `bytes` are reserved in all, for a response that its caller limits to about `limit` bytes.
+    /// Waits until at least `bytes` are reserved in total, for a response that its caller limits to about `limit`
+    /// bytes.
     ///
     /// Beyond [`crate::SMALL_RESPONSE_BYTES`], this takes all of `limit` in one step, so that growing responses do not
     /// block each other. Return the surplus with [`Self::shrink_to`]. A cancelled wait returns the whole reservation.
@@ -115,18 +116,18 @@ impl ResponseReservation {
         *self.reserved.lock() = reserved;
     }
 
-    /// Makes the reservation `bytes` in all. Does not wait.
+    /// Grows or shrinks the reservation to `bytes` in total. Does not wait.
     pub fn try_resize(&self, bytes: usize) -> Result<(), NoMemory> {
         self.shrink_to(bytes);
         self.try_reserve(bytes - self.bytes())
     }
 
-    /// Returns `bytes`, for a part that was dropped.
+    /// Shrinks the reservation by `bytes`, after a part of the response was dropped.
     pub fn release(&self, bytes: usize) {
         self.shrink_to(self.bytes().saturating_sub(bytes));
     }
 
-    /// Returns what exceeds `bytes`.
+    /// Shrinks the reservation to at most `bytes`, and returns the excess to the pool.
     pub fn shrink_to(&self, bytes: usize) {
         let mut reserved = self.reserved.lock();
         reserved.bytes = reserved.bytes.min(bytes);

@@ -1,19 +1,20 @@
 //! Divides a number of connections, waits or sessions among tenants, by the rule of [`Charges::transient_capacity`].
 //!
-//! A share shrinks while others grow. So the shares of tenants that all want more even out as their permits end.
+//! A tenant's share shrinks while other tenants use more. So if all tenants want more, their shares even out as their
+//! permits are dropped.
 
 use cluster::catalog::{Account, Charges};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// A limit of which each database has a share. Clones share it.
+/// A limit of which each database has a share. Clones share the limit.
 #[derive(Clone, Debug)]
 pub struct SharedLimit {
     limit: u64,
     charges: Arc<Mutex<Charges>>,
 }
 
-/// A part of a [`SharedLimit`]. Dropping it returns the part.
+/// An amount taken from a [`SharedLimit`]. Dropping the permit returns the amount.
 #[derive(Debug)]
 pub struct SharePermit {
     from: SharedLimit,
@@ -22,7 +23,7 @@ pub struct SharePermit {
 }
 
 impl SharedLimit {
-    /// All accounts together may hold `limit`.
+    /// Creates a limit of `limit` for all accounts together.
     pub fn new(limit: usize) -> Self {
         Self {
             limit: limit as u64,
@@ -30,7 +31,7 @@ impl SharedLimit {
         }
     }
 
-    /// Takes `amount` for a user's account. Returns `None` if that exceeds its share.
+    /// Takes `amount` for a user's account. Returns `None` if that would exceed the account's share.
     pub fn try_take(&self, account: Account, amount: usize) -> Option<SharePermit> {
         let account = account.for_transient();
         let amount = amount as u64;
@@ -46,19 +47,19 @@ impl SharedLimit {
         })
     }
 
-    /// What all accounts hold.
+    /// The total amount that all accounts hold.
     pub fn used(&self) -> usize {
         self.charges.lock().total() as usize
     }
 }
 
 impl SharePermit {
-    /// What it holds.
+    /// The amount that this permit holds.
     pub fn amount(&self) -> usize {
         self.amount as usize
     }
 
-    /// Whether its account holds more than its share, because others have grown.
+    /// Whether the permit's account now holds more than its share, because other accounts have grown.
     pub fn is_above_share(&self) -> bool {
         self.from
             .charges
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
     use storage::ids::{DatabaseId, NamespaceId, UserId};
 
-    /// Takes all that a database gets, each permit for another user.
+    /// Takes a database's whole share, each permit for a different user.
     fn fill(limit: &SharedLimit, namespace: u32, database: u32) -> Vec<SharePermit> {
         let account = |user| Account {
             namespace: Some(NamespaceId(namespace)),

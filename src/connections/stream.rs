@@ -1,4 +1,4 @@
-//! A stream that records its progress, and the end of a refused connection.
+//! A stream wrapper that records its progress, and the orderly close of a refused connection.
 
 use super::activity::ConnectionActivity;
 use std::io::{self, IoSlice};
@@ -8,8 +8,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
-/// Time and bytes for which the input of a refused client is discarded, so that it can read the response.
+/// How long the input of a refused client is discarded, so that the client can read the response.
 const DRAIN_INPUT_TIME: Duration = Duration::from_secs(1);
+/// The maximum number of bytes that are discarded from a refused client.
 const DRAIN_INPUT_BYTES: u64 = 256 << 10;
 
 /// Sends the last response, and discards input. If a socket is closed with unread input, the client may lose the

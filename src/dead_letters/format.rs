@@ -1,5 +1,5 @@
-//! The content of dead letters. If a record is too large for their topic, its dead letter only says where the record
-//! is.
+//! The content of dead letters. If a record is too large for the dead-letter topic, its dead letter only says where the
+//! record is.
 
 use crate::DeadLetterWriter;
 use broker::AppendBatch;
@@ -16,18 +16,20 @@ use storage::ids::PartitionId;
 /// A batch takes no further dead letter once it has this size.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// The largest record that is copied, whatever the topic takes, and the most memory of its decoded value.
+/// The largest record that is copied into a dead letter, even if the dead-letter topic accepts larger ones.
 const MAX_COPIED_BYTES: usize = 16 << 20;
+/// The most memory that a record's decoded value may take for the value to be copied.
 const MAX_DECODED_BYTES: usize = 64 << 20;
 
-/// How the dead letters of one partition of a queue look, and where they go.
+/// The format and the destination of the dead letters from one partition of a queue.
 pub(crate) struct DeadLetterFormat {
     group: Arc<str>,
     /// The queue's topic, under the name that its clients use.
     source: String,
     partition: u32,
     layout: Layout,
-    /// A dead letter to another database only refers to its record, because another team may read it.
+    /// Whether the dead-letter topic is in the queue's database. If not, a dead letter only refers to its record,
+    /// because another team may read that topic.
     stays_in_database: bool,
     topic: Arc<Topic>,
     max_bytes: usize,
@@ -37,7 +39,7 @@ pub(crate) struct DeadLetterFormat {
 enum Layout {
     /// A record with the headers of KIP-1191.
     Share { copies_record: bool },
-    /// A message of TessariQL.
+    /// A TessariQL message.
     Message { has_partition: bool },
 }
 
@@ -80,8 +82,8 @@ impl DeadLetterFormat {
         }
     }
 
-    /// A batch with the first dead letters, if there are records, and the offset of the first record that it lacks. Can
-    /// take long.
+    /// Encodes dead letters for as many records of `found` as fit into one batch. Returns the batch (`None` if there
+    /// are no records), and the offset of the first record that was left out. Can take long.
     pub fn encode(&self, found: &Records) -> Result<(Option<AppendBatch>, i64), QueueError> {
         let mut builder = BatchBuilder::new().append_time(self.now_ms);
         if matches!(self.layout, Layout::Message { .. }) {

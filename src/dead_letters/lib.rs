@@ -4,10 +4,10 @@
 //!   rejected or exhausted --> read the records --> append their dead letters --> archive them in the window
 //! ```
 //!
-//! A crash between the last two steps doubles a dead letter, but never loses one. While dead letters can't be written,
-//! their records stay unfinished, so a queue stops when its window is full of them.
+//! A crash between the last two steps duplicates a dead letter, but never loses one. While dead letters can't be
+//! written, their records stay unfinished, so a queue stops when its window is full of such records.
 //!
-//! The writer acts for no user: permissions were checked when the topic was chosen.
+//! The writer checks no user's permissions: they were checked when the dead-letter topic was configured.
 
 mod format;
 
@@ -24,17 +24,18 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::{sleep, timeout};
 
-/// Stored bytes that one attempt reads, and how many partitions have one at a time.
+/// The stored bytes that one attempt reads.
 const READ_BYTES: usize = 1 << 20;
+/// How many partitions may have an attempt running at the same time.
 const PARALLEL_PARTITIONS: usize = 16;
 
-/// How long an attempt may take.
+/// How long one attempt to write a partition's dead letters may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause after a round that has archived nothing.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Why dead letters were not written. Each attempt is repeated.
+/// Why dead letters were not written. The writer retries after every error.
 #[derive(Debug, thiserror::Error)]
 enum DeadLetterError {
     #[error(transparent)]
@@ -47,11 +48,10 @@ enum DeadLetterError {
     Append(#[from] AppendError),
 }
 
-/// Writes dead letters.
+/// The background task that writes the dead letters of the partitions that this node leads.
 pub struct DeadLetterWriter {
-    /// The broker.
     pub broker: Arc<Broker>,
-    /// Has the quotas.
+    /// Provides the quotas that dead letters are charged to.
     pub auth: Arc<Auth>,
     /// How Kafka clients name topics.
     pub names: TopicNames,
@@ -60,7 +60,7 @@ pub struct DeadLetterWriter {
 }
 
 impl DeadLetterWriter {
-    /// Runs until it is dropped. It sets no timer while no queue changes.
+    /// Runs until the future is dropped. Sets no timer while no queue changes.
     pub async fn run(self) {
         let mut changes = self.broker.queues.changes();
         let log = RateLimitedLog::every(Duration::from_secs(60));
@@ -79,7 +79,8 @@ impl DeadLetterWriter {
         }
     }
 
-    /// Returns the number of records that are archived.
+    /// Tries once to write and archive a partition's dead records, and logs any error. Returns the number of archived
+    /// records.
     async fn attempt(&self, target: QueuePartition, log: &RateLimitedLog) -> i64 {
         let result = timeout(ATTEMPT_TIMEOUT, self.archive(target)).await;
         result.unwrap_or_else(|_| Err(QueueError::Unknown.into())).unwrap_or_else(|error| {
@@ -102,7 +103,8 @@ impl DeadLetterWriter {
                 self.write(target, format, topic.database).await?
             }
             None => {
-                // The setting was removed, unless this node has not heard of it yet.
+                // The dead-letter setting was removed, or this node's catalog is outdated. A read barrier decides
+                // which.
                 self.broker
                     .catalog()
                     .read_barrier()
@@ -119,15 +121,15 @@ impl DeadLetterWriter {
         let archived = Acknowledgements::of(Acknowledgement::Archive, offsets);
         loop {
             match queues.acknowledge(target, archived.clone()).await {
-                // Until the attempt's time is over, because the next one writes the dead letters again.
+                // Retry until the attempt times out, because a new attempt would write the dead letters again.
                 Err(QueueError::NoSpace) => sleep(PAUSE).await,
                 result => return Ok(result?),
             }
         }
     }
 
-    /// Appends the first dead letters of a partition. Returns their offsets, and those of records that are deleted by
-    /// now.
+    /// Appends dead letters for the first dead records of a partition. Returns the offsets of those records, and of
+    /// dead records that have been deleted meanwhile.
     async fn write(
         &self,
         target: QueuePartition,
@@ -135,7 +137,7 @@ impl DeadLetterWriter {
         payer: DatabaseId,
     ) -> Result<Vec<std::ops::Range<i64>>, DeadLetterError> {
         let queues = &self.broker.queues;
-        // A producer at its quota always has some debt. Letters must not wait for that to end.
+        // A producer at its quota always has some debt. Dead letters must not wait until that debt is paid off.
         if self.auth.quotas.admit_database(payer).is_err() {
             return Err(DeadLetterError::AboveQuota);
         }

@@ -10,8 +10,8 @@
 //!                           +------------------------------------------- Stable
 //! ```
 //!
-//! A generation is one pass through CompletingRebalance. Its number is one above the last, and never reused. A waiting
-//! request is identified by a [`Ticket`]. Each ticket is answered exactly once, by a [`GroupEffect`].
+//! A generation is one pass through CompletingRebalance. Generation numbers grow by one, and are never reused. A
+//! waiting request is identified by a [`Ticket`]. Each ticket gets exactly one response, through a [`GroupEffect`].
 
 mod join;
 mod member;
@@ -32,8 +32,8 @@ use rebalance::InitialRebalance;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// How long a rebalance waits for a client that got a member id but has not joined with it. Clients join at once; if
-/// one does not, its connection ended before it got the id. Apache Kafka waits for the whole session timeout, and
+/// How long a rebalance waits for a client that got a member id but has not joined with it. Clients join at once, so a
+/// missing client has lost its connection before it got the id. Apache Kafka waits for the whole session timeout, and
 /// blocks the other members.
 const PENDING_TIMEOUT: Millis = 3_000;
 
@@ -41,11 +41,10 @@ const PENDING_TIMEOUT: Millis = 3_000;
 #[derive(Default)]
 pub(crate) struct ClassicGroup {
     pub(crate) limits: GroupLimits,
-    /// One of the four in the diagram.
+    /// One of the four states in the module's diagram.
     pub(crate) state: GroupState,
     /// Set during the initial rebalance of an empty group.
     pub(crate) initial_rebalance: Option<InitialRebalance>,
-    /// The current generation.
     pub(crate) generation: i32,
     /// The protocol type of the current or last members.
     pub(crate) protocol_type: Option<Arc<str>>,
@@ -60,10 +59,10 @@ pub(crate) struct ClassicGroup {
     supported: HashMap<Arc<str>, usize>,
     /// Number of waiting JoinGroup requests.
     pub(crate) joining: usize,
-    /// The members' subscriptions when the generation began; `None` if they are no consumers. Not decoded, because that
-    /// can take long, and each step locks all groups.
+    /// The members' subscriptions when the generation began; `None` if the members are not consumers. The subscriptions
+    /// are not decoded, because that can take long, and each step locks all groups.
     pub(crate) subscriptions: Option<Vec<Bytes>>,
-    /// Whether the group must be stored before the next answer: it has a new generation, assignment or static member.
+    /// Whether the group must be stored before the next response: it has a new generation, assignment or static member.
     pub(crate) is_unsaved: bool,
     /// The members that were removed since the last write. `None` until this coordinator has stored the whole group.
     unsaved_removals: Option<Vec<Arc<str>>>,
@@ -74,9 +73,9 @@ pub(crate) struct ClassicGroup {
     /// When to call [`ClassicGroup::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
     pub(crate) bytes: usize,
-    /// `bytes` when the whole group was last stored. A rebalance leaves those rows in place.
+    /// The value of `bytes` when the whole group was last stored. Those rows stay stored during a rebalance.
     stored_bytes: usize,
-    /// The caller takes them after each step and carries them out.
+    /// Responses to waiting requests. The caller takes them after each step and sends them.
     pub(crate) effects: Vec<GroupEffect>,
     /// Members that were removed. The caller takes them after each step and logs them.
     pub(crate) removed: Vec<RemovedMember>,
@@ -85,14 +84,14 @@ pub(crate) struct ClassicGroup {
 /// A member id that was assigned but not used yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingMember {
-    /// Rebalances stop waiting for it at this time.
+    /// When rebalances stop waiting for this member id.
     pub(crate) awaited: Millis,
-    /// It becomes invalid at this time.
+    /// When this member id becomes invalid.
     pub(crate) deadline: Millis,
 }
 
 impl PendingMember {
-    /// Its next deadline.
+    /// The next of the two deadlines that still matters at `now`.
     fn next(&self, now: Millis) -> Millis {
         if self.awaited > now {
             self.awaited.min(self.deadline)
@@ -127,7 +126,7 @@ impl ClassicGroup {
         self.bytes.max(self.stored_bytes) + pending + self.protocol_type.as_deref().map_or(0, str::len)
     }
 
-    /// By how much the members may grow in this step. They may always return to their stored size.
+    /// How many bytes the members may add in this step. Growing back to their stored size is always allowed.
     fn free_bytes(&self) -> usize {
         self.limits
             .free_bytes
@@ -160,7 +159,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Heartbeat: renews the session.
+    /// Handles a Heartbeat request, which renews the member's session.
     pub(crate) fn heartbeat(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
         self.check_claim(claim)?;
         self.confirm_generation(claim);
@@ -171,7 +170,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Checks whether an OffsetCommit is allowed. It also counts as a heartbeat.
+    /// Checks whether an OffsetCommit is allowed. The commit also counts as a heartbeat.
     pub(crate) fn check_commit(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
         if claim.generation < 0 && self.state == GroupState::Empty {
             // An administrator, or a consumer that assigns partitions manually.
@@ -192,13 +191,13 @@ impl ClassicGroup {
     }
 
     /// Whether a member has yet to learn the current generation. A client closes its connection when the coordinator
-    /// moves, so it may miss the JoinGroup response and join again. Kafka refuses its commits meanwhile with
-    /// ILLEGAL_GENERATION, for which librdkafka gives up all partitions and their uncommitted progress.
+    /// moves, so it may miss the JoinGroup response and join again. Kafka refuses the client's commits meanwhile with
+    /// ILLEGAL_GENERATION, which makes librdkafka give up all partitions and their uncommitted progress.
     fn has_missed_join_response(&self, claim: &MemberClaim) -> bool {
         claim.generation == self.generation - 1 && self.members[&claim.member_id].may_lack_generation
     }
 
-    /// Notes that a member knows the current generation, if it claims that one.
+    /// Notes that a member knows the current generation, if `claim` names that generation.
     fn confirm_generation(&mut self, claim: &MemberClaim) {
         if claim.generation == self.generation
             && let Some(member) = self.members.get_mut(&claim.member_id)
@@ -207,7 +206,7 @@ impl ClassicGroup {
         }
     }
 
-    /// LeaveGroup. Returns a result for each entry, in order.
+    /// Handles a LeaveGroup request. Returns a result for each entry, in order.
     pub(crate) fn leave(&mut self, leaving: &[LeavingMember], now: Millis) -> Vec<Result<(), GroupError>> {
         let results: Vec<_> = leaving.iter().map(|l| self.leave_one(l)).collect();
         if results.iter().any(Result::is_ok) {
@@ -228,7 +227,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Handles deadlines: ends sessions, and completes rebalances without missing members.
+    /// Handles expired deadlines: ends sessions, and completes rebalances without the members that are missing.
     pub(crate) fn tick(&mut self, now: Millis) {
         if now < self.wake {
             return;
@@ -268,13 +267,13 @@ impl ClassicGroup {
         }
     }
 
-    /// The ids of the members that match.
+    /// The ids of the members that satisfy `matches`.
     pub(crate) fn ids_of(&self, matches: impl Fn(&ClassicMember) -> bool) -> Vec<Arc<str>> {
         let members = self.members.values().filter(|m| matches(m));
         members.map(|m| m.id.clone()).collect()
     }
 
-    /// Checks that the member exists and was not fenced by a newer one with the same instance id.
+    /// Checks that the member exists and was not fenced by a newer member with the same instance id.
     pub(crate) fn check_member(&self, member_id: &str, instance: Option<&str>) -> Result<(), GroupError> {
         match instance.map(|instance| self.instances.get(instance)) {
             Some(None) => Err(GroupError::UnknownMember),
@@ -283,7 +282,7 @@ impl ClassicGroup {
         }
     }
 
-    /// [`Self::check_member`], and that it knows the current generation.
+    /// Like [`Self::check_member`], and also checks that the member claims a valid generation.
     pub(crate) fn check_claim(&self, claim: &MemberClaim) -> Result<(), GroupError> {
         self.check_member(&claim.member_id, claim.instance.as_deref())?;
         if claim.generation != self.generation && self.members[&claim.member_id].epoch != Some(claim.generation) {
@@ -331,7 +330,7 @@ impl ClassicGroup {
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Takes a member out, to change it and [`Self::add`] it again.
+    /// Removes a member temporarily, so that the caller can change it and [`Self::add`] it again.
     pub(crate) fn take(&mut self, member_id: &str) -> Option<ClassicMember> {
         let member = self.members.remove(member_id)?;
         for protocol in &member.protocols {
@@ -345,7 +344,7 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Removes a member and answers its waiting requests. The caller must start or complete a rebalance. `reason` is
+    /// Removes a member and refuses its waiting requests. The caller must start or complete a rebalance. `reason` is
     /// logged.
     pub(crate) fn remove(&mut self, member_id: &str, reason: &'static str) -> Option<ClassicMember> {
         let mut member = self.take(member_id)?;
@@ -373,7 +372,7 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Answers the member's waiting JoinGroup, if any.
+    /// Responds to the member's waiting JoinGroup, if any.
     pub(crate) fn respond_to_join(&mut self, member_id: &str, response: JoinResult) {
         if let Some(ticket) = self.members.get_mut(member_id).and_then(|m| m.joining.take()) {
             self.joining -= 1;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use storage::ids::DatabaseId;
 use tokio::sync::watch;
 
-/// The pending commits of a node. Clones share them.
+/// The pending commits of a node. Clones share the same set.
 #[derive(Clone, Default)]
 pub(super) struct PendingCommits(watch::Sender<OpenCommits>);
 
@@ -22,7 +22,7 @@ struct OpenCommits {
 /// Database, group, and a number that grows with each commit.
 type Commit = (DatabaseId, Arc<str>, u64);
 
-/// A pending commit. Dropping it marks the commit as finished.
+/// A pending commit. Dropping this guard marks the commit as finished.
 pub(super) struct PendingCommit(PendingCommits, Commit);
 
 impl PendingCommits {
@@ -33,13 +33,13 @@ impl PendingCommits {
             commit.2 = open.next;
             open.next += 1;
             open.commits.insert(commit.clone());
-            // A new commit ends no wait.
+            // Don't notify: a new commit cannot end any wait.
             false
         });
         PendingCommit(self.clone(), commit)
     }
 
-    /// Waits until all commits of the group that are pending now have finished. Does not wait for later ones.
+    /// Waits until all commits of the group that are pending now have finished. Does not wait for later commits.
     pub(super) async fn settled(&self, database: DatabaseId, group: &Arc<str>) {
         let before = (database, group.clone(), self.0.borrow().next);
         let all = (database, group.clone(), 0)..before;

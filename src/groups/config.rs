@@ -7,13 +7,14 @@ use std::time::Duration;
 /// Limits and timeouts for all groups.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
-    /// How long the first member of an empty group waits for others (`group.initial.rebalance.delay.ms`). Default 0, as
-    /// in Kafka's sample configuration: a single consumer starts at once, and each further one costs a rebalance.
+    /// How long the first member of an empty group waits for more members (`group.initial.rebalance.delay.ms`). Default
+    /// 0, as in Kafka's sample configuration: a single consumer starts at once, and each further consumer costs a
+    /// rebalance.
     pub initial_rebalance_delay: Duration,
-    /// Allowed session timeouts of classic members (`group.min.session.timeout.ms`, `group.max.session.timeout.ms`). Default 6 s to 30
-    /// min.
+    /// Allowed session timeouts of classic members (`group.min.session.timeout.ms`, `group.max.session.timeout.ms`).
+    /// Default 6 s to 30 min.
     pub session_timeout: RangeInclusive<Duration>,
-    /// Maximal number of members per group (`group.max.size`). Default 10,000.
+    /// Maximum number of members per group (`group.max.size`). Default 10,000.
     pub max_members: usize,
     /// Approximate limit on the metadata of a group's members, and on an assignment, in bytes. Default 64 MiB.
     pub max_group_bytes: usize,
@@ -21,7 +22,7 @@ pub struct GroupConfig {
     /// Approximate limit on the memory of all groups, in bytes. Tenants share it: see [`cluster::catalog::Charges`].
     /// Default 256 MiB.
     pub max_bytes: usize,
-    /// Maximal bytes of metadata per committed offset (`offset.metadata.max.bytes`). Default 4096.
+    /// Maximum bytes of metadata per committed offset (`offset.metadata.max.bytes`). Default 4096.
     pub max_offset_metadata: usize,
     /// How long committed offsets are kept after the last member has left and after the last commit
     /// (`offsets.retention.minutes`). `None`: until they are deleted. Default 7 days.

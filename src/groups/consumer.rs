@@ -1,5 +1,5 @@
-//! The state machine of a group with the protocol of KIP-848. Like the classic one, it has no clock, no I/O and no
-//! waits.
+//! The state machine of a group with the protocol of KIP-848. Like the classic state machine, it has no clock, no I/O
+//! and no waits.
 //!
 //! ```text
 //!   members, subscriptions or topics change --> group epoch + 1 --> the assignor computes each member's target
@@ -39,7 +39,8 @@ use storage::ids::PartitionId;
 use subscriptions::ResolvedTopics;
 use subscriptions::Subscriptions;
 
-/// Approximate memory of a partition that is in a target, held and stored, in bytes.
+/// Approximate memory per partition, in bytes: its entries in a target, in a member's assignment and in the stored
+/// rows.
 const PARTITION_BYTES: usize = 160;
 
 /// A group with the protocol of KIP-848.
@@ -56,22 +57,24 @@ pub(crate) struct ConsumerGroup {
     /// Number of members with the classic protocol.
     classic_members: usize,
     pub(crate) subscriptions: Subscriptions,
-    /// The partitions that a member holds.
+    /// The partitions that any member holds.
     owned_partitions: HashSet<PartitionId>,
     /// Number of partitions in all targets.
     partitions: usize,
-    /// When this coordinator last raised the group epoch, and when it last computed the targets.
+    /// When this coordinator last raised the group epoch.
     changed_at: Option<Millis>,
+    /// When this coordinator last computed the targets.
     assigned_at: Option<Millis>,
     /// The sum of [`ConsumerMember::bytes`].
     member_bytes: usize,
-    /// The members that have changed since the last write. `None`: nothing has, not even an epoch of the group.
+    /// The members that have changed since the last write. `None` if nothing has changed, not even the group's epochs.
     unsaved: Option<BTreeSet<Arc<str>>>,
-    /// Whether this coordinator has stored the whole group. Until then, a write of the last one may still be applied.
+    /// Whether this coordinator has stored the whole group. Until then, a write of the previous coordinator may still
+    /// be applied.
     is_stored: bool,
     /// When to call [`Self::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
-    /// Answers to classic members. The caller takes them after each step.
+    /// Responses to classic members. The caller takes them after each step.
     pub(crate) effects: Vec<GroupEffect>,
     /// Members that were removed. The caller takes them after each step.
     pub(crate) removed: Vec<RemovedMember>,
@@ -107,19 +110,19 @@ impl ConsumerGroup {
             .min(self.limits.max_bytes.saturating_sub(self.bytes()))
     }
 
-    /// The same for the names of resolved topics. A new coordinator must be able to resolve those of all assigned
-    /// partitions.
+    /// Like [`Self::remaining_capacity`], but for the names of resolved topics. A new coordinator must always be able
+    /// to resolve the topics of all assigned partitions.
     fn remaining_topic_capacity(&self) -> usize {
         self.remaining_capacity()
             .max((self.partitions * PARTITION_BYTES).saturating_sub(self.subscriptions.bytes()))
     }
 
-    /// Resolves the subscriptions that are new or older than `view`: at once, or by a job.
+    /// Resolves the subscriptions that are new or older than `view` to topics, either at once or in a background job.
     fn refresh_topics(&mut self, view: &TopicView) {
         self.subscriptions.refresh(view, self.remaining_topic_capacity());
     }
 
-    /// Takes the result of a job.
+    /// Stores the topics that a background job has resolved.
     pub(crate) fn finish_job(&mut self, topics: ResolvedTopics) {
         self.subscriptions.finish(topics, self.remaining_topic_capacity());
     }
@@ -140,8 +143,8 @@ impl ConsumerGroup {
         self.classic_members > 0 && self.classic_members == self.members.len()
     }
 
-    /// Checks whether an OffsetCommit is allowed. An older epoch is enough for partitions that the member has held
-    /// since then (KIP-1251): its epoch grows while its commits are on their way.
+    /// Checks whether an OffsetCommit is allowed. An older epoch is accepted for partitions that the member has held
+    /// since that epoch (KIP-1251), because the member's epoch can grow while its commits are in flight.
     pub(crate) fn check_commit(
         &self,
         claim: &MemberClaim,
@@ -165,9 +168,9 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member's commit for this partition is meant for a dropped topic of the same name. Commits name topics,
-    /// and such an offset must not reach the new one. An error would not help: clients repeat the commit before they
-    /// give up the old partition. So it succeeds, as if it had come just before the drop.
+    /// Whether a member's commit for this partition is meant for a dropped topic of the same name. Commits identify
+    /// topics by name, and such an offset must not reach the new topic. An error would not help: clients repeat the
+    /// commit before they give up the old partition. So the commit succeeds, as if it had come just before the drop.
     pub(crate) fn commits_for_dropped_topic(
         &self,
         claim: &MemberClaim,
@@ -189,7 +192,8 @@ impl ConsumerGroup {
                 .any(|id| view.state.topic_by_id(id.topic).is_none())
     }
 
-    /// LeaveGroup, from classic members and from administrators. Returns a result for each entry, in order.
+    /// Handles a LeaveGroup request from a classic member or an administrator. Returns a result for each entry, in
+    /// order.
     pub(crate) fn leave(&mut self, leaving: &[LeavingMember], now: Millis) -> Vec<Result<(), GroupError>> {
         let leave = |leaving: &LeavingMember| {
             let id = match &leaving.instance {
@@ -225,7 +229,7 @@ impl ConsumerGroup {
             .unwrap_or(NEVER);
     }
 
-    /// The member, unless a newer one has its instance id.
+    /// Looks up a member. Fails if the member is unknown, or if a newer member has its instance id.
     fn member(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerMember, GroupError> {
         match instance.map(|instance| self.instances.get(instance)) {
             Some(None) => Err(GroupError::UnknownMember),
@@ -234,7 +238,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Checks the limits before `member` takes the place of `replaced`, if any.
+    /// Checks the group's limits before `member` is added, in place of `replaced` if that is given.
     fn check_capacity(
         &self,
         replaced: Option<&ConsumerMember>,
@@ -259,8 +263,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Adds `member`, or puts it in the place of `replaced`, whose partitions it then has. Starts a new group epoch if
-    /// the targets may change.
+    /// Adds `member`. If `replaced` is given, `member` replaces that member and inherits its partitions. Starts a new
+    /// group epoch if the targets may change.
     fn admit(
         &mut self,
         replaced: Option<Arc<str>>,
@@ -284,7 +288,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Adds a member whose subscription was added.
+    /// Inserts a member. Its subscription must already be in `subscriptions`.
     fn insert(&mut self, member: ConsumerMember) {
         if let Some(instance) = &member.instance {
             self.instances.insert(instance.clone(), member.id.clone());
@@ -297,7 +301,7 @@ impl ConsumerGroup {
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Takes a member out, with its subscription and its partitions.
+    /// Removes and returns a member, and releases its subscription and its partitions.
     fn take(&mut self, id: &str) -> Option<ConsumerMember> {
         let member = self.members.remove(id)?;
         if let Some(instance) = &member.instance {
@@ -314,7 +318,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Removes a member for good. `reason` is logged.
+    /// Removes a member permanently. `reason` is logged.
     fn remove(&mut self, id: &str, reason: &'static str, now: Millis) {
         let Some(member) = self.take(id) else { return };
         self.removed.push(RemovedMember {
@@ -331,7 +335,7 @@ impl ConsumerGroup {
         self.unsaved.get_or_insert_default();
     }
 
-    /// Notes that a member must be stored, or deleted.
+    /// Marks a member as changed, so that the next write stores or deletes its row.
     fn mark(&mut self, id: &Arc<str>) {
         self.unsaved.get_or_insert_default().insert(id.clone());
     }

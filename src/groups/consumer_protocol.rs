@@ -5,8 +5,8 @@
 //!   assignment     version i16 | topics: count i32, (length i16, utf-8, partitions: count i32, i32..).. | user data
 //! ```
 //!
-//! User data is a length i32 and bytes. Owned partitions have the form of assigned ones. Every version begins with
-//! these fields. The coordinator ignores the rest.
+//! User data is a length i32 and bytes. Owned partitions are encoded like assigned partitions. Every version begins
+//! with these fields. The coordinator ignores the rest.
 
 use super::member::MAX_METADATA_BYTES;
 use bytes::{Buf, BufMut, Bytes};
@@ -15,29 +15,28 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The protocol type of consumers. Their metadata is a subscription.
 pub const CONSUMER: &str = "consumer";
-/// Longer lists of topics are not decoded: a name takes ten times its bytes in memory.
+/// Lists with more topics than this are not decoded, because a decoded name takes about ten times its encoded size.
 pub(super) const MAX_TOPICS: usize = 100_000;
 
 /// The subscribed topics; `None` if `metadata` is not a subscription, or longer than a member may send.
 pub fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let (count, mut rest) = head(metadata).filter(|_| metadata.len() <= MAX_METADATA_BYTES)?;
-    // A wrong count runs out of input: each name takes at least two bytes.
+    // An inflated count is harmless: each name takes at least two bytes, so the input soon runs out.
     (0..count).map(|_| name(&mut rest)).collect()
 }
 
-/// A number that tells whether two subscriptions have the same topics, in any order; `None` if `metadata` is not a
-/// subscription.
+/// A hash of a subscription's topics that does not depend on their order; `None` if `metadata` is not a subscription.
 pub(super) fn fingerprint(metadata: &[u8]) -> Option<u64> {
     let mut hasher = DefaultHasher::new();
     topics(metadata)?.hash(&mut hasher);
     Some(hasher.finish())
 }
 
-/// The topics of several subscriptions; `None` if one is not a subscription. Most members of a group send equal lists
-/// of topics. Such lists are decoded once.
+/// The topics of several subscriptions; `None` if any of them is not a subscription. Most members of a group send the
+/// same list of topics, so consecutive equal lists are decoded only once.
 pub fn all_topics(subscriptions: Vec<Bytes>) -> Option<BTreeSet<String>> {
     let mut all = BTreeSet::new();
-    // The last list decoded, with its count.
+    // The encoded bytes of the last decoded list, including its count.
     let mut last = Bytes::new();
     for metadata in subscriptions {
         let (count, mut rest) = head(&metadata)?;
@@ -63,14 +62,15 @@ pub fn assigned(assignment: &[u8]) -> Option<TopicPartitions> {
     partitions(count, &mut rest)
 }
 
-/// Whether an assignment has data of its assignor.
+/// Whether an assignment carries user data from its assignor.
 pub(super) fn has_user_data(assignment: &[u8]) -> bool {
     let length =
         head(assignment).and_then(|(count, mut rest)| partitions(count, &mut rest).and_then(|_| number(&mut rest)));
     length.is_some_and(|length| length > 0)
 }
 
-/// The partitions that the sender of a subscription still owns. Only cooperative consumers keep any.
+/// The partitions that the sender of a subscription still owns. Only cooperative consumers keep partitions while they
+/// rejoin.
 pub(super) fn owned(metadata: &[u8]) -> Option<TopicPartitions> {
     let (count, mut rest) = head(metadata).filter(|_| metadata[..2] != [0, 0])?;
     (0..count).try_for_each(|_| name(&mut rest).map(drop))?;
@@ -79,7 +79,7 @@ pub(super) fn owned(metadata: &[u8]) -> Option<TopicPartitions> {
     partitions(number(&mut rest)?, &mut rest)
 }
 
-/// An assignment of version 0, without user data.
+/// Encodes an assignment of version 0, without user data.
 pub(super) fn encode_assignment<'t>(topics: impl ExactSizeIterator<Item = (&'t str, &'t [i32])>) -> Bytes {
     let mut bytes = vec![0, 0];
     bytes.put_i32(topics.len() as i32);
@@ -106,7 +106,7 @@ fn number(rest: &mut &[u8]) -> Option<i32> {
     rest.try_get_i32().ok()
 }
 
-/// The number of topics, and the bytes after it.
+/// Parses the version and the number of topics. Returns that number, and the remaining bytes.
 fn head(mut bytes: &[u8]) -> Option<(i32, &[u8])> {
     let version = bytes.try_get_i16().ok()?;
     let count = number(&mut bytes)?;
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(all(&[]), Some(set(&[])));
         assert_eq!(all(&[&none, &a, &also_a]), Some(set(&["a"])));
         assert_eq!(all(&[&a, &also_a, &ab, &none, &a]), Some(set(&["a", "b"])));
-        // The list equals the one before, but the version is invalid.
+        // The topic list equals that of the previous subscription, but the version is invalid.
         let invalid = Bytes::from_static(b"\xff\xff\x00\x00\x00\x01\x00\x01a");
         assert_eq!(all(&[&a, &invalid]), None);
         assert_eq!(all(&[&ab, &Bytes::new()]), None);

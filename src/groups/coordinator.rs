@@ -5,10 +5,10 @@
 //!     (group scope, group) -> LiveGroup { Group, waiting requests, writer, next timer }
 //! ```
 //!
-//! The leader of a group scope's coordinator range coordinates its groups, for one term of that leadership. A
+//! The leader of a coordinator range coordinates the groups that the range stores, for one term of its leadership. A
 //! coordinator writes only to the log of its own term, so a replaced coordinator can't change anything.
 //!
-//! The user whose request last made a group grow pays for all of its memory.
+//! All of a group's memory is charged to the user whose request last made the group grow.
 
 mod load;
 mod lock;
@@ -46,14 +46,14 @@ use tokio_util::sync::CancellationToken;
 const UNSAVED_GRACE: Millis = 100;
 /// Approximate memory of an empty group without its id, in bytes.
 const GROUP_BYTES: usize = 2048;
-/// So many threads resolve subscriptions at most. Each tenant has one of them. Odd, because half of all numbers of
-/// tenants are unused in most stores.
+/// Maximum number of threads that resolve subscriptions. A tenant's number selects one thread. The count is odd,
+/// because most stores use only every second tenant number.
 const RESOLVERS: usize = 7;
 
 /// The consumer group coordinator.
 pub struct Coordinator {
     pub(super) broker: Arc<Broker>,
-    /// Tells which node coordinates a group.
+    /// Finds the node that coordinates a group.
     pub placement: GroupPlacement,
     pub(super) config: GroupConfig,
     limits: GroupLimits,
@@ -65,7 +65,7 @@ pub struct Coordinator {
     pub(super) slow_responses: Mutex<SlowResponses>,
     timers: Arc<Timers<GroupKey>>,
     resolvers: Arc<[Semaphore; RESOLVERS]>,
-    /// Tells the takeover that groups must be loaded again.
+    /// Notifies the takeover task that groups must be loaded again.
     pub(super) unloaded: Arc<Notify>,
     pub(super) me: Weak<Self>,
     /// Ends the background tasks.
@@ -92,12 +92,13 @@ pub(super) struct LiveGroups {
 /// A group in memory.
 pub(super) struct LiveGroup {
     pub(super) group: Group,
-    /// Who pays for it.
+    /// The account that the group's memory is charged to.
     account: Account,
-    /// If a waiting request is dropped, the caller learns that this node no longer coordinates the group.
+    /// The senders for the responses to waiting requests. Dropping a sender makes its request fail with
+    /// `NotCoordinator`.
     waiting: HashMap<Ticket, oneshot::Sender<(GroupEffect, Durable)>>,
     last_ticket: u64,
-    /// `None` in a store without namespaces.
+    /// Stores the group's changes. `None` in a store without namespaces, where groups exist only in memory.
     writer: Option<GroupWriter>,
     /// The term of the coordinator range's leadership in which this state was created.
     term: CoordinatorTerm,
@@ -121,11 +122,11 @@ impl LiveGroups {
         Some(live)
     }
 
-    /// Removes an empty group from memory, before it is deleted.
+    /// Removes an empty group from memory, so that it can be deleted.
     pub(super) fn unload(&mut self, key: &GroupKey) -> Result<(), GroupError> {
         match self.by_key.get(key) {
             Some(live) if live.group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
-            // The write would bring the group back.
+            // The pending write would bring the deleted group back.
             Some(live) if !live.is_saved() => Err(GroupError::CoordinatorLoading),
             _ => {
                 self.remove(key);
@@ -136,12 +137,13 @@ impl LiveGroups {
 }
 
 impl LiveGroup {
-    /// A ticket for a request, and the effect that will answer it, once the group is stored.
+    /// Registers a waiting request. Returns its ticket, and a future that yields the response once the group's changes
+    /// are stored.
     pub(super) fn wait(&mut self) -> (Ticket, impl Future<Output = Result<GroupEffect, GroupError>> + use<>) {
-        let (response, receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
-        self.waiting.insert(ticket, response);
+        self.waiting.insert(ticket, sender);
         (ticket, async {
             let (effect, durable) = receiver.await.map_err(|_| GroupError::NotCoordinator)?;
             Durable::wait(durable).await.map(|()| effect)
@@ -152,7 +154,7 @@ impl LiveGroup {
         (self.account, empty_bytes(key) + self.group.bytes() as u64)
     }
 
-    /// Whether all its changes are stored.
+    /// Whether all changes of the group are stored.
     fn is_saved(&self) -> bool {
         self.writer.as_ref().is_none_or(GroupWriter::is_idle)
     }
@@ -160,13 +162,14 @@ impl LiveGroup {
 
 /// The result of a step.
 pub(super) enum GroupLookup<R> {
-    /// The group is in memory.
+    /// The group is in memory, and the step returned this result.
     Live(R),
-    /// It is not, so the step did not run. `None`: nothing is stored about it either.
+    /// The group is not in memory, so the step did not run. Has the stored metadata, or `None` if nothing is stored
+    /// either.
     Stored(Option<GroupMetadata>),
 }
 
-/// The memory of an empty group. Its key and its writer each have the id.
+/// The memory of an empty group. The group id counts twice, because the key and the writer each hold it.
 fn empty_bytes((_, group): &GroupKey) -> u64 {
     (GROUP_BYTES + 2 * group.len()) as u64
 }
@@ -234,8 +237,8 @@ impl Coordinator {
         tasks::spawn(name, self.stop.clone().run_until_cancelled_owned(task));
     }
 
-    /// Removes all groups from memory and accepts no more. Waiting requests are answered with `NotCoordinator`. Call
-    /// this when the node stops, before its protocol servers wait for their requests.
+    /// Removes all groups from memory and accepts no more. Waiting requests fail with `NotCoordinator`. Call this when
+    /// the node stops, before its protocol servers wait for their requests.
     pub fn close(&self) {
         *self.groups.lock() = LiveGroups {
             closed: true,
@@ -243,20 +246,20 @@ impl Coordinator {
         };
     }
 
-    /// The configuration.
     pub fn config(&self) -> &GroupConfig {
         &self.config
     }
 
-    /// The current topics.
+    /// A view of the current catalog, for resolving topics.
     pub(super) fn topics(&self) -> TopicView {
         let mut topics = self.topics.lock();
         topics.update(self.broker.catalog().view());
         topics.clone()
     }
 
-    /// Runs a step on the group if it has members or is in memory, and waits until the result is stored. Else looks for
-    /// what is stored about it. Fails if this node does not coordinate the group. `payer`: see [`Self::run`].
+    /// Runs a step on the group if it has members or is in memory, and waits until the result is stored. Otherwise
+    /// returns the group's stored metadata. Fails if this node does not coordinate the group. For `payer`, see
+    /// [`Self::run`].
     pub(super) async fn step<R>(
         &self,
         address: &GroupAddress,
@@ -280,7 +283,7 @@ impl Coordinator {
         };
         self.broker.committed_offsets.read_barrier(database).await?;
         let metadata = self.stored_metadata(group_scope, &address.group);
-        // A node that has given up its copy meanwhile finds nothing.
+        // Check the leadership again: a node that has given up its replica meanwhile would have found nothing.
         self.placement.term(group_scope)?;
         Ok(GroupLookup::Stored(metadata))
     }
@@ -300,8 +303,8 @@ impl Coordinator {
         states.filter(|(_, state)| *state != GroupState::Empty).collect()
     }
 
-    /// Runs a step on a group in memory and carries out its effects. The result may be revealed once it is durable.
-    /// `payer` pays for the group if the step makes it grow. `None`: the group's own account does.
+    /// Runs a step on a group in memory and carries out its effects. The caller may reveal the result only once it is
+    /// durable. If the step makes the group grow, the group is charged to `payer`; with `None`, it keeps its account.
     pub(super) fn run<R>(
         &self,
         groups: &mut LiveGroups,
@@ -417,7 +420,7 @@ impl Coordinator {
             .lock()
             .confirmed
             .retain(|range, last| is_led(*range, last.term));
-        // Many groups share few group scopes.
+        // Cache the term of each group scope, because many groups share a few scopes.
         let mut terms = HashMap::new();
         self.remove_where(|group_scope, term| {
             *terms
@@ -427,14 +430,14 @@ impl Coordinator {
         });
     }
 
-    /// Removes the groups from memory whose group scope and term match.
+    /// Removes from memory the groups whose group scope and term satisfy `matches`.
     pub(super) fn remove_where(&self, mut matches: impl FnMut(Scope, CoordinatorTerm) -> bool) {
         let mut groups = self.groups.lock();
 
         let keys = groups.by_key.iter().filter(|(key, live)| matches(key.0, live.term));
         let keys: Vec<GroupKey> = keys.map(|(key, _)| key.clone()).collect();
         let _removed: Vec<LiveGroup> = keys.iter().filter_map(|key| groups.remove(key)).collect();
-        // Without the lock, the groups are dropped and their waiting requests answered.
+        // Release the lock first. Dropping the removed groups then fails their waiting requests.
         drop(groups);
     }
 

@@ -22,9 +22,9 @@ use tokio::time::Instant;
 /// Interval between checks (Kafka's `offsets.retention.check.interval.ms`).
 const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// The least time between two checks. Each change of topics causes one.
+/// The minimum time between two checks. Each change of topics triggers a check.
 const CHANGE_PAUSE: Duration = Duration::from_secs(1);
-/// So many groups are deleted together.
+/// How many groups are deleted concurrently.
 const BATCH_GROUPS: usize = 1000;
 
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
@@ -38,7 +38,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         let changed =
             catalog.wait_for(|now| (!now.has_topics_of(&checked) || !now.has_databases_of(&checked)).then_some(()));
         let has_changed = tokio::time::timeout(interval, changed).await.is_ok();
-        // A drop can take long to reach the committed offsets, so further checks follow.
+        // Dropping a topic can take long to remove its committed offsets, so further checks follow at growing
+        // intervals.
         interval = if has_changed {
             CHANGE_PAUSE
         } else {
@@ -47,7 +48,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         checked = catalog.view();
         tokio::time::sleep(CHANGE_PAUSE).await;
         let Some(groups) = coordinator.upgrade() else { return };
-        // After a long outage, consumers need time to return. So a change of topics does not hasten the end of offsets.
+        // After a long outage, consumers need time to return. So a check triggered by a change of topics expires no
+        // offsets.
         if expired.elapsed() < CHECK_INTERVAL {
             groups.sweep(groups.broker.passed_ms(), None).await;
         } else {
@@ -63,7 +65,7 @@ impl Coordinator {
         self.sweep(now_ms, self.config.offsets_retention).await;
     }
 
-    /// The same, with this retention of offsets. `None` keeps them.
+    /// Like [`Self::expire`], but with the given retention of offsets. `None` keeps all offsets.
     async fn sweep(&self, now_ms: i64, retention: Option<Duration>) {
         self.remove_moved();
         for (group_scope, (_, term)) in self.placement.coordinated_group_scopes() {
@@ -128,14 +130,14 @@ impl Coordinator {
         });
     }
 
-    /// Deletes what is stored about a group, if `may` allows it. Returns `false` if it does not, or if the group was
-    /// used meanwhile.
+    /// Deletes a group's stored state if `may_delete` allows that. Returns `false` if `may_delete` refuses, or if the
+    /// group was used meanwhile.
     async fn delete_stored(
         &self,
         group: &Arc<str>,
         group_scope: Scope,
         term: u64,
-        may: impl Fn(&ConsumerOffsets) -> bool,
+        may_delete: impl Fn(&ConsumerOffsets) -> bool,
     ) -> Result<bool, OffsetStoreError> {
         let name = reader_name(group);
         let stored = self
@@ -143,7 +145,7 @@ impl Coordinator {
             .committed_offsets
             .reader(group_scope.storage_id(), &name)
             .await?;
-        if !may(&stored) {
+        if !may_delete(&stored) {
             return Ok(false);
         }
         let mut changes = Vec::with_capacity(2 * stored.committed_offsets.len() + 2);

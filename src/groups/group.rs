@@ -1,5 +1,5 @@
-//! A group of any type. Requests of the classic protocol work on both types of consumer groups, and change the type
-//! where they must. A share group never changes its type.
+//! A group of any type. Requests of the classic protocol work on both types of consumer groups, and convert the group
+//! where necessary. A share group never changes its type.
 
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerDescription, ConsumerGroup};
@@ -18,9 +18,9 @@ use std::sync::Arc;
 /// The limits of a group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GroupLimits {
-    /// How long the first member of an empty group waits for others, in milliseconds.
+    /// How long the first member of an empty group waits for more members, in milliseconds.
     pub(crate) initial_rebalance_delay: Millis,
-    /// Maximal number of members.
+    /// Maximum number of members.
     pub(crate) max_members: usize,
     /// Approximate limit on the members' metadata and assignments, in bytes.
     pub(crate) max_bytes: usize,
@@ -32,20 +32,22 @@ pub(crate) struct GroupLimits {
 pub(crate) enum Group {
     Classic(ClassicGroup),
     Consumer(ConsumerGroup),
-    /// It has the members and subscriptions of KIP-848, but they hold no partitions. See `consumer/share.rs`.
+    /// A share group has members and subscriptions as in KIP-848, but its members hold no partitions. See
+    /// `consumer/share.rs`.
     Share(ConsumerGroup),
 }
 
-/// A copy of a group for tools.
+/// A copy of a group's state, for describing the group outside of the lock.
 pub(crate) enum GroupSnapshot {
-    /// With the members' subscriptions, if they are consumers.
+    /// The description, and the members' encoded subscriptions if they are consumers.
     Classic(GroupDescription, Option<Vec<Bytes>>),
     Consumer(ConsumerDescription),
     Share(ConsumerDescription),
 }
 
 impl GroupSnapshot {
-    /// Decoding can take long. Call this without the lock that all groups share.
+    /// Builds the description. Decoding the subscriptions can take long, so call this without the lock that all groups
+    /// share.
     pub(crate) fn into_description(self) -> GroupDescription {
         match self {
             Self::Classic(description, subscriptions) => GroupDescription {
@@ -62,7 +64,7 @@ impl GroupSnapshot {
     }
 }
 
-/// Evaluates the same expression for all types.
+/// Evaluates `$body` on the inner state machine, whatever the group's type.
 macro_rules! either {
     ($self:ident, $group:ident => $body:expr) => {
         match $self {
@@ -73,7 +75,7 @@ macro_rules! either {
 }
 
 impl Group {
-    /// A stored group. Each member gets a full new session.
+    /// Restores a group from its stored rows. Each member gets a full session timeout from `now`.
     pub(crate) fn restore(limits: GroupLimits, stored: GroupMetadata, members: MemberRows, now: Millis) -> Self {
         let members = members.into_iter().filter_map(|(id, row)| {
             let row = MemberRow::decode(row);
@@ -87,7 +89,8 @@ impl Group {
         }
     }
 
-    /// The group as one of KIP-848, for a member that joins with that protocol.
+    /// Returns the KIP-848 state machine for a member that joins with that protocol. A classic group is converted
+    /// first.
     pub(crate) fn upgrade(&mut self, view: &TopicView, now: Millis) -> Result<&mut ConsumerGroup, GroupError> {
         if let Self::Classic(classic) = self {
             *self = Self::Consumer(ConsumerGroup::from_classic(classic, view, now)?);
@@ -102,7 +105,7 @@ impl Group {
         }
     }
 
-    /// The group, if the coordinator resolves its subscriptions.
+    /// The inner state machine, if the coordinator resolves the group's subscriptions. `None` for a classic group.
     pub(crate) fn with_subscriptions(&mut self) -> Option<&mut ConsumerGroup> {
         match self {
             Self::Classic(_) => None,
@@ -110,7 +113,7 @@ impl Group {
         }
     }
 
-    /// JoinGroup. It makes an empty group classic.
+    /// Handles a JoinGroup request. An empty KIP-848 group is converted to a classic group first.
     pub(crate) fn join(&mut self, join: JoinRequest, ticket: Ticket, view: &TopicView, now: Millis) {
         match self {
             Self::Consumer(group) if group.size() > 0 => group.join(join, ticket, view, now),
@@ -149,7 +152,7 @@ impl Group {
         either!(self, group => group.leave(leaving, now))
     }
 
-    /// Checks an OffsetCommit. Removes the offsets that are accepted, but must not be stored.
+    /// Checks an OffsetCommit. Removes from `commits` the offsets that are accepted but must not be stored.
     pub(crate) fn check_commit(
         &mut self,
         claim: &MemberClaim,
@@ -202,7 +205,7 @@ impl Group {
         either!(self, group => (std::mem::take(&mut group.effects), std::mem::take(&mut group.removed)))
     }
 
-    /// Number of members, including those that only have an id yet.
+    /// Number of members, including clients that have a member id but have not joined yet.
     pub(crate) fn size(&self) -> usize {
         either!(self, group => group.size())
     }
@@ -236,7 +239,7 @@ impl Group {
         }
     }
 
-    /// Empty if the group never had a member.
+    /// The group's protocol type, such as `consumer`. Empty if the group never had a member.
     pub(crate) fn protocol_type(&self) -> Arc<str> {
         match self {
             Self::Classic(group) => group.protocol_type.clone().unwrap_or_default(),

@@ -1,12 +1,13 @@
-//! Consumer groups, with the classic protocol and with that of KIP-848, and the members of share groups (KIP-932).
+//! Consumer groups with the classic or the KIP-848 protocol, and the members of share groups (KIP-932).
 //!
 //! ```text
 //!   handler --> Coordinator --> Group (state machine) --> changed rows --> coordinator range
 //!                                                    \--> responses, which wait until the rows are durable
 //! ```
 //!
-//! A group has a group scope and an id. The coordinator range of its group scope stores its members and committed
-//! offsets under the reader `kafka:<group>`. The next coordinator continues from there.
+//! A group is identified by its group scope (a database, a namespace or the store) and its id. The scope's coordinator
+//! range stores the group's members and committed offsets under the reader `kafka:<group>`. After a failover, the next
+//! coordinator continues from that state.
 
 mod classic;
 mod commits;

@@ -9,27 +9,24 @@ use itertools::Itertools;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximal number of groups in a page.
+/// Maximum number of groups in a page.
 pub(super) const PAGE_GROUPS: usize = 1000;
 
 /// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
-    /// The group id.
     pub group: Arc<str>,
-    /// The database, the namespace or the store that it belongs to.
+    /// The database, the namespace or the store that the group belongs to.
     pub group_scope: Scope,
-    /// The group's type.
     pub group_type: GroupType,
-    /// The group's state.
     pub state: GroupState,
     /// The protocol type; empty for a group that only committed offsets.
     pub protocol_type: Arc<str>,
 }
 
 impl Coordinator {
-    /// The next groups within a scope, by group scope and id. Empty at the end. `after`: the last group of the page
-    /// before. `only`: list only the groups with this id.
+    /// The next page of the groups in `within`, ordered by group scope and id. Empty at the end. `after` is the last
+    /// group of the previous page. If `only` is given, only groups with that id are listed.
     pub async fn list(
         &self,
         within: Scope,
@@ -46,7 +43,7 @@ impl Coordinator {
             };
             match self.list_group_scope(group_scope, &from, most).await {
                 Ok(groups) => listed.extend(groups.into_iter().filter(|row| only.is_none_or(|id| *id == *row.group))),
-                // Another member coordinates the group scope, maybe only since a moment ago.
+                // Another member coordinates the group scope. It may have taken over just now.
                 Err(GroupError::NotCoordinator) => {}
                 // The group scope stores nothing, or has no coordinator until its members return. List the other groups
                 // anyway.
@@ -62,7 +59,8 @@ impl Coordinator {
         Ok(listed)
     }
 
-    /// The first groups of a group scope from an id on. Fails if this node does not coordinate it.
+    /// Up to `most` groups of a group scope, starting at the id `from`. Fails if this node does not coordinate the
+    /// scope.
     async fn list_group_scope(
         &self,
         group_scope: Scope,
@@ -81,7 +79,7 @@ impl Coordinator {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
                 break;
             };
-            // A group with members is never listed as empty, also just after a takeover.
+            // Load the group, so that a group with members is never listed as empty, even just after a takeover.
             if has_members {
                 self.load(&mut self.groups.lock(), &(group_scope, group.clone()))?;
             }

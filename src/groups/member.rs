@@ -1,4 +1,4 @@
-//! The requests of the classic protocol, and what both types of group know of a member.
+//! The requests of the classic protocol, and the member data that classic and KIP-848 groups share.
 
 use super::consumer_protocol;
 use super::results::GroupError;
@@ -16,9 +16,9 @@ pub type Millis = u64;
 
 pub(super) const NEVER: Millis = Millis::MAX;
 
-/// Most protocols of a member. Clients have a few.
+/// Maximum number of protocols of a member. Real clients send only a few.
 const MAX_PROTOCOLS: usize = 100;
-/// Most bytes of a member's protocols and their metadata. Kafka stores at most 1 MiB for a whole group.
+/// Maximum size of a member's protocols and their metadata. Kafka stores at most 1 MiB for a whole group.
 pub(super) const MAX_METADATA_BYTES: usize = 4 << 20;
 
 /// An assignment protocol that a member supports, with the member's metadata for it.
@@ -28,13 +28,12 @@ pub struct AssignmentProtocol {
     pub name: Arc<str>,
     /// Opaque to the coordinator, except for the topics of a consumer's subscription.
     pub metadata: Bytes,
-    /// [`consumer_protocol::fingerprint`] of the metadata. All groups are locked when two members are compared, and
-    /// decoding can take long.
+    /// [`consumer_protocol::fingerprint`] of the metadata. It is computed in advance, because decoding can take long
+    /// and members are compared while all groups are locked.
     pub(super) topics: Option<u64>,
 }
 
 impl AssignmentProtocol {
-    /// A protocol with its metadata.
     pub fn new(name: &str, metadata: Bytes) -> Self {
         Self {
             name: Arc::from(name),
@@ -48,10 +47,10 @@ impl AssignmentProtocol {
         stored.map(|p| Self::new(&p.name, p.metadata.clone())).collect()
     }
 
-    /// Copies the protocols out of a JoinGroup request: names and metadata.
+    /// Copies the names and metadata of the protocols out of a JoinGroup request.
     ///
     /// # Errors
-    /// [`GroupError::MemberTooLarge`]
+    /// [`GroupError::MemberTooLarge`] if there are too many protocols or too much metadata.
     pub fn copy_all<'r>(sent: impl Iterator<Item = (&'r str, &'r [u8])> + Clone) -> Result<Vec<Self>, GroupError> {
         let bytes: usize = sent.clone().map(|(name, metadata)| name.len() + metadata.len()).sum();
         if sent.clone().count() > MAX_PROTOCOLS || bytes > MAX_METADATA_BYTES {
@@ -65,7 +64,7 @@ impl AssignmentProtocol {
 /// The client behind a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
-    /// The client id.
+    /// The `client.id` from the request header.
     pub id: Arc<str>,
     /// The client's address.
     pub host: Arc<str>,
@@ -82,7 +81,7 @@ impl Client {
         }
     }
 
-    /// The fields of a stored member that both types of group have.
+    /// Builds a member's row with the fields that classic and KIP-848 groups have in common.
     pub(super) fn row(&self, instance: Option<&str>, protocols: &[AssignmentProtocol]) -> MemberRow {
         let protocol = |protocol: &AssignmentProtocol| member_row::Protocol {
             name: protocol.name.to_string(),
@@ -104,20 +103,20 @@ impl Client {
 pub struct JoinRequest {
     /// The client's member id; empty if it has none.
     pub member_id: Arc<str>,
-    /// The id for a new member. Must be unique for ever.
+    /// The id to assign if the client is a new member. It must never have been used before.
     pub fresh_id: Arc<str>,
     /// The instance id of a static member (KIP-345).
     pub instance: Option<Arc<str>>,
-    /// Who sends the request.
+    /// The client that sends the request.
     pub client: Client,
     /// The member is removed after this time without a heartbeat, in milliseconds.
     pub session_timeout: u32,
-    /// How long other members wait for it to rejoin, in milliseconds. Version 0 has no such field: use the session
-    /// timeout.
+    /// How long other members wait for this member to rejoin, in milliseconds. Version 0 has no such field: use the
+    /// session timeout.
     pub rebalance_timeout: u32,
     /// The protocol type, such as `consumer`.
     pub protocol_type: Arc<str>,
-    /// In the member's order of preference.
+    /// The protocols that the member supports, in its order of preference.
     pub protocols: Vec<AssignmentProtocol>,
     /// Version 4 and later: a new member first gets an id to join with (KIP-394).
     pub requires_known_id: bool,
@@ -125,7 +124,7 @@ pub struct JoinRequest {
     pub can_skip_assignment: bool,
 }
 
-/// The member that sends a request.
+/// The identity and generation that the sender of a request claims to have.
 #[derive(Clone, Debug)]
 pub struct MemberClaim {
     /// The member id; empty if none.
@@ -139,11 +138,10 @@ pub struct MemberClaim {
 /// A SyncGroup request.
 #[derive(Clone, Debug)]
 pub struct SyncRequest {
-    /// The member.
     pub claim: MemberClaim,
-    /// The protocol type and the protocol that the member expects. Old versions don't send them.
+    /// The protocol type that the member expects. Old versions don't send it.
     pub protocol_type: Option<Arc<str>>,
-    /// See `protocol_type`.
+    /// The protocol that the member expects. Old versions don't send it.
     pub protocol: Option<Arc<str>>,
     /// The assignment of each member. Only the leader sends them.
     pub assignments: Vec<(Arc<str>, Bytes)>,
@@ -163,21 +161,22 @@ pub struct LeavingMember {
 pub(super) struct RemovedMember {
     pub(super) id: Arc<str>,
     pub(super) client_host: Arc<str>,
-    /// Why, for the log.
+    /// The reason for the removal, for the log.
     pub(super) reason: &'static str,
 }
 
 /// Approximate memory of a member without its strings and bytes: numbers, map entries, waiting requests.
 pub(super) const MEMBER_BYTES: usize = 512;
 
-/// Approximate memory of what members of both types have. It is more than their encoding takes.
+/// Approximate memory of the fields that classic and KIP-848 members have in common. It exceeds their encoded size.
 pub(super) fn member_bytes(
     id: &str,
     instance: Option<&str>,
     client: &Client,
     protocols: &[AssignmentProtocol],
 ) -> usize {
-    // The group's metadata has the id of the leader and the name of a protocol once more.
+    // The id and the protocol names count twice, because the group's metadata repeats the leader's id and the chosen
+    // protocol.
     let protocols: usize = protocols.iter().map(|p| 2 * p.name.len() + p.metadata.len() + 64).sum();
     MEMBER_BYTES + 2 * id.len() + instance.map_or(0, str::len) + client.id.len() + protocols
 }

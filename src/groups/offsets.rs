@@ -1,7 +1,7 @@
 //! Committed offsets, and administrative requests for groups.
 //!
-//! A group's offsets are the committed offsets of the reader `kafka:<group>`. TessariQL reads and changes the same
-//! committed offsets.
+//! A group's offsets are stored under the reader `kafka:<group>`. TessariQL reads and changes the same committed
+//! offsets.
 
 use super::consumer::ConsumerDescription;
 use super::consumer_protocol;
@@ -20,7 +20,6 @@ use storage::ids::PartitionId;
 /// A partition in an OffsetCommit request.
 #[derive(Clone, Debug)]
 pub struct PartitionCommit {
-    /// The partition.
     pub partition: PartitionId,
     /// The next offset to read; negative to delete the committed offset.
     pub offset: Offset,
@@ -33,8 +32,9 @@ pub struct PartitionCommit {
 }
 
 impl Coordinator {
-    /// OffsetCommit for all partitions or none. The caller must check `GroupConfig::max_offset_metadata`. For an
-    /// unknown group, returns [`GroupError::UnknownGroup`], unless the request has no generation.
+    /// Commits the offsets of an OffsetCommit request, for all partitions or for none. The caller must check
+    /// `GroupConfig::max_offset_metadata`. For an unknown group, returns [`GroupError::UnknownGroup`], unless the
+    /// request has no generation.
     ///
     /// A group's offsets are charged to the user that last made them grow. Commits that need more memory than this
     /// user may have are refused.
@@ -49,7 +49,7 @@ impl Coordinator {
         }
         let database = address.group_scope.storage_id();
         let term = self.coordinated(address.group_scope).await?;
-        let begun = self.commits.begin(database, &address.group);
+        let pending_commit = self.commits.begin(database, &address.group);
         self.check_commit(address, claim, &mut commits).await?;
         let now = self.broker.now_ms();
         let changes = commits.into_iter().map(|c| match c.offset {
@@ -77,7 +77,7 @@ impl Coordinator {
                 .committed_offsets
                 .change_in(term, database, &reader, changes)
                 .await;
-            drop(begun);
+            drop(pending_commit);
             changed
         }));
         Ok(work.await.map_err(|_| GroupError::CoordinatorNotAvailable)??)
@@ -106,8 +106,8 @@ impl Coordinator {
         }
     }
 
-    /// The group's committed offsets, including all commits accepted before. Empty for an unknown group. If they can't
-    /// be read, this is an error, never an empty result.
+    /// The group's committed offsets, including all commits accepted before this call. Empty for an unknown group. If
+    /// the offsets can't be read, returns an error, never an empty result.
     pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, CommittedOffset>, GroupError> {
         let Some(database) = self.placement.storage(address.group_scope) else {
             return Ok(BTreeMap::new());
@@ -118,7 +118,7 @@ impl Coordinator {
         Ok(committed_offsets.into_iter().collect())
     }
 
-    /// What `select` takes from this node's copy of the group's stored state.
+    /// Applies `select` to the group's stored state in this node's replica. `None` if nothing is stored.
     fn local<T>(&self, address: &GroupAddress, select: impl FnOnce(&ConsumerOffsets) -> T) -> Option<T> {
         let database = address.group_scope.storage_id();
         self.broker
@@ -145,7 +145,7 @@ impl Coordinator {
         self.local(address, ConsumerOffsets::offset_bytes).unwrap_or(0)
     }
 
-    /// About how many bytes a description of the group has.
+    /// About how many bytes a description of the group takes.
     pub fn description_bytes(&self, address: &GroupAddress) -> usize {
         let key = (address.group_scope, address.group.clone());
         self.groups.lock().by_key.get(&key).map_or(0, |live| live.group.bytes())
@@ -206,8 +206,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The topics that the members read, by the names they use. Their offsets can't be deleted. `None`: unknown, so
-    /// they may read any topic.
+    /// The topics that the members subscribe to, by the names they use. The offsets of these topics can't be deleted.
+    /// `None` if the subscriptions are unknown, so the members may read any topic.
     pub async fn subscribed(&self, address: &GroupAddress) -> Result<Option<BTreeSet<String>>, GroupError> {
         let group = self.describe(address).await?.ok_or(GroupError::UnknownGroup)?;
         match group.subscribed {

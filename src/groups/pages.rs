@@ -1,4 +1,5 @@
-//! Lists the groups of all coordinators, with their topics and committed offsets. Page by page, as there can be many.
+//! Lists the groups of all coordinators, with their topics and committed offsets. The list comes in pages, because it
+//! can be long.
 //!
 //! ```text
 //!   GroupPages::next --this node--> page
@@ -20,7 +21,8 @@ use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_requ
 use std::collections::VecDeque;
 use storage::ids::{NodeId, PartitionId};
 
-/// A page ends with the group that brings it to this many committed offsets and topics. They take about a MiB.
+/// A page ends with the group that brings it to this many committed offsets and topics. That many entries take about 1
+/// MiB.
 const PAGE_OFFSETS: usize = 50_000;
 
 /// The database, the namespace or the store that a group belongs to.
@@ -28,19 +30,19 @@ pub fn group_scope_of(group: &GroupSummary) -> Scope {
     decode_scope(group.group_scope)
 }
 
-/// The groups of the store, or those of one name.
+/// Pages through the groups of all coordinators, optionally only through those with one id.
 pub struct GroupPages<'c> {
     groups: &'c Coordinator,
-    /// The members that are not asked yet, or not to the end. `None`: this node.
+    /// The coordinators whose groups are not completely listed yet. `None` stands for this node.
     coordinators: VecDeque<Option<NodeId>>,
     query: GroupPageQuery,
 }
 
 impl GroupPages<'_> {
-    /// The next groups; `None` at the end.
+    /// The next page of groups; `None` at the end.
     ///
     /// # Errors
-    /// A coordinator does not answer, so the list would be incomplete.
+    /// A coordinator does not respond, so the list would be incomplete.
     pub async fn next(&mut self) -> Result<Option<Vec<GroupSummary>>, GroupError> {
         while let Some(node) = self.coordinators.front().copied() {
             let page = match node {
@@ -73,7 +75,8 @@ impl GroupPages<'_> {
 }
 
 impl Coordinator {
-    /// All groups within a scope, or those of one name: several group scopes can have one.
+    /// Pages through all groups in `within`, or only through those with the id `group`. Several group scopes can have a
+    /// group with the same id.
     ///
     /// # Errors
     /// See [`crate::GroupPlacement::other_coordinators`].
@@ -90,7 +93,7 @@ impl Coordinator {
         })
     }
 
-    /// The next groups that this node coordinates.
+    /// The next page of the groups that this node coordinates.
     pub(super) async fn page(&self, query: &GroupPageQuery) -> Result<GroupPage, GroupError> {
         let after = query
             .after_group_scope
@@ -159,14 +162,15 @@ impl Coordinator {
     }
 }
 
-/// What a summary needs of a committed offset.
+/// The parts of a committed offset that a group's summary needs.
 struct Commit {
     committed: PartitionOffset,
     is_of_connector: bool,
 }
 
-/// A connector's metadata is `t2:` with its progress, if it has any, then `@` and 16 hexadecimal digits. Unlike its
-/// members, that outlives the connector.
+/// Converts a committed offset, and detects whether a connector committed it. A connector's metadata is `t2:` with its
+/// progress, if it has any, then `@` and 16 hexadecimal digits. Unlike the group's members, this metadata outlives the
+/// connector.
 fn commit(partition: PartitionId, committed: &CommittedOffset) -> Commit {
     let is_of_connector = committed.metadata.rsplit_once('@').is_some_and(|(progress, tag)| {
         (progress.is_empty() || progress.starts_with("t2:")) && tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok()

@@ -1,8 +1,7 @@
 //! Decides which node coordinates a group: the leader of the coordinator range of the group's scope.
 //!
-//! [`auth::group_names`] says which group scope a name means. A store without namespaces has no range for groups, and
-//! no topic to read. The catalog's leader then keeps the groups in memory, and their members join again when there is a
-//! range.
+//! [`auth::group_names`] resolves a name to its group scope. A store without namespaces has no range for groups, and no
+//! topic to read. The catalog's leader then keeps the groups in memory, and their members rejoin once a range exists.
 
 use super::results::GroupError;
 use broker::Broker;
@@ -15,7 +14,8 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 /// Prefix of the reader names that stand for groups.
 const GROUP_PREFIX: &str = "kafka:";
-/// Maximal length of a reader's name in bytes. It is stored with the committed offsets, and any group's name fits.
+/// Maximum length of a reader's name in bytes. The name is stored with the committed offsets. The reader name of every
+/// group fits.
 pub const MAX_READER_NAME: usize = GROUP_PREFIX.len() + MAX_GROUP_ID;
 
 /// A coordinator range, and a term in which this node leads it.
@@ -24,13 +24,12 @@ pub(super) type CoordinatorTerm = (RangeId, u64);
 /// Identifies the group of a request.
 #[derive(Clone, Debug)]
 pub struct GroupAddress {
-    /// The group id.
     pub group: Arc<str>,
     /// The database, the namespace or the store that the group belongs to.
     pub group_scope: Scope,
-    /// The name in the request: the id, or the full name.
+    /// The name as given in the request: the group id, or the group's full name.
     pub name: Arc<str>,
-    /// Who pays for what the request adds.
+    /// The account that is charged for the memory that the request adds.
     pub account: Account,
 }
 
@@ -45,7 +44,7 @@ pub fn group_of_reader(reader: &str) -> Option<&str> {
 }
 
 impl GroupAddress {
-    /// The address of a request without a user.
+    /// Creates the address for a request without a user.
     pub fn new(group: &str, group_scope: Scope) -> Self {
         let group = Arc::<str>::from(group);
         Self {
@@ -56,7 +55,7 @@ impl GroupAddress {
         }
     }
 
-    /// Whether the id exceeds the limit.
+    /// Whether the group id is longer than `MAX_GROUP_ID`.
     pub(super) fn is_too_long(&self) -> bool {
         self.group.len() > MAX_GROUP_ID
     }
@@ -68,7 +67,7 @@ pub struct GroupPlacement {
 }
 
 impl GroupPlacement {
-    /// The storage id of a group scope; `None` while its groups are only in memory.
+    /// The id under which a group scope's groups are stored; `None` while they exist only in memory.
     pub(super) fn storage(&self, group_scope: Scope) -> Option<DatabaseId> {
         (self.coordinator_range(group_scope) != Some(SYSTEM_RANGE)).then(|| group_scope.storage_id())
     }
@@ -81,7 +80,7 @@ impl GroupPlacement {
         }
     }
 
-    /// The group scopes within a scope.
+    /// All group scopes that `scope` contains, including `scope` itself.
     pub(super) fn group_scopes(&self, scope: Scope) -> BTreeSet<Scope> {
         let view = self.broker.catalog().view();
         view.scopes()
@@ -98,7 +97,7 @@ impl GroupPlacement {
         }
     }
 
-    /// The range through which the groups of a group scope are coordinated, and its leader.
+    /// The coordinator range of a group scope, and that range's leader.
     pub fn coordinator(&self, group_scope: Scope) -> Result<(RangeId, NodeId), GroupError> {
         let table = self.broker.routes().table();
         let range_id = self.coordinator_range(group_scope);
@@ -106,14 +105,14 @@ impl GroupPlacement {
         leader.ok_or(GroupError::CoordinatorNotAvailable)
     }
 
-    /// The other node that must answer for the groups of a group scope; `None` if it is this node.
+    /// The remote node that coordinates the groups of a group scope; `None` if this node coordinates them.
     pub fn remote_coordinator(&self, group_scope: Scope) -> Result<Option<NodeId>, GroupError> {
         let (_, node) = self.coordinator(group_scope)?;
         Ok((node != self.broker.routes().table().node()).then_some(node))
     }
 
-    /// The other nodes that coordinate groups within a scope. Namespaces that lack the majority for a
-    /// coordinator are left out.
+    /// The other nodes that coordinate groups within `scope`. Namespaces whose coordinator range lacks a majority are
+    /// left out.
     ///
     /// # Errors
     /// This node is cut off from the majority, or a coordinator is being elected. A list of groups would be incomplete.
@@ -157,7 +156,8 @@ impl GroupPlacement {
         self.leadership(group_scope).map(|(_, term)| term)
     }
 
-    /// The same with its range. The store's groups can get another range, whose term may have the same number.
+    /// Like [`Self::term`], but also returns the coordinator range. The store's groups can move to another range, whose
+    /// term may have the same number.
     pub(super) fn leadership(&self, group_scope: Scope) -> Result<CoordinatorTerm, GroupError> {
         let table = self.broker.routes().table();
         let range_id = self.coordinator_range(group_scope).ok_or(GroupError::NotCoordinator)?;

@@ -36,12 +36,12 @@ impl Coordinator {
         Err(GroupError::CoordinatorNotAvailable)
     }
 
-    /// Starts to answer requests of other members.
+    /// Starts serving the group requests of other members.
     pub(super) fn serve_members(&self) {
         let groups = self.me.clone();
         self.broker
             .forward()
-            .open(ForwardEndpoint::Groups, move |request, response| {
+            .open(ForwardEndpoint::Groups, move |request, sender| {
                 let groups = groups.upgrade();
                 async move {
                     let groups = groups.ok_or_else(|| HandlerError("this node is stopping".into()))?;
@@ -56,7 +56,7 @@ impl Coordinator {
                         Request::Groups(query) => Part::Groups(groups.page(&query).await.map_err(refused)?),
                         _ => return Err(HandlerError("not a request about groups".into())),
                     };
-                    response.send(part).await;
+                    sender.send(part).await;
                     Ok(())
                 }
             });

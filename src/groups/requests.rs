@@ -8,7 +8,7 @@ use super::results::{GroupEffect, GroupError, JoinResult, SyncResult};
 use broker::GroupMetadata;
 
 impl Coordinator {
-    /// JoinGroup. Waits for the rebalance.
+    /// Handles a JoinGroup request. Waits for the rebalance.
     pub async fn join(&self, address: &GroupAddress, join: JoinRequest) -> JoinResult {
         let id = join.member_id.clone();
         let response = self.try_join(address, join).await;
@@ -16,7 +16,7 @@ impl Coordinator {
         let group = &address.group;
         let member = &response.member_id;
         let refusal = response.error;
-        tracing::debug!(%group, %member, ?refusal, "answering JoinGroup");
+        tracing::debug!(%group, %member, ?refusal, "responding to JoinGroup");
         response
     }
 
@@ -35,7 +35,7 @@ impl Coordinator {
             live.group.join(join.clone(), ticket, &topics, now);
             Ok(response)
         };
-        // A group without members can't know a member id.
+        // Only a join without a member id may create the group, because a group without members knows no member id.
         let response = if join.member_id.is_empty() {
             self.on_joining(address, GroupMetadata::default(), step).await?
         } else {
@@ -50,7 +50,7 @@ impl Coordinator {
         }
     }
 
-    /// SyncGroup. Waits for the leader's assignment.
+    /// Handles a SyncGroup request. Waits for the leader's assignment.
     pub async fn sync(&self, address: &GroupAddress, sync: SyncRequest) -> SyncResult {
         self.try_sync(address, sync).await.unwrap_or_else(SyncResult::refused)
     }
@@ -71,14 +71,14 @@ impl Coordinator {
         }
     }
 
-    /// Heartbeat.
+    /// Handles a Heartbeat request of the classic protocol, which renews the member's session.
     pub async fn heartbeat(&self, address: &GroupAddress, claim: &MemberClaim) -> Result<(), GroupError> {
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now| live.group.heartbeat(claim, &topics, now);
         self.on_member(address, step).await
     }
 
-    /// LeaveGroup. Returns a result for each entry.
+    /// Handles a LeaveGroup request. Returns a result for each entry.
     pub async fn leave(
         &self,
         address: &GroupAddress,
@@ -91,7 +91,8 @@ impl Coordinator {
         }
     }
 
-    /// ConsumerGroupHeartbeat (KIP-848). The caller must have checked that the request is well-formed.
+    /// Handles a ConsumerGroupHeartbeat request (KIP-848). The caller must have checked that the request is
+    /// well-formed.
     pub async fn consumer_heartbeat(
         &self,
         address: &GroupAddress,
@@ -124,7 +125,7 @@ impl Coordinator {
         Ok(response)
     }
 
-    /// Runs the step of a new member. Creates the group if it must, with the metadata `new`.
+    /// Runs a step for a joining member. If the group does not exist, creates it with the metadata `new`.
     pub(super) async fn on_joining<R>(
         &self,
         address: &GroupAddress,
@@ -139,7 +140,7 @@ impl Coordinator {
         }
     }
 
-    /// Runs a step that needs a group with members.
+    /// Runs a step for an existing member. Fails with `UnknownMember` if the group is not in memory and has no members.
     pub(super) async fn on_member<R>(
         &self,
         address: &GroupAddress,

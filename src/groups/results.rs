@@ -20,16 +20,16 @@ pub enum GroupError {
     /// Invalid: the heartbeat's member epoch is not the current one. The member must give up its partitions.
     #[error("not the member's current epoch")]
     FencedEpoch,
-    /// Rejected: the member did not own a partition of the commit in the epoch that it names (KIP-1251).
+    /// Rejected: the member did not own one of the commit's partitions in the epoch that the commit names (KIP-1251).
     #[error("the member epoch is stale")]
     StaleEpoch,
     /// Invalid: an active member has the instance id.
     #[error("another member still has this instance id")]
     UnreleasedInstance,
-    /// Invalid: the classic group has members that are no consumers, or whose assignments only they understand.
+    /// Invalid: the classic group has members that are not consumers, or whose assignments have a custom format.
     #[error("the group can't change to the consumer protocol: it has a custom protocol or assignor")]
     NotConvertible,
-    /// Invalid: a request for share groups names another group, or the reverse.
+    /// Invalid: a share group request names a consumer group, or a consumer group request names a share group.
     #[error("a group of another type has this id: share groups and consumer groups need different ids")]
     WrongType,
     /// Rejected: the group is rebalancing. The member must rejoin.
@@ -41,7 +41,7 @@ pub enum GroupError {
     /// Invalid: the client must join again with the returned member id (KIP-394).
     #[error("a member id is required")]
     MemberIdRequired,
-    /// Invalid: another protocol type, or no protocol that all members support.
+    /// Invalid: the member has a different protocol type than the group, or no protocol that all members support.
     #[error("inconsistent group protocol")]
     InconsistentProtocol,
     /// Invalid: the session timeout is outside of the limits.
@@ -54,7 +54,7 @@ pub enum GroupError {
     /// space.
     #[error("the storage for committed offsets is full")]
     NoCapacityForOffsets,
-    /// Rejected: the group has its maximal number of members, or of bytes.
+    /// Rejected: the group has reached its limit on members or on bytes.
     #[error("the group is full: it has too many members or partitions, or its user has too many groups")]
     GroupFull,
     /// Invalid: the member has too many protocols, or too much metadata.
@@ -72,10 +72,10 @@ pub enum GroupError {
     /// Rejected: this node is becoming the group's coordinator.
     #[error("the coordinator is loading")]
     CoordinatorLoading,
-    /// Rejected or unknown: the group has no coordinator now, or this node has no memory for it.
+    /// Rejected or Unknown: the group has no coordinator now, or this node has no memory for the group.
     #[error("no coordinator is available")]
     CoordinatorNotAvailable,
-    /// Invalid: the user has no permission to the group.
+    /// Invalid: the user has no permission for the group.
     #[error("not authorized for the group")]
     NotAuthorized,
 }
@@ -90,7 +90,8 @@ impl GroupError {
     }
 }
 
-/// Clients retry all of these, and a repeated commit is harmless.
+/// Clients retry `NotCoordinator` and `CoordinatorNotAvailable`. That is safe even after an unknown outcome, because a
+/// repeated commit is harmless.
 impl From<ProposeError> for GroupError {
     fn from(error: ProposeError) -> Self {
         match error {
@@ -117,28 +118,25 @@ impl From<OffsetStoreError> for GroupError {
 /// A member in the leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// The member id.
     pub id: Arc<str>,
     /// The instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// Its metadata for the chosen protocol.
+    /// The member's metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
 /// The JoinGroup response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinResult {
-    /// The error, if any.
     pub error: Option<GroupError>,
     /// The new generation; -1 on an error.
     pub generation: i32,
-    /// The group's protocol type.
     pub protocol_type: Option<Arc<str>>,
     /// The chosen protocol.
     pub protocol: Option<Arc<str>>,
     /// The member id of the leader, which assigns the partitions.
     pub leader: Arc<str>,
-    /// The id of this member.
+    /// The id of the member that receives this response.
     pub member_id: Arc<str>,
     /// All members. Only the leader gets them.
     pub members: Vec<JoinedMember>,
@@ -161,9 +159,7 @@ impl JoinResult {
 /// The SyncGroup response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncResult {
-    /// The error, if any.
     pub error: Option<GroupError>,
-    /// The group's protocol type.
     pub protocol_type: Option<Arc<str>>,
     /// The chosen protocol.
     pub protocol: Option<Arc<str>>,
@@ -184,9 +180,9 @@ impl SyncResult {
 /// The response to a waiting request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEffect {
-    /// Answer a JoinGroup request.
+    /// The response to a JoinGroup request.
     Joined(Ticket, JoinResult),
-    /// Answer a SyncGroup request.
+    /// The response to a SyncGroup request.
     Synced(Ticket, SyncResult),
 }
 
@@ -197,7 +193,7 @@ pub enum GroupType {
     /// JoinGroup and SyncGroup: a member assigns the partitions.
     #[default]
     Classic,
-    /// KIP-848: the coordinator assigns them.
+    /// KIP-848: the coordinator assigns the partitions.
     Consumer,
     /// KIP-932: the members share partitions, and acknowledge single records.
     Share,
@@ -228,7 +224,7 @@ pub enum GroupState {
     PreparingRebalance,
     /// All members have joined; waiting for the leader's assignment.
     CompletingRebalance,
-    /// KIP-848: the target assignment is older than the members and their subscriptions.
+    /// KIP-848: the members or their subscriptions have changed since the target assignment was computed.
     Assigning,
     /// KIP-848: a member does not have its target yet.
     Reconciling,
@@ -245,18 +241,15 @@ impl GroupState {
     }
 }
 
-/// A group of either type, in the form of a DescribeGroups response.
+/// A group of any type, in the form of a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// The group's type.
     pub group_type: GroupType,
-    /// The group's state.
     pub state: GroupState,
-    /// The protocol type; empty if it never had one.
+    /// The protocol type; empty if the group never had a member.
     pub protocol_type: Arc<str>,
     /// The chosen protocol or assignor. Empty while a classic group is not stable.
     pub protocol: Arc<str>,
-    /// Its members.
     pub members: Vec<DescribedMember>,
     /// The topics that members subscribe to, by the names they use; `None` if unknown.
     pub subscribed: Option<BTreeSet<String>>,

@@ -1,7 +1,7 @@
 //! Requests to the coordinator of a share group (KIP-932).
 //!
 //! The coordinator declares a queue for each topic that a member may read. Records and acknowledgements never pass
-//! through it: see [`broker::queues`].
+//! through the coordinator: see [`broker::queues`].
 
 use crate::consumer::{ConsumerHeartbeat, HeartbeatResult, Timing, as_share};
 use crate::coordinator::{Coordinator, LiveGroup};
@@ -19,17 +19,17 @@ use storage::ids::TopicId;
 /// Where a share group begins in a topic: `share.auto.offset.reset`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// With the oldest record.
+    /// Begin with the oldest record.
     Earliest,
-    /// With the next record.
+    /// Begin with the next record that is appended.
     #[default]
     Latest,
-    /// With the first record whose timestamp is at most so many milliseconds old.
+    /// Begin with the first record whose timestamp is at most this many milliseconds old.
     ByDuration(i64),
 }
 
 impl OffsetReset {
-    /// Reads `earliest`, `latest`, or `by_duration:` with a duration of ISO 8601.
+    /// Parses `earliest`, `latest`, or `by_duration:` followed by an ISO 8601 duration.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "earliest" => Some(Self::Earliest),
@@ -48,7 +48,7 @@ impl OffsetReset {
 }
 
 impl Coordinator {
-    /// ShareGroupHeartbeat. The caller must have checked that the request is well-formed.
+    /// Handles a ShareGroupHeartbeat request. The caller must have checked that the request is well-formed.
     pub async fn share_heartbeat(
         &self,
         address: &GroupAddress,
@@ -95,8 +95,8 @@ impl Coordinator {
         Ok(response)
     }
 
-    /// Prepares a reset: checks that the group has no members, and gives it a queue on each topic. That may create the
-    /// group (KAFKA-19662).
+    /// Prepares a reset of a share group's offsets: checks that the group has no members, and gives it a queue on each
+    /// topic. This may create the group (KAFKA-19662).
     pub async fn prepare_share_reset(&self, address: &GroupAddress, topics: &[&Arc<Topic>]) -> Result<(), GroupError> {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
@@ -135,7 +135,7 @@ impl Coordinator {
             .is_some()
     }
 
-    /// Drops a group's queues on the topics that match.
+    /// Drops a group's queues on the topics that satisfy `matches`.
     pub(super) async fn drop_queues(
         &self,
         group_scope: Scope,
@@ -157,7 +157,7 @@ impl Coordinator {
         if topics.is_empty() {
             return Ok(());
         }
-        // With outdated settings, the group could begin at the end, and skip records for good.
+        // With outdated settings, the group could begin at the end, and skip records permanently.
         self.broker.catalog().read_barrier().await.map_err(refusal)?;
         let settings = self
             .broker

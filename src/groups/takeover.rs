@@ -1,7 +1,8 @@
 //! Takes over the groups of a group scope, and makes sure that this node still coordinates them.
 //!
-//! A node that is cut off does not learn that it was replaced. It would keep members in a group that the new
-//! coordinator has removed them from. So it confirms its leadership with a majority before it answers, once in a while.
+//! A node that is cut off does not learn that it was replaced as coordinator. It would keep serving members that the
+//! new coordinator has removed. So before it responds, it confirms its leadership with a majority, unless it has done
+//! so recently.
 
 use super::coordinator::Coordinator;
 use super::coordinator::LiveGroups;
@@ -15,21 +16,21 @@ use std::time::Duration;
 
 /// How long a confirmation of the leadership is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
-/// If the leadership can't be confirmed for so many milliseconds, the groups leave memory. Their members must not
-/// expire while their heartbeats are refused.
+/// If the leadership can't be confirmed for this many milliseconds, the groups are removed from memory. Otherwise their
+/// members would expire while their heartbeats are refused.
 const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a takeover is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The last time that this node was sure to lead a coordinator range.
+/// When this node last confirmed that it leads a coordinator range, and in which term.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Confirmation {
     pub(super) term: u64,
     at: Millis,
 }
 
-/// Loads the groups of each group scope that this node begins to coordinate. Requests load their own group, but members
-/// that have died must expire, too.
+/// Loads the groups of each group scope that this node begins to coordinate. A request loads its own group, but a group
+/// whose members have all died gets no requests, and those members must expire, too.
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let Some(groups) = coordinator.upgrade() else { return };
     let mut routes = groups.broker.routes().changed();
@@ -94,15 +95,15 @@ impl Coordinator {
         }
     }
 
-    /// Confirms with a majority that this node leads the coordinator range. Its copy then has all stored groups.
-    /// Returns the term.
+    /// Confirms with a majority that this node leads the coordinator range. This node's replica then has all stored
+    /// groups. Returns the term.
     pub(super) async fn confirm(&self, group_scope: Scope) -> Result<u64, GroupError> {
         let at = self.clock.now();
         let range = self
             .placement
             .coordinator_range(group_scope)
             .ok_or(GroupError::NotCoordinator)?;
-        // Boxed, because it is rare, and every request would have its size.
+        // Boxed, because this case is rare and would otherwise enlarge the future of every request.
         if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(group_scope.storage_id())).await {
             let last = self.confirmation(&self.groups.lock(), group_scope);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
@@ -117,7 +118,8 @@ impl Coordinator {
         Ok(term)
     }
 
-    /// Like [`Self::coordinated`], but it trusts no earlier confirmation. For answers that a client takes as final.
+    /// Like [`Self::coordinated`], but trusts no earlier confirmation. Use it for responses that a client treats as
+    /// final.
     pub(super) async fn coordinated_now(&self, group_scope: Scope) -> Result<u64, GroupError> {
         match (self.placement.term(group_scope), self.placement.storage(group_scope)) {
             (term @ Err(GroupError::NotCoordinator), _) | (term, None) => term,
@@ -125,8 +127,8 @@ impl Coordinator {
         }
     }
 
-    /// Confirms the leadership before a refusal that costs a member its partitions: the member may know a newer
-    /// coordinator.
+    /// Confirms the leadership before a refusal that costs a member its partitions. The member's claim may be valid at
+    /// a newer coordinator.
     pub(super) async fn confirm_refusal(
         &self,
         group_scope: Scope,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant, sleep_until};
 
-/// A monotonic clock.
+/// A monotonic clock that counts milliseconds from its creation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MonotonicClock(Instant);
 
@@ -19,7 +19,7 @@ impl MonotonicClock {
         u64::try_from(self.0.elapsed().as_millis()).unwrap_or(Millis::MAX)
     }
 
-    /// `None` if the time is too far in the future.
+    /// Converts a time of this clock to an `Instant`. `None` if the time is too far in the future.
     fn at(&self, millis: Millis) -> Option<Instant> {
         self.0.checked_add(Duration::from_millis(millis))
     }
@@ -42,7 +42,7 @@ impl<T: Ord> Timers<T> {
         }
     }
 
-    /// Waits for the next deadline and takes all that are due. Cancel safe.
+    /// Waits for the next deadline, then removes and returns all timers that are due. Cancel safe.
     pub(super) async fn due(&self, clock: MonotonicClock) -> Vec<(Millis, T)> {
         loop {
             let first = self.due.lock().first().map(|(at, _)| *at);

@@ -9,24 +9,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{TopicId, UserId};
 
-/// Most bytes of a pattern, and of its compiled form.
+/// Maximum length of a pattern, in bytes.
 const MAX_PATTERN_BYTES: usize = i16::MAX as usize;
+/// Maximum size of a compiled pattern, in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 /// Approximate memory of a topic name in a set, without its text.
 pub(crate) const NAME_BYTES: usize = 64;
 
-/// What a member wants to read.
+/// The topics that a member subscribes to, by name or by pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Subscription {
     pub(crate) names: BTreeSet<String>,
-    /// Empty if there is none. It is matched against whole names, in the form that Metadata lists.
+    /// A regular expression; empty if there is none. It must match a whole topic name, in the form that Metadata lists.
     pub(crate) pattern: String,
     /// Topics that this user may not describe are left out.
     pub(crate) user: Option<UserId>,
 }
 
 impl Subscription {
-    /// Approximate bytes in the stored row of each member that has it.
+    /// Approximate bytes that this subscription adds to the stored row of each subscribing member.
     pub(crate) fn row_bytes(&self) -> usize {
         self.pattern.len() + self.names.iter().map(|name| name.len() + 2).sum::<usize>()
     }
@@ -45,7 +46,7 @@ pub(crate) struct SubscribedTopic {
     pub(crate) partitions: u32,
 }
 
-/// The topics of a subscription that exist.
+/// The existing topics that a subscription resolves to.
 pub(crate) type Topics = BTreeMap<TopicId, SubscribedTopic>;
 
 /// A view of the catalog. Cheap to clone.
@@ -64,13 +65,14 @@ impl TopicView {
         self.state = state;
     }
 
-    /// The topic names of a member's user.
+    /// The rules by which topics are named for a member's user.
     pub(crate) fn names_of(&self, user: Option<UserId>) -> Cow<'_, TopicNames> {
         let scope = Permissions::of(&self.state, user).map(|permissions| permissions.scope());
         self.names.for_scope(&self.state, scope.unwrap_or_default())
     }
 
-    /// With a pattern, this takes time in proportion to the topics of the store.
+    /// Finds the topics of a subscription. With a pattern, this takes time in proportion to the number of topics in the
+    /// store.
     pub(crate) fn resolve(&self, subscription: &Subscription) -> Topics {
         let Some(permissions) = Permissions::of(&self.state, subscription.user) else {
             return Topics::new();
@@ -89,7 +91,7 @@ impl TopicView {
             let partitions = topic.partitions.len() as u32;
             (topic.id, SubscribedTopic { name, partitions })
         };
-        // A name that the member has given replaces the listed one.
+        // If a topic is both matched and named, the name that the member gave wins.
         matched
             .chain(named)
             .filter(|(topic, _)| permissions.may(Action::Describe, AccessTarget::Topic(topic)))
@@ -98,15 +100,15 @@ impl TopicView {
     }
 }
 
-/// Checks the pattern of a subscription. It has the syntax of RE2, without Unicode classes.
+/// Checks the pattern of a subscription. Patterns have the syntax of RE2, without Unicode classes.
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// The pattern is invalid. The message says why.
 pub fn check_pattern(pattern: &str) -> Result<(), String> {
     if pattern.len() > MAX_PATTERN_BYTES {
         return Err(format!("it is longer than {MAX_PATTERN_BYTES} bytes"));
     }
-    // RE2 lacks these flags. With Unicode, a short pattern can take seconds to compile.
+    // Refuse the flags `u` and `x`, which RE2 lacks. With Unicode, a short pattern can take seconds to compile.
     let flags = |group: &str| {
         group
             .chars()
@@ -116,7 +118,7 @@ pub fn check_pattern(pattern: &str) -> Result<(), String> {
     if unquote(pattern).split("(?").skip(1).any(flags) {
         return Err("the flags u and x are not supported".to_owned());
     }
-    // Alone, too: `a)(b` is valid only inside the group that anchors it.
+    // Also compile the pattern without the anchoring group: `a)(b` would be valid only inside that group.
     let compiled = build(&unquote(pattern)).and_then(|_| compile(pattern));
     compiled.map(drop).map_err(|error| error.to_string())
 }

@@ -1,8 +1,9 @@
 //! Stores a group in its coordinator range.
 //!
-//! A step changes the group in memory at once, and its response waits until the change is durable. A group has one
-//! write in flight. The changes that come meanwhile are merged into the next one. A write that fails is repeated until
-//! the group is removed from memory. Its responses are dropped, and clients recover as from any lost answer.
+//! A step of the group's state machine changes the group in memory at once, and its response waits until the change is
+//! durable. A group has one write in flight. Changes that arrive meanwhile are merged into the next write. A failed
+//! write is repeated until the group is removed from memory. The responses that waited for it are dropped, and clients
+//! recover as from any lost response.
 
 use super::placement::reader_name;
 use super::results::GroupError;
@@ -29,16 +30,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupWrite {
     pub(crate) metadata: GroupMetadata,
-    /// Who pays for the group.
+    /// The account that is charged for storing the group.
     pub(crate) account: Account,
-    /// Whether all other members are deleted.
+    /// Whether the write replaces the stored group: members that are not in `members` are deleted.
     pub(crate) is_whole: bool,
-    /// Encoded rows. `None` deletes the member.
+    /// The encoded row of each changed member, by member id. `None` deletes the member.
     pub(crate) members: BTreeMap<Arc<str>, Option<Bytes>>,
 }
 
 impl GroupWrite {
-    /// Replaces the stored group.
+    /// Creates a write that replaces the whole stored group.
     pub(crate) fn whole(metadata: GroupMetadata, members: impl Iterator<Item = (Arc<str>, MemberRow)>) -> Self {
         Self {
             is_whole: true,
@@ -46,7 +47,7 @@ impl GroupWrite {
         }
     }
 
-    /// Sets or deletes some members.
+    /// Creates a write that sets the given members, or deletes those whose row is `None`.
     pub(crate) fn partial(
         metadata: GroupMetadata,
         members: impl Iterator<Item = (Arc<str>, Option<MemberRow>)>,
@@ -92,7 +93,7 @@ impl GroupWrite {
     }
 }
 
-/// Tells when a group's state, as of some step, is durable.
+/// A handle for waiting until the group's state, as it was when the handle was made, is durable.
 #[derive(Clone, Default)]
 pub(super) struct Durable(Option<watch::Receiver<bool>>);
 
@@ -108,7 +109,8 @@ impl Durable {
     }
 }
 
-/// Writes one group, in one term. Dropping it ends the writes and their waits.
+/// Stores the changes of one group during one Raft term. Dropping the writer stops its writes and fails all waits for
+/// them.
 pub(super) struct GroupWriter {
     target: Arc<WriteTarget>,
     queue: Arc<Mutex<WriteQueue>>,
@@ -121,7 +123,8 @@ struct WriteTarget {
     term: u64,
 }
 
-/// Each write has a channel for those that wait for it. A task runs while the queue is not empty.
+/// The write in flight and the next write of a group. Each has a channel that tells its waiters when it is durable. A
+/// background task runs while the queue is not empty.
 #[derive(Default)]
 struct WriteQueue {
     in_flight: Option<watch::Sender<bool>>,
@@ -139,13 +142,13 @@ impl WriteQueue {
         Some(write)
     }
 
-    /// Ends the write in flight, and begins the next one.
+    /// Wakes the waiters of the write in flight, and begins the next write, if there is one.
     fn succeed(&mut self) -> Option<GroupWrite> {
         self.in_flight.take()?.send_replace(true);
         self.begin()
     }
 
-    /// Fails all waits, and puts the write back.
+    /// Fails the waiters of all queued writes, and queues the failed `write` again, merged with any later changes.
     fn fail(&mut self, mut write: GroupWrite) {
         self.in_flight = None;
         if let Some((later, _)) = self.next.take() {
@@ -180,7 +183,7 @@ impl GroupWriter {
         }
     }
 
-    /// Covers all writes so far.
+    /// Returns a handle that waits for all writes that were pushed so far.
     pub(super) fn durable(&self) -> Durable {
         Durable(self.queue.lock().last().map(watch::Sender::subscribe))
     }
@@ -213,7 +216,7 @@ async fn run(target: Arc<WriteTarget>, queue: Weak<Mutex<WriteQueue>>) {
 
 #[cfg(test)]
 impl GroupWrite {
-    /// The group that the next coordinator loads after this write, which must be whole.
+    /// Returns the group that the next coordinator would load after this write. The write must replace the whole group.
     pub(crate) fn restore(&self, limits: crate::group::GroupLimits, now: crate::member::Millis) -> crate::group::Group {
         let rows = self
             .members

@@ -1,8 +1,8 @@
-//! Keeps room on the port for health checks, metrics and the store's owners.
+//! Keeps connections of the HTTP port available for health checks, metrics and the store's owners.
 //!
-//! At its limit, the port evicts a connection that runs no script. Scripts may take only two thirds of the connections,
-//! which is less than the share of one address. So a new connection finds room, wherever it comes from. Each
-//! database has a share of these scripts.
+//! At its connection limit, the port evicts a connection that runs no script. Scripts may take only two thirds of the
+//! connections, which is less than the limit for one client address. So a new connection from any address can always be
+//! accepted. Each database has a share of the script slots.
 
 use super::server::HttpClient;
 use super::{HttpContext, response};
@@ -11,11 +11,11 @@ use axum::response::Response;
 use connections::{EvictionGuard, PortLimits, SharePermit, SharedLimit};
 use ql::Code;
 
-/// The scripts that may still start.
+/// Limits the number of scripts that run at the same time.
 #[derive(Clone)]
 pub(super) struct ScriptSlots(SharedLimit);
 
-/// A script holds this from the end of its request until its response is written.
+/// The permit to run one script. It is held from the arrival of the whole request until the response is written.
 pub(super) struct ScriptSlot {
     _permit: Option<SharePermit>,
     _connection: EvictionGuard,
@@ -27,7 +27,8 @@ impl ScriptSlots {
     }
 }
 
-/// Returns `None` if the script must not run. An owner of the store may exceed the limit, to deal with its cause.
+/// Takes a slot for a script, or returns `None` if the script must not run. An owner of the store may exceed the limit,
+/// so that an overload can still be fixed.
 pub(super) fn admit(shared: &HttpContext, client: &HttpClient, caller: &Caller) -> Option<ScriptSlot> {
     let is_owner = || {
         matches!(caller.subject, Subject::User(_))

@@ -48,10 +48,10 @@ fn origin(request: &Parts) -> Origin {
 }
 
 /// Whether a browser sent this request for a page of another origin. Browsers send `Origin` with each POST, and
-/// `Sec-Fetch-Site` to HTTPS and to the own machine. Other clients send neither.
+/// `Sec-Fetch-Site` with requests over HTTPS or to localhost. Other clients send neither header.
 fn is_cross_origin(headers: &HeaderMap) -> bool {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    // A proxy that ends TLS may replace the host, but not this.
+    // Prefer `Sec-Fetch-Site`: a proxy that ends TLS may replace the `Host` header, but leaves this header alone.
     if let Some(site) = text(HeaderName::from_static("sec-fetch-site")) {
         return !matches!(site, "same-origin" | "none");
     }
@@ -61,10 +61,10 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
     })
 }
 
-/// The caller of this request, or the response that refuses it.
+/// Authenticates a request. Returns its caller, or the response that refuses it.
 ///
-/// Browsers let every page send scripts to every address, with the password that they remember for it. An open store
-/// needs none.
+/// Cross-origin requests with an unsafe method are refused. A browser would let any page send scripts to this node,
+/// with the password that the browser remembers. A store without users would not even need a password.
 pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Caller, Response> {
     if !request.method.is_safe() && is_cross_origin(&request.headers) {
         let message = "pages of other sites may not run scripts; a proxy must forward the Host header";
@@ -103,7 +103,7 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
     }
 }
 
-/// `name:password` (RFC 7617: the name has no colon, the password may).
+/// Authenticates Basic credentials. `pair` is `name:password` (RFC 7617: the name has no colon, the password may).
 async fn basic(shared: &HttpContext, pair: &[u8], origin: &Origin) -> Result<Principal, Response> {
     let split = pair.iter().position(|byte| *byte == b':');
     let Some((name, password)) = split.map(|at| (&pair[..at], &pair[at + 1..])) else {

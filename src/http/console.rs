@@ -1,5 +1,6 @@
-//! The web console: the files in `src/http/console/`, embedded in the binary. They hold nothing about the store, so
-//! everybody may load them. The page then talks to this node through `/script`, `/decode` and `/session`.
+//! The web console: the files in `src/http/console/`, embedded in the binary. The files reveal nothing about the store,
+//! so loading them needs no authentication. The page then talks to this node through `/script`, `/decode` and
+//! `/session`.
 
 use super::response;
 use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
@@ -24,13 +25,13 @@ pub(super) const FILES: &[(&str, &[u8])] = files!(
     "topic-forms.js" "topic.js" "topics.js" "typed.js" "users.js" "view.js"
 );
 
-/// The page runs only its own scripts, loads nothing from other hosts and talks to this node only. The hash is that of the
-/// script in `index.html`.
+/// The Content-Security-Policy of the console: the page runs only its own scripts, loads nothing from other hosts and
+/// talks only to this node. The hash allows the inline script in `index.html`.
 const POLICY: &str = "default-src 'none'; script-src 'self' \
     'sha256-d0QkW/e8R2zCOimQ8YHaJ2t0nrWYK/KKP8C77HURU5Y='; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The files as they are sent. Made for the first request.
+/// The compressed files and their ETag, computed at the first request.
 static PACKED: LazyLock<Packed> = LazyLock::new(|| {
     let mut hasher = DefaultHasher::new();
     FILES.hash(&mut hasher);
@@ -41,9 +42,9 @@ static PACKED: LazyLock<Packed> = LazyLock::new(|| {
 });
 
 struct Packed {
-    /// The ETag of all files. They fit together only in one version.
+    /// One ETag for all files, because files of different versions do not work together.
     tag: String,
-    /// Compressed, in the order of [`FILES`].
+    /// The gzipped content of each file, in the order of [`FILES`]. `None` if compression failed.
     files: Vec<Option<Bytes>>,
 }
 
@@ -53,7 +54,7 @@ fn pack(content: &[u8]) -> io::Result<Bytes> {
     Ok(encoder.finish()?.into())
 }
 
-/// `GET /` and `GET /console/..`.
+/// Serves a file of the console: `GET /` and `GET /console/..`.
 pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Response {
     let name = match uri.path() {
         "/" => "index.html",
@@ -63,7 +64,7 @@ pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Response {
         return response::invalid(StatusCode::NOT_FOUND, "not found");
     };
     let common = [
-        // Browsers ask each time whether the node has another version.
+        // `no-cache` makes browsers revalidate on each load, so they notice an upgrade of the node.
         (header::CACHE_CONTROL, "no-cache"),
         (header::VARY, "accept-encoding"),
         (header::CONTENT_SECURITY_POLICY, POLICY),

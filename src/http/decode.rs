@@ -1,4 +1,5 @@
-//! `POST /decode`: keys and values as typed JSON, by the schemas of a Schema Registry. The console shows them.
+//! `POST /decode`: converts record keys and values to typed JSON for the console, using the schemas of a Schema
+//! Registry.
 
 use super::response::invalid;
 use super::server::HttpClient;
@@ -19,21 +20,21 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-/// Largest request, in bytes. The console sends larger values in none.
+/// Maximum size of a request body in bytes. The console does not ask to decode values that would exceed it.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
-/// Most keys and values in a request.
+/// Maximum number of keys and values in a request.
 const MAX_PARTS: usize = 1000;
-/// JSON in a response, in bytes. Keys and values beyond it get an error.
+/// Maximum size of the JSON in a response, in bytes. Keys and values beyond this limit get an error.
 const MAX_JSON_BYTES: usize = 8 << 20;
-/// Time for a request, so that a registry that hangs does not hold up the page.
+/// Time limit for a request, so that a registry that hangs does not block the page.
 const DECODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Decodes records for the console.
 pub struct RecordDecoder {
     registry: Registry,
-    /// Subjects are named after topics, as Kafka clients name them.
+    /// Gives the name by which Kafka clients know a topic. The registry's subjects are derived from that name.
     names: TopicNames,
-    /// One request is decoded at a time: a value may take 64 MiB for that.
+    /// Lets one request be decoded at a time, because decoding a value may take 64 MiB.
     permit: Arc<Semaphore>,
 }
 
@@ -55,9 +56,9 @@ struct Encoded {
 }
 
 impl RecordDecoder {
-    /// A decoder that connects to the registry at its first request.
+    /// Creates a decoder. It connects to the registry only at its first request.
     pub fn new(config: &RegistryConfig, names: TopicNames) -> Result<Self, ConfigError> {
-        // A person waits, and can try again.
+        // No retries: a person is waiting for the page, and can try again.
         let timing = Timing {
             request: DECODE_TIMEOUT,
             attempts: 1,
@@ -71,9 +72,10 @@ impl RecordDecoder {
         })
     }
 
-    /// For each part, `{json, schema}` or `{error}`. The JSON is text, so that its numbers keep their digits.
+    /// Decodes keys and values, and returns `{json, schema}` or `{error}` for each. `json` is a string, so that its
+    /// numbers keep all their digits.
     async fn decode_all(&self, topic: &str, parts: Vec<Encoded>, deadline: Instant) -> Vec<Value> {
-        let mut responses = Vec::new();
+        let mut results = Vec::new();
         let mut bytes = 0;
         for encoded in parts {
             let decoded = async {
@@ -91,16 +93,17 @@ impl RecordDecoder {
                 }
                 Ok(json!({ "json": decoded.json.get(), "schema": decoded.schema }))
             };
-            // A part whose schema is known never waits, so the timeout alone would not end the work.
+            // Decoding with a cached schema never yields, so `timeout_at` alone would not stop it. Check the deadline
+            // first.
             let in_time = if Instant::now() < deadline {
                 timeout_at(deadline, decoded).await.ok()
             } else {
                 None
             };
-            let response = in_time.unwrap_or_else(|| Err(format!("it was not decoded within {DECODE_TIMEOUT:?}")));
-            responses.push(response.unwrap_or_else(|error| json!({ "error": error })));
+            let result = in_time.unwrap_or_else(|| Err(format!("it was not decoded within {DECODE_TIMEOUT:?}")));
+            results.push(result.unwrap_or_else(|error| json!({ "error": error })));
         }
-        responses
+        results
     }
 }
 

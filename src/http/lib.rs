@@ -1,7 +1,7 @@
 //! The HTTP port: TessariQL scripts, sessions, health, readiness and metrics.
 //!
 //! ```text
-//!   POST /script   runs a script: answers in JSON, or in TessariQL with `Accept: text/plain`
+//!   POST /script   runs a script: responds in JSON, or in TessariQL with `Accept: text/plain`
 //!   GET  /health   the process runs            GET /ready    it takes requests, or why not; fails first when the node stops
 //!   GET  /metrics  Prometheus text             GET /         the web console, with its files in /console/
 //!   GET  /formed   whether the named members have joined
@@ -14,8 +14,8 @@
 //! and the console's files reveal nothing about the store and stay open. So does `/formed`, which only confirms names
 //! and addresses that its caller knows.
 //!
-//! While the node starts, `/health` and the console answer, and everything else says why the node is not ready
-//! ([`NotReadyReason`]).
+//! While the node starts, `/health` and the console work as usual. All other paths respond with the reason why the node
+//! is not ready ([`NotReadyReason`]).
 //!
 //! Entry points: [`Server::start`] when the node starts, then [`Server::set_ready`].
 
@@ -62,20 +62,19 @@ pub type ReadinessCheck = Arc<dyn Fn(Readiness) -> Result<Option<String>, String
 
 /// The running HTTP port of a node. Dropping it closes the port and its connections.
 pub struct Server {
-    /// Its listener and its connections.
     pub port: Port,
-    /// Serves `/move`, if it is set before [`Self::set_ready`].
+    /// The handler of `POST /move`. It must be set before [`Self::set_ready`] is called.
     pub migrations: Option<MigrationHandler>,
     shared: Arc<server::HttpPort>,
     script_slots: ScriptSlots,
 }
 
-/// What the web console needs of its node.
+/// The settings of the node that the web console needs.
 #[derive(Default)]
 pub struct ConsoleSettings {
     /// The host names under which browsers reach the node.
     pub names: Vec<String>,
-    /// `None` without `--registry`.
+    /// Decodes records for `POST /decode`. `None` without `--registry`.
     pub decoder: Option<RecordDecoder>,
 }
 
@@ -84,21 +83,22 @@ struct HttpContext {
     scripts: Arc<dyn Scripts>,
     script_slots: ScriptSlots,
     auth: Arc<Auth>,
-    /// The size of the largest response of `/metrics` so far. The next one reserves as much.
+    /// The size of the largest response of `/metrics` so far. The next request reserves this much memory.
     metrics_bytes: AtomicUsize,
     /// Host names of this node.
     names: Vec<String>,
-    /// `None` without `--registry`.
+    /// Decodes records for `POST /decode`. `None` without `--registry`.
     decoder: Option<Arc<RecordDecoder>>,
     ready: ReadinessCheck,
     metrics: HttpMetrics,
     collectors: Vec<Collector>,
-    /// Of metrics by topic and group.
+    /// Collectors of the metrics that have topic or group names as labels.
     named_collectors: Vec<Collector>,
 }
 
 impl Server {
-    /// Answers requests on `listener`. Until [`Self::set_ready`], it says why the node is not ready.
+    /// Starts to serve requests on `listener`. Until [`Self::set_ready`] is called, responses say why the node is not
+    /// ready.
     pub fn start(listener: TcpListener, acceptor: Acceptor, limits: PortLimits, reason: NotReadyReason) -> Self {
         let shared = Arc::new(server::HttpPort::new(&limits, reason));
         let script_slots = ScriptSlots::new(&limits);
@@ -112,9 +112,9 @@ impl Server {
         }
     }
 
-    /// The node is ready: runs scripts with `scripts`, signs users in with `auth`, answers `/ready` with `ready`, and
-    /// adds the metrics of `collectors`. Those of `named_collectors` show names of topics and groups, so only users who
-    /// may read the whole store get them.
+    /// Begins to serve all requests, once the node is ready. `scripts` runs scripts, `auth` authenticates users,
+    /// `ready` decides the response to `/ready`, and `collectors` supply metrics. The metrics of `named_collectors`
+    /// show names of topics and groups, so only users who may read the whole store get them.
     pub fn set_ready(
         &self,
         scripts: Arc<dyn Scripts>,
@@ -172,12 +172,12 @@ async fn read_metrics(
     let caller = authentication::caller(&shared, &request).await?;
     let sees_names = permissions_of(&shared.auth.view(), &caller.subject)
         .is_ok_and(|permissions| permissions.may(Action::Read, AccessTarget::Store));
-    // With many partitions, they take some MiB.
+    // Reserve memory first: with many partitions, the metrics take several MiB.
     let memory = script::new_reservation(&shared, &client, &caller);
     let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;
     reserved.map_err(|error| response::refusal(ql::Code::Unavailable, &error.to_string()))?;
     let context = shared.clone();
-    // With many partitions, this takes some milliseconds.
+    // Print on a blocking thread: with many partitions, printing takes several milliseconds.
     let printed = storage::threads::blocking(move || {
         metrics::print(&[Box::new(move |to| {
             let named = shared.named_collectors.iter().filter(|_| sees_names);

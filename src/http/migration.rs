@@ -14,7 +14,7 @@ use ql::Code;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Turns the body of an owner's request into that of the response.
+/// Handles a migration request of a store owner: takes the request body, and returns the response body.
 pub type MigrationHandler = Arc<dyn Fn(Caller, Bytes) -> PendingResponse + Send + Sync>;
 
 type PendingResponse = Pin<Box<dyn Future<Output = Result<Vec<u8>, MigrationError>> + Send>>;
@@ -24,7 +24,8 @@ fn is_owner(shared: &HttpContext, caller: &Caller) -> bool {
         .is_ok_and(|permissions| permissions.may(Action::Administer, AccessTarget::Store))
 }
 
-/// The largest body of a request in bytes. A migration must take the largest record that Kafka has.
+/// The maximum size of this request's body in bytes. An owner's migration request has a higher limit, because it must
+/// fit the largest record of the Kafka cluster.
 pub(super) fn body_limit(shared: &HttpContext, request: &Parts, caller: &Caller) -> usize {
     if request.uri.path() == migration_api::PATH && is_owner(shared, caller) {
         migration_api::MAX_REQUEST_BYTES

@@ -1,4 +1,4 @@
-//! `/ready` and `/formed`, which balancers and orchestrators ask without a user.
+//! `/ready` and `/formed`: probes for load balancers and orchestrators. They need no authentication.
 
 use super::{HttpContext, response};
 use axum::extract::{Query, RawQuery, State};
@@ -12,7 +12,8 @@ use std::sync::Arc;
 pub enum Readiness {
     /// Whether the node takes requests. A load balancer asks this.
     Serving,
-    /// Whether its copies are also complete, so that the next member may stop. A rolling restart asks this.
+    /// Whether the node takes requests and its replicas are in sync, so that the next member may stop. A rolling
+    /// restart asks this.
     InSync,
 }
 
@@ -34,7 +35,7 @@ pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query
     }
 }
 
-/// Confirms that members with these names and peer addresses have joined. They need not run.
+/// `GET /formed`: confirms that members with the given names and peer addresses have joined. They need not be running.
 pub(super) async fn formed(
     State(shared): State<Arc<HttpContext>>,
     Query(members): Query<Vec<(String, String)>>,

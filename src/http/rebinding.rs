@@ -1,11 +1,12 @@
-//! Protection against DNS rebinding: a page of another site lets its name resolve to this node's address. Its requests
-//! then look like those of the console, and a store without users would run them.
+//! Protection against DNS rebinding: another site makes its host name resolve to this node's address. The requests of
+//! its pages then look like those of the console, and a store without users would run them.
 
 use axum::http::{HeaderMap, header};
 use cluster::catalog::CatalogState;
 use std::net::IpAddr;
 
-/// The name of the page that sent a request, unless it is known to be one of this node. `names`: those from its flags.
+/// Returns the host name of the page that sent a request, unless that name is local or known to belong to this store.
+/// `names` has the host names from the node's flags.
 ///
 /// Clients other than browsers send no `Origin`. A page that came over HTTPS has proven its name.
 pub(super) fn foreign_name<'h>(headers: &'h HeaderMap, names: &[String], catalog: &CatalogState) -> Option<&'h str> {

@@ -37,7 +37,7 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, text: bool) -> Respo
     }
 }
 
-/// An error with the usual status of its class.
+/// An error response with the usual HTTP status for `code`.
 pub(super) fn refusal(code: Code, error: &str) -> Response {
     let mut response = failure(status_of(code), error, code.into());
     if code == Code::Unauthenticated {
@@ -47,7 +47,7 @@ pub(super) fn refusal(code: Code, error: &str) -> Response {
     response
 }
 
-/// An error of the class "invalid" with another status than its usual one.
+/// An error response with the code "invalid", and with `status` instead of the usual 400.
 pub(super) fn invalid(status: StatusCode, error: &str) -> Response {
     failure(status, error, "invalid")
 }
@@ -61,7 +61,7 @@ pub(super) fn failure(status: StatusCode, error: &str, code: &str) -> Response {
     json(status, &Failure { error, code })
 }
 
-/// A response with status 200 and this word.
+/// A response with status 200 and the body `{"status": word}`.
 pub(super) fn ok_status(word: &str) -> Response {
     json(StatusCode::OK, &serde_json::json!({ "status": word }))
 }

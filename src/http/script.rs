@@ -1,4 +1,4 @@
-//! `POST /script`: reads a script, runs it and answers with its outcomes.
+//! `POST /script`: reads a script, runs it and responds with its outcomes.
 
 use super::admission::{self, ScriptSlot};
 use super::response::invalid;
@@ -28,8 +28,10 @@ use tokio::time::{self, timeout, timeout_at};
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size up to which a body takes no shared memory.
 const SMALL_BODY_BYTES: usize = 8 << 10;
-/// Time and bytes for which the body of a refused request is discarded, so that the client can read the response.
+/// Time limit for discarding the body of a refused request. The body is discarded so that the client can read the
+/// response.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of bytes that are discarded from the body of a refused request.
 const DISCARD_BYTES: usize = 64 << 20;
 
 pub(super) async fn script(
@@ -56,14 +58,14 @@ pub(super) async fn script(
     response
 }
 
-/// Signs the caller in, and reads the body of its request.
+/// Authenticates the caller, and reads the body of its request.
 pub(super) async fn receive(
     shared: &HttpContext,
     client: &HttpClient,
     parts: &Parts,
     mut body: Body,
 ) -> Result<(Caller, Bytes, BytePermit), Response> {
-    // Before the body: an unauthorized client must not use memory.
+    // Authenticate before reading the body, so that an unauthorized client uses no memory.
     let caller = match authentication::caller(shared, parts).await {
         Ok(caller) => Caller {
             reservation: new_reservation(shared, client, &caller),
@@ -80,7 +82,7 @@ pub(super) async fn receive(
     let read = read_body(client, holder, &mut body, migration::body_limit(shared, parts, &caller)).await;
     client.activity.set_frame_length(0);
     client.activity.frame_paused();
-    // The rest of a late body is not waited for.
+    // Discard the rest of a refused body, unless it has timed out: do not wait for it a second time.
     if read
         .as_ref()
         .is_err_and(|refusal| refusal.status() != StatusCode::REQUEST_TIMEOUT)
@@ -102,7 +104,8 @@ impl<P> AsRef<[u8]> for ChargedBytes<P> {
     }
 }
 
-/// Keeps the memory and the slot of a response until it is written. Waits if it is larger than was reserved.
+/// Ties `memory` and `slot` to the response, so that both are held until it is written. Waits for more memory if the
+/// response is larger than the reservation.
 pub(super) async fn charge(
     client: &HttpClient,
     memory: Arc<ResponseReservation>,
@@ -125,7 +128,7 @@ pub(super) async fn charge(
     Response::from_parts(parts, Body::from(charged))
 }
 
-/// The memory for a response to this caller.
+/// Creates an empty memory reservation for a response to this caller.
 pub(super) fn new_reservation(shared: &HttpContext, client: &HttpClient, caller: &Caller) -> Arc<ResponseReservation> {
     Arc::new(ResponseReservation::new(
         &client.budget.responses,
@@ -133,8 +136,8 @@ pub(super) fn new_reservation(shared: &HttpContext, client: &HttpClient, caller:
     ))
 }
 
-/// Reads the body. Takes memory for the bytes received, not for the length announced. The port closes the connection if
-/// the body stalls, and sooner if others wait for its memory.
+/// Reads a request body. Takes memory for the bytes received, not for the length announced. The port closes the
+/// connection if the body stalls, and does so sooner if other requests wait for memory.
 async fn read_body(
     client: &HttpClient,
     holder: QuotaHolder,
@@ -202,7 +205,7 @@ pub(super) async fn discard(mut body: Body) {
     let _ = timeout(DISCARD_TIMEOUT, discarded).await;
 }
 
-/// Reports a disconnect if it is dropped while the script runs.
+/// A guard that reports a disconnect of the client if it is dropped while the script still runs.
 struct WaitingClient {
     origin: Origin,
     /// `None` once the script has ended.
@@ -238,7 +241,8 @@ async fn run(
         origin: Origin::current(),
         since: Some(Instant::now()),
     };
-    // A separate task: the script runs on if the client disconnects, unless that makes it late.
+    // Run the script in a separate task, so that it continues if the client disconnects. It stops making changes only
+    // if the disconnect marks its request as late (`Origin::is_late`).
     let script = Bytes::from_owner(ChargedBytes {
         bytes: script,
         _permit: permit,
@@ -331,7 +335,7 @@ mod tests {
         let budget = MemoryBudget::new(1 << 20);
         let mut all = [BytePermit::default(), BytePermit::default()];
         for permit in &mut all {
-            // The second goes beyond the budget, as one may.
+            // One permit may exceed the budget. The second permit does, so no further memory can be taken.
             budget.arriving.grow(permit, 256 << 10).await;
         }
         let large = || Body::from(vec![b' '; SMALL_BODY_BYTES + 1]);
@@ -356,7 +360,7 @@ mod tests {
         let budget = MemoryBudget::new(1 << 20);
         let mut all = [BytePermit::default(), BytePermit::default()];
         for permit in &mut all {
-            // The second goes beyond the budget, as one may.
+            // One permit may exceed the budget. The second permit does, so no further memory can be taken.
             budget.memory.grow(permit, 768 << 10).await;
         }
         let body = |bytes: usize| Body::from(vec![b' '; bytes]);

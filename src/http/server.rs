@@ -1,5 +1,5 @@
-//! The connections of the HTTP port, and its responses while the node starts. A member may wait long for the other
-//! members, and a supervisor must not restart it for that.
+//! The connections of the HTTP port, and its responses while the node starts. A starting member may wait a long time
+//! for the other members. It responds to health checks meanwhile, so that a supervisor does not restart it.
 
 use super::script::discard;
 use super::{console, health, response};
@@ -30,12 +30,12 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// that connects right after the start sees no error.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Why the node is not ready yet. Clones share it.
+/// The reason why the node is not ready yet. All clones share the same value.
 #[derive(Clone, Default)]
 pub struct NotReadyReason(Arc<Mutex<Option<String>>>);
 
 impl NotReadyReason {
-    /// Sets the reason. A new one is logged.
+    /// Sets the reason, and logs it if it has changed.
     pub fn set(&self, reason: String) {
         let mut last_reason = self.0.lock();
         if last_reason.as_ref() != Some(&reason) {
@@ -54,7 +54,7 @@ impl NotReadyReason {
 
 /// State that all connections of the port share.
 pub(crate) struct HttpPort {
-    /// Answers requests; `None` while the node starts.
+    /// Routes the requests of the ready node; `None` while the node starts.
     pub(super) router: watch::Sender<Option<Router>>,
     starting: Router,
     grace_end: Instant,
@@ -62,7 +62,7 @@ pub(crate) struct HttpPort {
     stopping: CancellationToken,
 }
 
-/// The client of a connection. An extension of each of its requests.
+/// The client of a connection. It is attached to each request of the connection as an axum extension.
 pub(super) struct HttpClient {
     pub remote: SocketAddr,
     pub budget: MemoryBudget,
@@ -98,7 +98,7 @@ fn starting(reason: NotReadyReason) -> Router {
     Router::new()
         .route("/health", get(health))
         .route("/ready", get(not_ready))
-        // The page shows the reason.
+        // The console is served during the start, because it shows why the node is not ready.
         .route("/", get(console::file))
         .route("/console/{file}", get(console::file))
         .fallback(not_started)
@@ -114,12 +114,14 @@ async fn not_started(State(reason): State<NotReadyReason>, request: Request) -> 
     response::refusal(ql::Code::Unavailable, &format!("{}; try again", reason.text()))
 }
 
-/// The ready node can answer the next request only on a new connection.
+/// Closes the connection after `response`. A connection keeps the router that it began with, so only a new connection
+/// reaches the node once it is ready.
 async fn closing(response: Response) -> impl IntoResponse {
     ([(header::CONNECTION, "close")], response)
 }
 
-/// A load balancer can send the client to another member only on a new connection.
+/// Closes the connection after a 503, because a load balancer can send the client to another member only on a new
+/// connection.
 async fn closing_if_unavailable(response: Response) -> Response {
     if response.status() == StatusCode::SERVICE_UNAVAILABLE {
         closing(response).await.into_response()
@@ -150,7 +152,7 @@ impl Protocol for HttpPort {
 
     type ConnectionEnd = HttpEnd;
 
-    /// Each request authenticates, not the connection.
+    /// Always true: HTTP authenticates each request, not the connection.
     fn allows_anonymous(&self) -> bool {
         true
     }
@@ -193,7 +195,7 @@ impl Protocol for HttpPort {
             );
         let mut connection = pin!(connection);
         let origin = Origin::current();
-        // The connection comes first, so that a health check from an ended tenure still gets its response.
+        // Poll the connection first, so that a health check still gets its response if this member's tenure has ended.
         let ended = tokio::select! {
             biased;
             ended = self.stopping.run_until_cancelled(connection.as_mut()) => ended,

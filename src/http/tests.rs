@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
 
-/// Answers CREATE with a value, and some names with errors.
+/// A fake script engine. It returns a value for CREATE, and errors for certain names.
 struct Fake {
     gate: Semaphore,
     caller: parking_lot::Mutex<Option<Caller>>,
@@ -24,7 +24,7 @@ struct Fake {
 impl Scripts for Fake {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
         Box::pin(async move {
-            // Without the memory of its response, which must be freed.
+            // Record the caller without its memory reservation, which must be freed with the response.
             *self.caller.lock() = Some(Caller {
                 reservation: Arc::default(),
                 ..caller
@@ -290,7 +290,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
         stream.write_all(&post(&script, "")).await.unwrap();
         greedy.push(stream);
     }
-    // They block each other and are closed one by one until none waits.
+    // The slow readers compete for response memory. They are closed one by one until no response waits.
     let closed = async {
         let name = "tessaridb_http_connections_closed_total{reason=\"slow_reader\"} ";
         let count = |metrics: &str| {
@@ -336,7 +336,7 @@ async fn announced_bodies_take_no_memory() {
 
 #[tokio::test]
 async fn stalled_bodies_are_closed_while_others_wait_for_memory() {
-    // A quarter of it is for incomplete requests.
+    // A quarter of the budget is for incomplete requests.
     let budget = MemoryBudget::new(16 << 20);
     let node = start_within(&budget).await;
     let mut stalled = tokio::task::JoinSet::new();
@@ -447,7 +447,7 @@ async fn readiness_fails_before_the_node_stops() {
         let address = node.address;
         async move { status_and_body(address, &post("DROP TOPIC waits", "")).await }
     });
-    // The script is running once a later request is answered and this one is not.
+    // The script is running once a later request has its response, while the script's request is still in flight.
     while node.fake.gate.available_permits() == 0 && !waiting.is_finished() {
         let (status, metrics) = get(node.address, "/metrics").await;
         assert_eq!(status, 200);
@@ -530,7 +530,7 @@ async fn console_files_are_embedded_and_sent_under_a_strict_policy() {
         assert_eq!(plain, content, "{name}");
         count += 1;
     }
-    assert_eq!(count, console::FILES.len(), "all files are in the folder");
+    assert_eq!(count, console::FILES.len(), "all files are in the directory");
     assert_eq!(get(node.address, "/console/nothing.js").await.0, 404);
 }
 
@@ -542,7 +542,7 @@ async fn unchanged_console_files_are_not_sent_again() {
         .lines()
         .find_map(|line| line.strip_prefix("etag: "))
         .expect("a tag");
-    // The head is in lower case here, and the W of a weak tag is not.
+    // `fetch` has lowercased the head, but a weak ETag begins with an uppercase W.
     let known = format!("If-None-Match: {}\r\n", tag.replace("w/", "W/"));
     let (head, body) = fetch(node.address, "/", &known).await;
     assert_eq!((head.starts_with("http/1.1 304"), body.len()), (true, 0), "{head}");
@@ -550,7 +550,7 @@ async fn unchanged_console_files_are_not_sent_again() {
     assert!(head.starts_with("http/1.1 200"), "{head}");
 }
 
-/// Names and messages of the store may hold markup. The page's code has no way to interpret them.
+/// Names and messages in the store may contain markup, so the console must use no API that interprets text.
 #[test]
 fn the_console_never_turns_text_into_markup_or_code() {
     let forbidden = [
@@ -593,7 +593,7 @@ async fn pages_of_other_sites_cannot_run_scripts() {
         assert_eq!(status, expected, "{headers}{body}");
         assert_eq!(node.fake.caller.lock().take().is_some(), expected == 200, "{headers}");
     }
-    // A link to the metrics works from everywhere.
+    // A link from another site to the metrics works, because GET is a safe method.
     let (status, ..) = signed(node.address, "GET /metrics", "Sec-Fetch-Site: cross-site\r\n").await;
     assert_eq!(status, 200);
 }

@@ -1,8 +1,8 @@
 //! Parses untrusted JSON into a [`Value`]. Use this instead of the `Deserialize` implementation of `Value`.
 //!
 //! That implementation treats the key `$serde_json::private::RawValue` specially: it replaces the object by the JSON in
-//! the key's string, and parses that with a new depth limit. So a record could pass for another one, or overflow the
-//! stack. Here all keys are ordinary keys. If a key is repeated, the last value counts.
+//! the key's string value, and parses that JSON with a new depth limit. So a record could pose as a different record,
+//! or overflow the stack. In this crate, all keys are ordinary keys. If a key is repeated, the last value counts.
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
@@ -11,7 +11,7 @@ use std::fmt;
 /// Parses one JSON text.
 ///
 /// # Errors
-/// If it is not JSON, is nested deeper than 127 levels, or has a number or string that a `Value` can't hold.
+/// The text is not JSON, is nested deeper than 127 levels, or has a number or string that a `Value` can't hold.
 pub fn parse(json: impl AsRef<[u8]>) -> serde_json::Result<Value> {
     serde_json::from_slice(json.as_ref()).map(|Tree(value)| value)
 }

@@ -3,8 +3,8 @@
 //! Kafka's operations on topics and groups are the [`Action`]s of the same names. Its ALTER and ALTER_CONFIGS on the
 //! cluster are [`Action::Administer`].
 //!
-//! A response reveals the existence of a topic only to clients that may describe it. For others, any
-//! name is answered with TOPIC_AUTHORIZATION_FAILED.
+//! A response reveals the existence of a topic only to clients that may describe it. Other clients get
+//! TOPIC_AUTHORIZATION_FAILED, whether the topic exists or not.
 
 use super::call::KafkaCall;
 use super::errors;
@@ -50,7 +50,7 @@ pub(crate) struct Access<'s> {
     state: &'s CatalogState,
     /// `None`: the user has changed since the request was admitted, so the caller has no permissions.
     permissions: Option<Permissions<'s>>,
-    /// The topic names of the caller.
+    /// Resolves topic names as this caller uses them.
     pub names: Cow<'s, TopicNames>,
 }
 
@@ -77,7 +77,8 @@ impl<'s> Access<'s> {
         self.permissions.as_ref().is_some_and(|s| s.may(action, on))
     }
 
-    /// As in Kafka, a grant to describe the cluster lists all of its groups.
+    /// Whether the caller may list all groups of `group_scope`. As in Kafka, a grant to describe the cluster allows
+    /// this for the caller's own group scope.
     pub(crate) fn may_list_groups(&self, group_scope: Scope) -> bool {
         self.permissions.is_some_and(|permissions| {
             permissions.has_store_grant(Action::Describe)
@@ -105,7 +106,8 @@ impl<'s> Access<'s> {
         })
     }
 
-    /// Whether an invalid name gets an error of its own. With plain names, only where Kafka validates names.
+    /// Whether an invalid topic name is reported as invalid rather than as unknown. With plain names, that happens only
+    /// for the requests in which Kafka validates names.
     fn reports_invalid(&self) -> bool {
         use ApiKey::{AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, Metadata};
         let is_validated = matches!(
@@ -159,13 +161,14 @@ impl<'s> Access<'s> {
         Ok(topic)
     }
 
-    /// The name of a topic that the request does not name; `None` if the topic is hidden on this port.
+    /// The name to show for a topic that the request did not name; `None` if the topic is hidden on this port.
     pub(crate) fn listed_name(&self, topic: &Topic) -> Option<TopicName> {
         let name = self.names.listed_name(topic)?;
         Some(TopicName(StrBytes::from_string(name)))
     }
 
-    /// The name of a topic that the request names by id: the one that the connection subscribes to, if any.
+    /// The name to show for a topic that the request gave by id. It is the short name if the connection subscribes to
+    /// that name, and otherwise the listed name.
     pub(crate) fn subscribed_name(&self, topic: &Topic) -> Option<TopicName> {
         let short = self.names.short_name(topic);
         match short.filter(|name| self.call.peer.subscribed.has_short(name)) {
@@ -174,12 +177,13 @@ impl<'s> Access<'s> {
         }
     }
 
-    /// The caller, for a command that must fail if its permissions change meanwhile.
+    /// The caller as the requester of a catalog command. The command fails if the caller's permissions change before it
+    /// is applied.
     pub(crate) fn requester(&self) -> Requester {
         Requester::from(self.permissions.as_ref().and_then(Permissions::user))
     }
 
-    /// Finds a topic of a produce or a fetch. From version 13 on, these name topics by id.
+    /// Finds a topic of a produce or a fetch: by `id` from version 13 on, and by `name` before.
     pub(crate) fn topic_of(&self, action: Action, name: &str, id: Uuid) -> Result<&'s Arc<Topic>, ResponseError> {
         match self.call.version {
             13.. => self.topic_by_id(action, id),
@@ -195,8 +199,8 @@ impl<'s> Access<'s> {
         Ok(())
     }
 
-    /// True if the caller has the permission to `action` on what it sees as its cluster. With plain names, that is the
-    /// database of its user, if it has one.
+    /// True if the caller has the permission to `action` on what it sees as its Kafka cluster. That is the whole store
+    /// or, with plain names, the database to which the caller's user belongs.
     fn may_on_cluster(&self, action: Action) -> bool {
         let has_own_cluster = self.names.plain_database().is_some() && self.scope().database().is_some();
         self.may(action, AccessTarget::Store)
@@ -206,7 +210,8 @@ impl<'s> Access<'s> {
                     .is_some_and(|permissions| permissions.may_on_own_scope(action))
     }
 
-    /// Like [`Self::store`], for responses that show nothing of other tenants.
+    /// Fails if the caller has no permission to `action` on what it sees as its Kafka cluster. Use it instead of
+    /// [`Self::store`] for responses that show nothing of other tenants.
     pub(crate) fn cluster(&self, action: Action) -> Result<(), ResponseError> {
         if self.may_on_cluster(action) {
             Ok(())
@@ -235,14 +240,14 @@ impl<'s> Access<'s> {
             .unwrap_or_default()
     }
 
-    /// Who pays for what the caller stores.
+    /// The account that is charged for what the caller stores.
     pub(crate) fn account(&self) -> Account {
         self.permissions
             .map(|permissions| permissions.account())
             .unwrap_or_default()
     }
 
-    /// The topics that have a name for the caller, whatever its permissions.
+    /// The topics that the caller can refer to by a name, whatever its permissions.
     pub(crate) fn named_topics(&self) -> impl Iterator<Item = &'s Arc<Topic>> {
         self.state.topics().filter(|topic| self.names.reaches(topic))
     }
@@ -270,7 +275,8 @@ impl<'s> Access<'s> {
         bits(ResourceKind::Group, |action| self.may_group(action, group_scope, group))
     }
 
-    /// Writes a denial to the audit log, notes it for the read barrier, and returns `error`.
+    /// Writes a denial to the audit log, and returns `error`. Also records the denial, so that `barrier::after` can
+    /// confirm that it rests on current permissions.
     pub(crate) fn refused(&self, action: Action, what: &str, error: ResponseError) -> ResponseError {
         let call = self.call;
         let permissions_version = self.state.progress().permissions_version;

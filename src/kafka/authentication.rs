@@ -1,7 +1,7 @@
 //! The SASL state machine of a connection: its user, and the requests it may send.
 //!
 //! ```text
-//!                  SaslHandshake                  right password
+//!                  SaslHandshake                correct password
 //!   anonymous ---------------------> exchange -------------------------> authenticated
 //!                                    |      ^                               |
 //!                          any error |      +--- SaslHandshake again -------+
@@ -10,9 +10,9 @@
 //! ```
 //!
 //! As in Apache Kafka: before authentication, the client may send one ApiVersions and then SASL requests; anything else
-//! closes the connection. An error within the exchange is answered, then the connection closes. Once authenticated,
-//! SASL requests get ILLEGAL_SASL_STATE (34) unless sessions expire. A store without users needs no authentication and
-//! accepts any.
+//! closes the connection. After an error within the exchange, the client gets a response and the connection closes.
+//! Once authenticated, SASL requests get ILLEGAL_SASL_STATE (34) unless sessions expire. A store without users needs no
+//! authentication and accepts any credentials.
 
 use super::response::RequestError;
 use auth::{NotAuthenticated, Principal, Subject};
@@ -38,15 +38,16 @@ enum Stage {
         /// The client has sent its one ApiVersions request.
         requested: bool,
     },
-    /// The mechanism is agreed. The token is next.
+    /// The handshake has chosen a SASL mechanism, and the client must send its token next.
     Exchange {
-        /// The token comes in SaslAuthenticate. Otherwise it is a frame of its own (after a handshake of version 0).
+        /// Whether the token comes in a SaslAuthenticate request. After a handshake of version 0, it is a frame of its
+        /// own.
         in_request: bool,
-        /// The current user, if it authenticates again.
+        /// The connection's current user, if this is a reauthentication.
         again: Option<Principal>,
         began: Instant,
     },
-    /// Authenticated; as anonymous if the store has no users.
+    /// The client has authenticated. In a store without users, its subject is anonymous.
     In {
         subject: Subject,
         began: Instant,
@@ -58,20 +59,20 @@ enum Stage {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Admission {
-    /// Run it as this user.
+    /// Run the request as this subject.
     Run(Subject),
     /// A SaslHandshake: see [`SaslState::agreed`].
     Handshake,
     /// A SaslAuthenticate with a token.
     Authenticate,
-    /// Answer ILLEGAL_SASL_STATE (34) and go on.
+    /// Respond with ILLEGAL_SASL_STATE (34), and keep the connection open.
     IllegalState,
-    /// Answer ILLEGAL_SASL_STATE (34) and close the connection.
+    /// Respond with ILLEGAL_SASL_STATE (34), and close the connection.
     IllegalStateAndClose,
 }
 
 impl SaslState {
-    /// Not authenticated. `session` is the lifetime of an authentication.
+    /// Creates the state of a new, unauthenticated connection. `session` is the lifetime of an authentication.
     pub(crate) fn new(session: Option<Duration>) -> Self {
         Self {
             stage: Mutex::new(Stage::Anonymous { requested: false }),
@@ -96,7 +97,8 @@ impl SaslState {
         matches!(*self.stage.lock(), Stage::Exchange { in_request: false, .. })
     }
 
-    /// Decides how to handle the next request. `permissions` is the current result for [`SaslState::subject`].
+    /// Decides how to handle the next request. `permissions` is the result of looking up the permissions of
+    /// [`SaslState::subject`] in the current catalog.
     pub(crate) fn admit(
         &self,
         key: ApiKey,
@@ -111,7 +113,8 @@ impl SaslState {
         decided
     }
 
-    /// The client chose a supported mechanism. `in_request`: the handshake had version 1 or later.
+    /// Records that the client has chosen a supported mechanism. `in_request`: the handshake had version 1 or later, so
+    /// the token comes in a SaslAuthenticate request.
     pub(crate) fn agreed(&self, in_request: bool, now: Instant) {
         let mut stage = self.stage.lock();
         let again = match &*stage {
@@ -128,7 +131,7 @@ impl SaslState {
         };
     }
 
-    /// The token was valid. Returns the lifetime of the authentication in milliseconds, 0 if unlimited. `None`: the
+    /// Records a successful authentication. Returns its lifetime in milliseconds, 0 if unlimited. Returns `None` if the
     /// connection belongs to another user and must close.
     pub(crate) fn succeeded(&self, subject: Subject, now: Instant) -> Option<i64> {
         let mut stage = self.stage.lock();

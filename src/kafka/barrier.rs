@@ -1,4 +1,5 @@
-//! Keeps final answers from resting on an outdated catalog, by the [`Consistency`] of each request.
+//! Read barriers for Kafka requests. They keep a response that clients take as final from being based on an outdated
+//! catalog. The [`Consistency`] of a request type says when a barrier is needed.
 //!
 //! If the barrier fails, the connection closes without a response. No error code makes all clients leave a member, but
 //! after a disconnect they look for leaders again.
@@ -11,7 +12,7 @@ use kafka_protocol::messages::{ApiKey, FindCoordinatorResponse, InitProducerIdRe
 use kafka_protocol::protocol::Decodable;
 use storage::planted::{self, Bug};
 
-/// Runs before the handler of each request.
+/// Takes a read barrier on the catalog if the request type needs one. Runs before the handler of each request.
 pub(crate) async fn before(call: &KafkaCall) -> Result<(), RequestError> {
     if planted::has(Bug::ComparesLocally) && call.api.key == ApiKey::IncrementalAlterConfigs {
         return Ok(());
@@ -22,7 +23,8 @@ pub(crate) async fn before(call: &KafkaCall) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Runs after the handler. It fails if the handler has denied something that the current permissions may allow.
+/// Runs after the handler of each request. Fails if the handler has denied something by permissions that may be
+/// outdated.
 pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
     let denied_by = call.peer.denied_by.lock().take();
     if let Some(permissions_version) = denied_by
@@ -34,7 +36,8 @@ pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Whether the connection closes after this framed response: it lacks a leader that a member with a majority may know.
+/// Whether the connection must close after this framed response. That is so if this member has no majority and the
+/// response lacks a leader, which another member may know.
 pub(crate) fn is_last(call: &KafkaCall, response: &[u8]) -> bool {
     call.api.consistency == Consistency::Discovery
         && call.broker().routes().members().no_majority.is_some()
@@ -48,7 +51,7 @@ fn is_complete(call: &KafkaCall, response: &[u8]) -> Option<bool> {
         ApiKey::Metadata => {
             let topics = MetadataResponse::decode(body, call.version).ok()?.topics;
             let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            // A request without topics is for the controller.
+            // A request without topics looks for the controller, so its response counts as incomplete.
             !topics.is_empty() && topics.iter().all(|t| t.error_code == 0) && partitions.all(|p| p.error_code == 0)
         }
         ApiKey::FindCoordinator => {

@@ -47,13 +47,14 @@ const MAX_FRAME_BEFORE_AUTHENTICATION: usize = 512 << 10;
 pub(crate) struct KafkaContext {
     pub config: KafkaConfig,
     pub listeners: Vec<Listener>,
-    /// Resolves topic names. [`Access::names`] has those of a user.
+    /// Resolves topic names with the node's default database. [`Access::names`] resolves them for a particular user.
     pub names: TopicNames,
     /// Rate-limited log of invalid topic names.
     pub invalid_names_log: RateLimitedLog,
-    /// Rate-limited log of topics that were not created by their first use.
+    /// Rate-limited log of missing topics that clients asked for, and that were not created automatically.
     pub missing_topics_log: RateLimitedLog,
-    /// The connections that have committed for a group without being a member.
+    /// Remembers the connections that have committed offsets for a group without being a member, so that only the first
+    /// such commit is audited.
     pub committers: RepeatFilter<100_000>,
     pub node: NodeId,
     pub broker: Arc<Broker>,
@@ -62,11 +63,11 @@ pub(crate) struct KafkaContext {
     /// Memory for incomplete frames.
     pub arriving: Arc<BytePool>,
     pub memory: Arc<BytePool>,
-    /// Memory for responses, as far as their records are in memory.
+    /// Memory for responses. Records that are sent from files do not count.
     pub responses: Arc<ResponsePool>,
     /// Limits the parallel validation of compressed batches to the number of cores.
     pub validators: Semaphore,
-    /// Validates batches that decompress to much, one request at a time.
+    /// Lets only one request at a time validate batches whose decompressed size is large.
     pub large_validations: Semaphore,
     pub buffers: Arc<Pool>,
     pub sessions: FetchSessions,
@@ -78,7 +79,7 @@ pub(crate) struct KafkaContext {
 }
 
 impl KafkaPeer {
-    /// A connection before authentication. `session` is the lifetime of an authentication.
+    /// Creates the state of a new, unauthenticated connection. `session` is the lifetime of an authentication.
     pub(crate) fn new(remote: SocketAddr, local: SocketAddr, session: Option<Duration>) -> Self {
         Self {
             remote,
@@ -107,7 +108,7 @@ impl KafkaPeer {
 }
 
 impl KafkaContext {
-    /// The memory for a response to this client.
+    /// Creates an empty memory reservation for a response to this client.
     pub(crate) fn new_reservation(&self, subject: &Subject, remote: SocketAddr) -> Arc<ResponseReservation> {
         Arc::new(ResponseReservation::new(
             &self.responses,
@@ -120,7 +121,7 @@ impl KafkaContext {
         self.broker.catalog().view().is_open()
     }
 
-    /// True if the client has authenticated, or needs not.
+    /// True if the client has authenticated, or if the store needs no authentication.
     pub(crate) fn is_authenticated(&self, peer: &KafkaPeer) -> bool {
         peer.authentication.is_user() || self.is_open()
     }
@@ -140,7 +141,8 @@ pub(crate) struct KafkaPeer {
     pub remote: SocketAddr,
     /// The local address that the client connected to.
     pub local: SocketAddr,
-    /// The listener that it connected to. Answers to forwarded requests name no addresses, so these need none.
+    /// The listener that the client connected to. A forwarded request has the default listener, because its response
+    /// names no addresses.
     pub listener: Listener,
     pub authentication: SaslState,
     /// Cancelled when the authenticated user is dropped or changed.
@@ -149,23 +151,24 @@ pub(crate) struct KafkaPeer {
     pub disconnected: CancellationToken,
     /// Denials that were logged already.
     pub refusals: RepeatFilter,
-    /// The version of the permissions by which the running request was first denied something.
+    /// The version of the permissions at the first denial of the running request, if anything was denied.
     pub denied_by: Mutex<Option<u64>>,
-    /// Batches that its producers must send again.
+    /// The refused batches that the producers of this connection must send again.
     pub refused_batches: RefusedBatches,
     pub redirects: Redirects,
     pub subscribed: SubscribedNames,
     pub share_sessions: ShareSessions,
-    /// Where its next fetch begins, if a quota limits it and it has no session.
+    /// The index of the partition at which the connection's next fetch begins. Used only for fetches that have no
+    /// session and are limited by a quota.
     pub fetch_turn: AtomicUsize,
-    /// The library that its first ApiVersions has named.
+    /// The client library, as the connection's first ApiVersions request named it.
     pub library: OnceLock<ClientLibrary>,
 }
 
 #[derive(Clone)]
 pub(crate) struct KafkaCall {
     pub shared: Arc<KafkaContext>,
-    /// The connection that sent it.
+    /// The connection that sent the request.
     pub peer: Arc<KafkaPeer>,
     /// The caller, known when the request starts to run.
     pub subject: Subject,
@@ -175,7 +178,7 @@ pub(crate) struct KafkaCall {
     pub client_id: Option<StrBytes>,
     /// How long the connection reads nothing after this request, because of a quota.
     pub throttle: Duration,
-    /// Another member has forwarded the request. It must not be forwarded again.
+    /// Whether another member has forwarded the request. Such a request must not be forwarded again.
     pub is_forwarded: bool,
     /// The error for the groups in the request, if their coordinator can't be reached.
     pub refused: Option<consumer_groups::GroupError>,
@@ -192,7 +195,7 @@ impl KafkaCall {
         self.shared.broker.catalog()
     }
 
-    /// The current catalog state. Take it once per request, together with the [`Access`] to it.
+    /// The current catalog state. Take it once per request, and build the request's [`Access`] from the same state.
     pub fn view(&self) -> Arc<CatalogState> {
         self.catalog().view()
     }
@@ -211,7 +214,8 @@ impl KafkaCall {
             .admit(self.api.key, permissions, Instant::now())
     }
 
-    /// Fails if the authenticated user was dropped or changed meanwhile. For slow requests.
+    /// Fails if the authenticated user was dropped or changed since the request began. Slow requests call it before
+    /// they respond.
     pub fn check_user(&self) -> Result<(), RequestError> {
         match auth::permissions_of(&self.view(), &self.peer.authentication.subject()) {
             Err(NotAuthenticated::UserChanged) => Err(RequestError::UserChanged),
@@ -239,7 +243,7 @@ impl KafkaCall {
         encoded
     }
 
-    /// Begins the entry of a change in the audit log. `what` names its object.
+    /// Begins the audit log entry of a change. `what` names the object that is changed.
     pub fn begin_audit(&self, what: impl std::fmt::Display) -> AuditEntry {
         self.shared
             .auth
@@ -247,7 +251,7 @@ impl KafkaCall {
             .begin(&self.subject, self.peer.origin(), format!("{:?}: {what}", self.api.key))
     }
 
-    /// Makes a change, and writes it to the audit log unless it has surely failed.
+    /// Runs `change`, and writes it to the audit log unless it has certainly failed.
     pub async fn audited<T, E: Into<AdminError>>(
         &self,
         what: String,
@@ -259,7 +263,7 @@ impl KafkaCall {
         result
     }
 
-    /// The caller as a member of a group. Its host has the form `/10.1.2.3`.
+    /// Describes the caller for the group coordinator. The host has Kafka's form, `/10.1.2.3`.
     pub fn client(&self) -> Client {
         Client {
             id: self.client_id.as_deref().unwrap_or_default().into(),
@@ -268,7 +272,7 @@ impl KafkaCall {
         }
     }
 
-    /// The other member to which requests for a partition are forwarded. `None` if this node answers them, with an
+    /// The member to which requests for a partition are forwarded. `None` if this node handles them itself, with an
     /// error if it does not lead the partition.
     pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
         let leader = self.broker().ranges.remote_leader(topic, index)?;

@@ -1,22 +1,25 @@
 //! The client libraries that need more than one broker in Metadata.
 //!
-//! A client that loses the connection to its only broker forgets all metadata and starts again (KIP-899). Behind one
-//! address, that happens at every restart of a member, and two libraries do not get through it unharmed. They are
-//! shown each member as a broker at that address, so that they just connect again.
+//! A client that loses the connection to its only broker forgets all metadata and bootstraps again (KIP-899). If all
+//! members share one address, that happens at every restart of a member, and it harms two libraries. Metadata shows
+//! these libraries each member as a separate broker at that address, so that they only reconnect.
 
 use kafka_protocol::messages::MetadataRequest;
 
-/// The first librdkafka that removes its brokers when it starts again: major and minor version.
+/// The major and minor version of the first librdkafka that removes its brokers when it bootstraps again.
 const FIRST_LIBRDKAFKA: (u32, u32) = (2, 16);
 
 /// A client library, as ApiVersions names it (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientLibrary {
-    /// The leader of a classic group takes the new start for a change of its topics, and starts a rebalance.
+    /// The Java client. After a new bootstrap, the leader of a classic group assumes that its topics have changed, and
+    /// starts a rebalance.
     Java,
-    /// From [`FIRST_LIBRDKAFKA`] on. A consumer can deadlock if it validates its offsets during the new start.
+    /// librdkafka from [`FIRST_LIBRDKAFKA`] on. A consumer can deadlock if it validates its offsets during a new
+    /// bootstrap.
     Librdkafka,
-    /// Any other, or one that gives no name. Old versions of librdkafka would confuse brokers that have the same address.
+    /// Any other library, or a client that gives no name. It gets no aliases, because old versions of librdkafka would
+    /// confuse brokers that have the same address.
     Other,
 }
 
@@ -40,8 +43,8 @@ impl ClientLibrary {
         }
     }
 
-    /// Whether the response lists [the aliases](crate::endpoints::Brokers::aliases). Only requests that look like a
-    /// consumer's get them: a tool would ask each alias for the same groups.
+    /// Whether the Metadata response lists [the aliases](crate::endpoints::Brokers::aliases). Only requests that look
+    /// like a consumer's get aliases, because an admin tool would ask each alias for the same groups.
     pub fn needs_aliases(self, request: &MetadataRequest) -> bool {
         let named = request.topics.as_ref().map(Vec::len);
         match self {

@@ -41,7 +41,6 @@ pub struct KafkaConfig {
 }
 
 impl KafkaConfig {
-    /// The default configuration.
     pub fn new(cluster_id: String) -> Self {
         Self {
             names: TopicNames::default(),

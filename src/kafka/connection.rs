@@ -1,18 +1,18 @@
-//! One client connection: reads requests and answers them in order.
+//! One client connection: reads requests and responds to them in order.
 //!
 //! ```text
 //!   reading:   socket -> frame -> request --(bounded queue)--+
-//!   answering:          +------------------------------------+
+//!   responding:         +------------------------------------+
 //!                       v
 //!             waiting -> running -> pending (front first) -> socket
 //! ```
 //!
-//! Both halves are one task. A produce leaves `running` once it is submitted, so that the next one can follow.
-//! Its response is sent later, in order. Any other request runs when nothing before it is pending, as in
-//! Kafka, where a connection runs one request at a time.
+//! Both halves run in one task. A produce leaves `running` once it is submitted, so that the next produce can follow.
+//! Its response is sent later, in order. Any other request runs only when nothing before it is pending, as in Kafka,
+//! where a connection runs one request at a time.
 //!
 //! The user is determined when a request starts to run, so requests pipelined behind an authentication run as the new
-//! user. Until the required authentication, requests are read one at a time.
+//! user. If the store requires authentication, requests are read one at a time until the client has authenticated.
 
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch::{self, RequestProgress};
@@ -70,18 +70,18 @@ struct RequestResources {
 struct Request {
     call: KafkaCall,
     body: Bytes,
-    /// Whether the guard has accepted the body.
+    /// The result of the guard's check of all lengths and counts in the body.
     checked: Result<(), InvalidFrame>,
     hold: RequestResources,
     /// The body is a SASL token without a request header.
     bare_token: bool,
-    /// Dropped when the request has run.
+    /// Dropped when the request has run, which lets the reading half continue with the next frame.
     running: Option<oneshot::Sender<()>>,
 }
 
 enum Arrival {
     Request(Box<Request>),
-    /// A request that was answered without running it.
+    /// The response to a request that does not need to run.
     Responded(KafkaResponse, Option<Box<RequestResources>>),
 }
 
@@ -105,7 +105,7 @@ where
     S: ResponseSink,
 {
     let (queue, arrivals) = mpsc::channel(shared.config.pipeline.max(1));
-    let line = ResponsePipeline {
+    let pipeline = ResponsePipeline {
         arrivals,
         sink,
         activity: activity.clone(),
@@ -115,7 +115,7 @@ where
         waiting: None,
     };
     let drain = shared.config.port.drain;
-    let mut responding = pin!(line.run());
+    let mut responding = pin!(pipeline.run());
     let origin = Origin::current();
     let reading = async {
         tokio::select! {
@@ -135,14 +135,14 @@ where
         ended = &mut responding => return ended.err().unwrap_or(KafkaEnd::Stopping),
         ended = reading => ended,
     };
-    // The queue is closed. Requests read before are still answered, within the drain time.
+    // The queue is closed. The requests that were already read still get their responses, within the drain time.
     match tokio::time::timeout(drain, responding).await {
         Ok(Err(error)) => error,
         _ => ended,
     }
 }
 
-/// The client's share of the memory for incomplete requests, and of that for complete ones.
+/// Returns the client's shares of two memory pools: for requests that are still arriving, and for complete requests.
 fn request_memory(shared: &KafkaContext, peer: &KafkaPeer) -> [BytePool; 2] {
     let holder = shared
         .auth
@@ -195,7 +195,8 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(arrival)
         });
         let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Responded(KafkaResponse::Close(refusal), None));
-        // Before the next frame is read: that one could take the memory for which this one waits.
+        // Check the request before reading the next frame, which could otherwise take the memory that the check waits
+        // for.
         if let Arrival::Request(request) = &mut arrival
             && !request.bare_token
         {
@@ -204,7 +205,8 @@ async fn read<R: AsyncRead + Unpin>(
         }
         let last = matches!(arrival, Arrival::Responded(KafkaResponse::Close(_), _));
         let done = match &mut arrival {
-            // Their result determines how the next frame is read and how large it may be.
+            // Wait until these requests have run: authentication determines how the next frame is read, and how large
+            // it may be.
             Arrival::Request(request)
                 if matches!(request.call.api.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
                     || !shared.is_authenticated(peer) =>
@@ -216,14 +218,15 @@ async fn read<R: AsyncRead + Unpin>(
             _ => None,
         };
         if activity.watching_disconnect(queue.send(arrival)).await.is_err() || last {
-            // The answering half closes the connection. Nothing after a refused request is read.
+            // The responding half closes the connection. Nothing after a refused request is read.
             std::future::pending::<()>().await;
         }
         if let Some(done) = done {
             // Nothing is ever sent on the channel; it only closes.
             let _ = done.await;
             [arriving, memory] = request_memory(shared, peer);
-            // Clients give up after a failed authentication, but they connect again after a close.
+            // If the user has too many connections, close this one instead of failing its authentication. Clients give
+            // up after a failed authentication, but they connect again after a close.
             if let Err(full) = activity
                 .share
                 .charge_to(shared.auth.account(&peer.authentication.subject()))
@@ -288,7 +291,7 @@ fn decode_header(
     let durations = &shared.metrics.request_seconds;
     hold.timed = Some(Timer::new(durations.get_or_create_owned(&[("api", ApiName(api.key))])));
     if !api.decodes(head.version) {
-        // KIP-511: ApiVersions is answered in any version, without decoding the body.
+        // KIP-511: ApiVersions gets a response even in an unknown version. Its body is not decoded then.
         return match api.key {
             ApiKey::ApiVersions => {
                 let response = dispatch::unsupported_api_versions(api, head.correlation)?;
@@ -307,7 +310,7 @@ fn decode_header(
     Ok(request(api, head.version, head.correlation, client_id, body, hold))
 }
 
-/// The answering half of a connection.
+/// The responding half of a connection: runs requests, and writes their responses in order.
 struct ResponsePipeline<S> {
     arrivals: mpsc::Receiver<Arrival>,
     sink: S,
@@ -355,7 +358,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
         write::write_buffer(&mut self.sink, bytes, &self.activity).await
     }
 
-    /// Writes the first response, together with the completed ones behind it.
+    /// Writes the first response of the queue, together with any completed responses behind it.
     async fn write(&mut self, response: KafkaResponse) -> Result<(), KafkaEnd> {
         let mut next = Some(response);
         while let Some(response) = next.take() {
@@ -402,7 +405,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
     }
 }
 
-/// The first response. Its entry stays in the queue until the response is written.
+/// Waits for the first response of the queue. Its entry stays in the queue until the response is written.
 fn front(pending: &mut VecDeque<Pending>) -> impl Future<Output = KafkaResponse> + '_ {
     poll_fn(|cx| match pending.front_mut() {
         Some((Slot::Later(response), _)) => response.poll_unpin(cx),
@@ -423,11 +426,13 @@ async fn start(request: Box<Request>) -> Pending {
     if let Err(lags) = call.shared.auth.wait_for_permissions().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
     }
-    // Group requests change the coordinator's memory without a proposal, so the check at each proposal is not enough.
+    // Refuse a late request here. Proposals check for lateness too, but group requests change the coordinator's memory
+    // without a proposal.
     if Origin::current().is_late() {
         return (Slot::Ready(Some(KafkaResponse::Close(RequestError::Late))), Some(hold));
     }
-    // The response to a produce repeats the request, and a fetch reserves its own memory.
+    // Two requests need no reservation: a produce's response only repeats the request, and a fetch reserves its own
+    // memory.
     if !matches!(call.api.key, ApiKey::Produce | ApiKey::Fetch) {
         call.reservation = call
             .shared

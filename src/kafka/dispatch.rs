@@ -26,7 +26,7 @@ const SMALL_REQUEST_BYTES: usize = 64 << 10;
 
 pub(crate) enum RequestProgress {
     Responded(KafkaResponse),
-    /// The order among the connection's produces is fixed. The response follows.
+    /// A produce was submitted, so its order among the connection's produces is fixed. The future yields its response.
     Submitted(BoxFuture<'static, KafkaResponse>),
 }
 
@@ -57,18 +57,18 @@ pub(crate) async fn bare_token(call: KafkaCall, token: Bytes) -> Result<KafkaRes
     Box::pin(sasl::token(&call, token)).await
 }
 
-/// Lets the guard check a body, cuts off what follows it, and takes the memory to decode it.
+/// Checks a body with the guard, cuts off any trailing bytes, and adds the memory for decoding it to `permit`.
 pub(crate) async fn check(call: &KafkaCall, body: &mut Bytes, permit: &mut BytePermit) -> Result<(), InvalidFrame> {
     let checked = guard::check(call.api, call.version, body)?;
     body.truncate(checked.len);
-    // A client that has not authenticated gets no request decoded that could be large.
+    // An unauthenticated client takes no memory here, because none of the requests that it may send decodes to much.
     if checked.memory > SMALL_REQUEST_BYTES && (call.is_forwarded || call.shared.is_authenticated(&call.peer)) {
         call.shared.memory.grow(permit, checked.memory).await;
     }
     Ok(())
 }
 
-/// Checks that the connection may send the request now, then decodes and runs it. `body`: as [`check`] has left it.
+/// Checks that the connection may send the request now, then decodes and runs it. `body` must have passed [`check`].
 pub(crate) async fn execute(
     mut call: KafkaCall,
     body: Result<Bytes, InvalidFrame>,
@@ -100,10 +100,12 @@ pub(crate) async fn execute(
     Ok(RequestProgress::Responded(response))
 }
 
-/// A response that is encoded at once. The box hides the handler's type, so an edit there does not rebuild the callers.
+/// The future of a response that is encoded into one buffer. The box hides the handler's type, so that editing a
+/// handler does not rebuild its callers.
 pub(super) type EncodedResponse<'a> = BoxFuture<'a, Result<BytesMut, RequestError>>;
 
-/// For a handler whose response only repeats the request, or is small.
+/// Decodes a request, runs `handler` and encodes its response. For handlers whose response is small, or only repeats
+/// the request.
 async fn respond<'a, Q: Decodable, F: Future<Output: Encodable>>(
     call: &'a KafkaCall,
     body: Bytes,
@@ -113,7 +115,8 @@ async fn respond<'a, Q: Decodable, F: Future<Output: Encodable>>(
     call.encode_charged(response.await).await
 }
 
-/// For a handler that reserves memory for stored state. The connection closes if the response would be too large.
+/// Like [`respond`], but for a handler that reserves memory because its response lists stored state. The connection
+/// closes if the response would be too large.
 async fn respond_large<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F: Future<Output = Result<A, E>>>(
     call: &'a KafkaCall,
     body: Bytes,
@@ -123,7 +126,8 @@ async fn respond_large<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F:
     call.encode_charged(response).await
 }
 
-/// Requests whose response is encoded at once. Those about consumer groups belong in [`run_group_request`].
+/// Runs a request whose response is encoded into one buffer. Requests about consumer groups belong in
+/// [`run_group_request`].
 fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
         ApiKey::ListOffsets => respond(call, body, list_offsets::list_offsets).boxed(),
@@ -163,8 +167,8 @@ fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     }
 }
 
-/// Requests about consumer groups. The coordinator of the group must answer them, so other members forward them.
-/// Members forward no other requests.
+/// Runs a request about consumer groups. The group's coordinator must handle it, so other members forward it. These are
+/// the only Kafka requests that members forward whole.
 pub(super) fn run_group_request(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
         ApiKey::OffsetCommit => forwarding::respond(call, body, groups::offset_commit).boxed(),

@@ -1,10 +1,14 @@
 //! The brokers that are reported to clients.
 //!
-//! These are the live members with a Kafka address: `KAFKA AT` of the replica row, otherwise the address that the
-//! member announces. Members with the same address, such as that of a load balancer, appear as one broker while one of
-//! them lives. A single member without a configured address is reported at the address that the client connected to. A
-//! member without an address (`KAFKA NONE`) still leads and coordinates. Clients see another member in its place, which
-//! forwards their requests. All this holds for each [`Listener`] separately.
+//! The brokers are the live members with a Kafka address: `KAFKA AT` of the member's `DEFINE REPLICA`, otherwise the
+//! address that the member announces.
+//!
+//! - Members with the same address, such as that of a load balancer, appear as one broker while any of them is alive.
+//! - A single member without a configured address is reported at the address that the client connected to.
+//! - A member without an address (`KAFKA NONE`) still leads and coordinates. Clients see another member as its
+//!   stand-in, which forwards their requests.
+//!
+//! These rules apply to each [`Listener`] separately.
 
 use crate::listener::Listener;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
@@ -17,13 +21,12 @@ use storage::ids::{NodeId, RangeId};
 /// A broker as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Broker id. Members with the same address use the lowest of theirs.
+    /// Broker id. Members that share an address are reported with the lowest of their ids.
     pub broker: i32,
     /// Host name or address, never a wildcard.
     pub host: String,
-    /// Port.
     pub port: u16,
-    /// Its rack. A broker that stands for members of several racks has none.
+    /// The broker's rack. `None` also if the broker stands for members of several racks.
     pub rack: Option<String>,
 }
 
@@ -74,8 +77,8 @@ impl Brokers {
         brokers
     }
 
-    /// Lists the address of each live member. A node without a majority can't tell dead members from members that only
-    /// it can't reach. It lists all, as a client that knows only this node would never leave it.
+    /// Lists the address of each live member. A node without a majority can't tell whether other members are dead or it
+    /// is cut off itself. It then lists all members, because a client that knows only this node would never leave it.
     fn list<'m>(&mut self, joined: impl Iterator<Item = (NodeId, &'m Arc<Member>)>, listener: &Listener) {
         let mut alive = Vec::new();
         for (node, member) in joined {
@@ -108,7 +111,7 @@ impl Brokers {
         &self.listed
     }
 
-    /// The address of a broker, also if it shares that address with a listed one.
+    /// The `host:port` of a listed broker or of an alias.
     pub fn address_of(&self, broker: i32) -> Option<String> {
         let Endpoint { host, port, .. } = self.listed.iter().chain(&self.aliases).find(|e| e.broker == broker)?;
         Some(match host.parse() {
@@ -123,8 +126,8 @@ impl Brokers {
         self.at_address.contains_key(&node)
     }
 
-    /// The other members behind the address of a single broker, for [some clients](crate::client_library). They lead
-    /// nothing.
+    /// If only one broker is listed, returns the other members behind its address. [Some
+    /// clients](crate::client_library) get them as further brokers, which lead no partition.
     pub fn aliases(&self) -> &[Endpoint] {
         if self.listed.len() == 1 { &self.aliases } else { &[] }
     }
@@ -151,7 +154,8 @@ fn endpoint(member: &Member, (host, port): (String, u16)) -> Endpoint {
     }
 }
 
-/// Rendezvous hashing with the SplitMix64 finalizer. It must never change.
+/// The weight of `broker` as the stand-in for `range`: rendezvous hashing with the SplitMix64 finalizer. All members
+/// must compute the same weights, so this function must never change.
 fn weight(range: RangeId, broker: i32) -> u64 {
     let mut x = (u64::from(range.0) << 32 | u64::from(broker.unsigned_abs())).wrapping_add(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -342,7 +346,7 @@ mod tests {
     }
 
     /// A client connects only to the brokers of the last response. If it knew only a cut-off member, it would never
-    /// leave it.
+    /// leave that member.
     #[test]
     fn a_member_without_a_majority_lists_all_members() {
         let brokers = without(&cluster(3, 0), &[2, 3], true);

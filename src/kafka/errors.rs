@@ -32,7 +32,7 @@ impl AdminError {
         Self { code, message }
     }
 
-    /// Whether the change may be applied all the same.
+    /// Whether the outcome is unknown: the change may still be applied despite the error.
     pub(crate) fn is_unknown(&self) -> bool {
         matches!(
             self.code,
@@ -40,7 +40,7 @@ impl AdminError {
         )
     }
 
-    /// The error code and the message of a response.
+    /// Converts an outcome to the error code and the error message of a response.
     pub(crate) fn fields(outcome: Result<(), Self>) -> (i16, Option<StrBytes>) {
         match outcome {
             Ok(()) => (0, None),
@@ -49,7 +49,7 @@ impl AdminError {
     }
 }
 
-/// With a message of our own for codes that don't explain themselves to users.
+/// Adds a clearer message for the codes whose standard text would not help users.
 impl From<ResponseError> for AdminError {
     fn from(code: ResponseError) -> Self {
         let message = match code {
@@ -70,12 +70,13 @@ impl From<CatalogFailure> for AdminError {
     }
 }
 
-/// For one of several groups in a request. Clients ask again for the groups with this error.
+/// The error for a group that does not fit into the memory of a response for several groups. Clients request the groups
+/// with this error again.
 pub(crate) fn no_memory(_: connections::NoMemory) -> ResponseError {
     ResponseError::CoordinatorLoadInProgress
 }
 
-/// For commands to a data range.
+/// Maps the failure of a command that was proposed to a data range.
 pub(crate) fn propose(error: &ProposeError) -> ResponseError {
     match error {
         ProposeError::NotLeader { .. } | ProposeError::Late => ResponseError::NotLeaderOrFollower,
@@ -92,10 +93,10 @@ pub(crate) fn append(error: &AppendError) -> ResponseError {
         AppendError::Propose(e) => propose(e),
         AppendError::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ResponseError::InvalidProducerEpoch,
-        // Kafka 4.3.1 answers a duplicate older than five batches with 45.
+        // Kafka 4.3.1 returns OUT_OF_ORDER_SEQUENCE_NUMBER (45) for a duplicate that is older than five batches.
         AppendError::DuplicateSequence => ResponseError::OutOfOrderSequenceNumber,
         AppendError::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
-        // The batch may repeat one that is stored, so the error must not be final.
+        // The batch may be a retry of a stored batch, so the error must be retriable.
         AppendError::StorageQuota => ResponseError::KafkaStorageError,
         AppendError::Gone => ResponseError::UnknownTopicOrPartition,
     }

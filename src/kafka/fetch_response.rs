@@ -1,5 +1,5 @@
-//! Encodes Fetch responses, versions 4 to 17, without the codec: headers in one buffer, stored bytes by reference
-//! between them.
+//! Encodes Fetch responses, versions 4 to 17, without the codec. The headers go into one buffer, and the stored batches
+//! are inserted between them by reference.
 
 use super::endpoints::Endpoint;
 use super::fetch_sessions::TopicKey;
@@ -18,22 +18,23 @@ pub(crate) struct FetchPartitionResponse {
     /// KIP-392: the broker that the client should fetch from instead.
     pub preferred_replica: Option<i32>,
     pub error: Option<ResponseError>,
-    /// -1 with an error.
+    /// -1 if the partition has an error.
     pub high_watermark: i64,
     pub log_start: i64,
     /// KIP-595: epoch and end offset at which the client's log diverges.
     pub diverging: Option<(i32, i64)>,
-    /// KIP-951: broker and epoch of the leader, with error 6 or 74.
+    /// KIP-951: broker id and epoch of the leader. Set with NOT_LEADER_OR_FOLLOWER (6) or FENCED_LEADER_EPOCH (74).
     pub leader: Option<(i32, i32)>,
     pub pieces: Vec<Piece>,
     /// Total size of the pieces.
     pub bytes: usize,
-    /// Set if the records are from this member's copy.
+    /// Set if the records are from this member's replica.
     pub local: Option<PartitionId>,
 }
 
 impl FetchPartitionResponse {
-    /// Whether the client must change its request. It then gets the response at once.
+    /// Whether the client must react to an error, a diverging epoch or a redirect. The fetch then responds without
+    /// waiting.
     pub fn needs_reaction(&self) -> bool {
         self.error.is_some() || self.diverging.is_some() || self.preferred_replica.is_some()
     }
@@ -44,7 +45,8 @@ pub(crate) struct FetchHead<'a> {
     pub api: &'a Api,
     pub version: i16,
     pub correlation: i32,
-    /// `read_committed` expects an empty list of aborted transactions, `read_uncommitted` null.
+    /// Whether the isolation level is `read_committed`. Such a client expects an empty list of aborted transactions
+    /// instead of null.
     pub committed: bool,
     pub error: Option<ResponseError>,
     pub session: i32,
@@ -109,12 +111,12 @@ impl Out {
         out.put_i32(p.partition);
         out.put_i16(code(p.error));
         out.put_i64(p.high_watermark);
-        // The last stable offset, as there are no transactions.
+        // The last stable offset. It equals the high watermark, because there are no transactions.
         out.put_i64(p.high_watermark);
         if self.version >= 5 {
             out.put_i64(p.log_start);
         }
-        // As in Kafka, a missing partition has an empty list in either case.
+        // As in Kafka, a missing partition has an empty list of aborted transactions at either isolation level.
         let absent = matches!(
             p.error,
             Some(
@@ -177,7 +179,7 @@ impl Out {
         self.buffer.put_slice(&content);
     }
 
-    /// A length: 32 bits, or compact in flexible versions.
+    /// Writes the length of an array or of bytes: 32 bits, or compact in flexible versions.
     fn array(&mut self, len: usize) {
         if self.flexible {
             self.varint(len + 1)

@@ -1,10 +1,11 @@
 //! Fetch sessions (KIP-227): a client with many partitions names them once, and then receives only those that changed.
 //!
-//! A fetch takes its session out of the table and puts it back with the response, so two fetches never use it
-//! at once. A session belongs to the user that created it and is hidden from others. The number of sessions and
-//! their total memory are limited, and each database has a share of both.
+//! A fetch takes its session out of the table and puts it back with the response, so two fetches never use a session at
+//! once. A session belongs to the user that created it and is hidden from other users. The number of sessions and their
+//! total memory are limited, and each database has a share of both.
 //!
-//! A fetch costs what has changed: it reads only the partitions that are not idle.
+//! A fetch reads only the partitions that are not idle, so its cost depends on what has changed and not on the size of
+//! the session.
 
 mod idle;
 mod partitions;
@@ -33,7 +34,7 @@ struct SessionEntry {
     epoch: i32,
     /// `None` while a fetch uses the session.
     wants: Option<(RequestedPartitions, IdlePartitions)>,
-    /// The memory of `wants`.
+    /// The permit for the memory that `wants` takes.
     memory: SharePermit,
     slot: SharePermit,
     used: Instant,
@@ -58,7 +59,7 @@ pub(crate) struct FetchContext<'a> {
     pub changed_only: bool,
 }
 
-/// A session in use. It is removed unless it is put back.
+/// A session that a fetch is using. Dropping it removes the session, unless [`Self::put_back`] was called.
 pub(crate) struct FetchSession<'a> {
     sessions: &'a FetchSessions,
     /// Session id, never 0.
@@ -155,7 +156,8 @@ impl FetchSessions {
         let mut kept = self.kept.lock();
         let entry = kept.by_number.get_mut(&number).filter(|kept| kept.owner == owner);
         let entry = entry.ok_or(ResponseError::FetchSessionIdNotFound)?;
-        // If another fetch uses the session, this one has the wrong epoch.
+        // Check the topic form only if the session is free. If another fetch uses it, this fetch gets a wrong-epoch
+        // error below.
         if entry.wants.is_some() && entry.by_id != by_id {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
@@ -171,7 +173,8 @@ impl Sessions {
         self.by_number.remove(&number);
     }
 
-    /// Creates a session in use, and evicts a stale session if necessary. `None` if there is no room.
+    /// Creates a session that is marked as in use, and returns its id. Evicts stale sessions if necessary. `None` if
+    /// there is still no capacity.
     fn reserve(&mut self, owner: Account, by_id: bool, bytes: usize) -> Option<i32> {
         if bytes > MAX_TOTAL_BYTES {
             return None;
@@ -213,7 +216,8 @@ impl FetchSession<'_> {
         let Some(mut entry) = kept.by_number.remove(&self.number) else {
             return;
         };
-        // A session in use never becomes stale, so it must make way when other tenants have grown.
+        // An active session never becomes stale. So drop it here if its tenant now exceeds its share, because other
+        // tenants have grown.
         if entry.slot.is_above_share() || entry.memory.is_above_share() {
             return;
         }

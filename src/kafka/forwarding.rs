@@ -5,10 +5,10 @@
 //!                                           +--> another: Forward::request --> serve_members --> the handler there
 //! ```
 //!
-//! A request for groups of several coordinators is split, and the responses are merged. A forwarded request is
-//! never forwarded again. A former coordinator answers NOT_COORDINATOR (16), a new one that is still loading
-//! answers 14. Both nodes check the caller's permissions. The coordinator trusts the caller's identity because the
-//! other node has a certificate of the store's CA.
+//! A request for groups of several coordinators is split, and the responses are merged. A forwarded request is never
+//! forwarded again. A former coordinator returns NOT_COORDINATOR (16), and a new coordinator that is still loading
+//! returns COORDINATOR_LOAD_IN_PROGRESS (14). Both nodes check the caller's permissions. The coordinator trusts the
+//! caller's identity because the other node has a certificate of the store's CA.
 
 mod requests;
 
@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE, UserId};
 
-/// An async function that answers a request on this node.
+/// An async function that handles a group request on this node.
 pub(super) trait Handler<'c, Q: GroupRequest>: Copy + Send + Sync {
     fn run(self, call: &'c KafkaCall, request: Q) -> BoxFuture<'c, Q::Response>;
 }
@@ -50,7 +50,7 @@ where
     }
 }
 
-/// Answers a group request, locally or by forwarding it to the coordinators.
+/// Handles a group request, locally or by forwarding it to the coordinators.
 pub(super) async fn respond<Q: GroupRequest>(
     call: &KafkaCall,
     body: Bytes,
@@ -58,15 +58,15 @@ pub(super) async fn respond<Q: GroupRequest>(
 ) -> Result<BytesMut, RequestError> {
     let request: Q = dispatch::decode(call.version, body.clone())?;
     request.note_on(&call.peer);
-    let places = coordinators(call, &request);
-    let first = places.first().copied().flatten();
+    let nodes = coordinators(call, &request);
+    let first = nodes.first().copied().flatten();
     let is_heartbeat = matches!(
         call.api.key,
         ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat
     );
     let repeatable = is_heartbeat.then_some(Repeatable::Heartbeat);
     let response = match first {
-        _ if places.iter().any(|place| *place != first) => split(call, &request, &places, handler).await?,
+        _ if nodes.iter().any(|node| *node != first) => split(call, &request, &nodes, handler).await?,
         None => handler.run(call, request).await,
         Some(node) if call.must_redirect(node, repeatable) => handler.run(&refused(call), request).await,
         Some(node) => match forward_request(call, node, &body, Q::TIMEOUT).await {
@@ -77,7 +77,7 @@ pub(super) async fn respond<Q: GroupRequest>(
     call.encode_charged(response).await
 }
 
-/// The node that must answer for each group; `None`: this node.
+/// The coordinator of each group in the request; `None` stands for this node. Empty if the request is never forwarded.
 fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<NodeId>> {
     if call.is_forwarded || !call.broker().forward().reaches_others() {
         return Vec::new();
@@ -85,7 +85,7 @@ fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<No
     let state = call.view();
     let access = Access::new(call, &state);
     // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
-    let place = |name: &GroupId| {
+    let coordinator_of = |name: &GroupId| {
         let address = groups::address(call, &access, Q::ACTION, name).ok()?;
         call.shared
             .groups
@@ -93,18 +93,18 @@ fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<No
             .remote_coordinator(address.group_scope)
             .ok()?
     };
-    request.groups(call.version).into_iter().map(place).collect()
+    request.groups(call.version).into_iter().map(coordinator_of).collect()
 }
 
 /// Sends each node its part of the request and merges the responses.
 async fn split<Q: GroupRequest>(
     call: &KafkaCall,
     request: &Q,
-    places: &[Option<NodeId>],
+    nodes: &[Option<NodeId>],
     handler: impl for<'c> Handler<'c, Q>,
 ) -> Result<Q::Response, RequestError> {
-    let parts = places.iter().copied().sorted().dedup().map(|node| async move {
-        let at: Vec<usize> = places.iter().positions(|place| *place == node).collect();
+    let parts = nodes.iter().copied().sorted().dedup().map(|node| async move {
+        let at: Vec<usize> = nodes.iter().positions(|coordinator| *coordinator == node).collect();
         let part = request
             .only(&at)
             .ok_or_else(|| RequestError::Encoding("the request can't be split".into()))?;
@@ -126,8 +126,8 @@ async fn split<Q: GroupRequest>(
     Q::join(parts).ok_or_else(|| RequestError::Encoding("there is no partial response".into()))
 }
 
-/// ListGroups: the groups of this node, and those of members that clients reach only through this node's address. So a
-/// tool that asks every listed broker gets each group once.
+/// ListGroups: lists the groups that this node coordinates, and the groups of members that clients reach only through
+/// this node's address. So a tool that asks every listed broker gets each group once.
 pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
     let request: ListGroupsRequest = dispatch::decode(call.version, body.clone())?;
     let others = coordinators_behind_this_broker(call);
@@ -163,8 +163,8 @@ fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, Grou
     Ok(others.into_iter().filter(|node| broker_of(*node) == here).collect())
 }
 
-/// A copy of the call that fails with NOT_COORDINATOR: the coordinator did not answer, or the client must contact it
-/// itself. Only the client may repeat the request.
+/// Returns a copy of the call for which the handler fails with NOT_COORDINATOR. It is used if the coordinator did not
+/// respond, or if the client must contact the coordinator directly. Only the client may repeat the request.
 fn refused(call: &KafkaCall) -> KafkaCall {
     KafkaCall {
         refused: Some(GroupError::NotCoordinator),
@@ -172,7 +172,7 @@ fn refused(call: &KafkaCall) -> KafkaCall {
     }
 }
 
-/// Forwards a request that waits for no rebalance, and decodes the response.
+/// Forwards a request, and decodes the response. The timeout is too short for requests that wait for a rebalance.
 async fn forward_and_decode<T: Decodable>(call: &KafkaCall, node: NodeId, body: &Bytes) -> Result<T, ForwardError> {
     let mut response = forward_request(call, node, body, RESPONSE_TIMEOUT).await?;
     let header = 8 + usize::from(call.api.response_header(call.version) > 0);
@@ -213,7 +213,8 @@ async fn forward_request(
     match stream
         .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not respond"))?
     {
-        // The response is here already, so it can't wait for memory. It may be decoded and encoded again.
+        // The response has already arrived, so do not wait for memory. Reserve twice its size, because it may be
+        // decoded and encoded again.
         Part::Kafka(response) => match call.reservation.try_reserve(2 * response.len()) {
             Ok(()) => Ok(response),
             Err(error) => Err(ForwardError::Unknown(error.to_string())),
@@ -222,7 +223,8 @@ async fn forward_request(
     }
 }
 
-/// Makes a forwarded request a call of this node. `None` if this version does not know it.
+/// Converts a forwarded request into a call on this node. `None` if this build does not know the request type or
+/// version.
 fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall, Bytes)> {
     let api = Api::of(request.api_key.try_into().ok()?)?;
     let version = request.api_version.try_into().ok()?;
@@ -250,7 +252,7 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
     api.decodes(version).then_some((call, request.body))
 }
 
-/// Answers requests that other members forward to this node.
+/// Registers the handler for requests that other members forward to this node.
 pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
     let weak = Arc::downgrade(shared);
     shared
@@ -278,8 +280,8 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
 async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
     let mut permit = BytePermit::default();
     dispatch::check(call, &mut body, &mut permit).await?;
-    // These wait for as long as their clients choose, and no port here could close them. The other member holds as
-    // much.
+    // Release the memory of these requests: they wait as long as their clients choose, and this member can't close
+    // their connections. The forwarding member still holds a permit of the same size.
     if matches!(call.api.key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
         permit.shrink_to(0);
     }

@@ -1,8 +1,9 @@
 //! Reads frames: a 32-bit length, then that many bytes.
 //!
-//! A frame takes memory from two budgets. While it arrives, it uses one for incomplete frames, as its bytes come. Once
-//! complete, it uses the budget for requests. So frames that never end can't block others. Small frames skip the first
-//! budget. The reaper closes connections whose frames stall, and the largest frames if all wait for each other.
+//! A frame takes memory from two budgets. While it arrives, it takes from the budget for incomplete frames, in step
+//! with the received bytes. Once complete, it takes from the budget for requests. So frames that never end can't block
+//! complete requests. Small frames skip the first budget. The port closes connections whose frames stall. If all frames
+//! wait for each other's memory, it closes the connections with the largest frames.
 
 use super::pool::Pool;
 use bytes::{BufMut, Bytes};
@@ -15,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 const READ_AHEAD: usize = 8 << 10;
 /// Memory reserved for the announced length alone. More is reserved only as bytes arrive.
 const INITIAL_RESERVATION: usize = 64 << 10;
-/// The same for a connection that has sent larger frames before.
+/// The most memory that is reserved for the announced length alone, on a connection that has sent large frames before.
 const MAX_RESERVATION: usize = 4 << 20;
 
 /// Why no frame was read.
@@ -39,7 +40,7 @@ pub(crate) enum FrameError {
 pub(crate) struct KafkaFrame {
     /// The content, without the length.
     pub bytes: Bytes,
-    /// Returned when the request is answered.
+    /// The frame's memory. It is released when the response is written.
     pub permit: BytePermit,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct FrameReader {
     ahead: Vec<u8>,
     taken: usize,
     reservation: usize,
-    /// Nothing was read yet.
+    /// Whether the next frame is the first of the connection.
     first: bool,
     pool: Arc<Pool>,
 }
@@ -68,8 +69,8 @@ impl FrameReader {
         self.ahead.len() - self.taken
     }
 
-    /// Reads the next frame, of at most `limit` bytes. It uses memory of `arriving` until it is complete, then of
-    /// `whole`.
+    /// Reads the next frame, of at most `limit` bytes. The frame takes memory from `arriving` until it is complete, and
+    /// then from `whole`.
     pub(crate) async fn next<R: AsyncRead + Unpin>(
         &mut self,
         source: &mut R,
@@ -80,7 +81,7 @@ impl FrameReader {
     ) -> Result<KafkaFrame, FrameError> {
         let prefix = self.length(source, activity).await?;
         let length = i32::from_be_bytes(prefix);
-        // With a high limit, a ClientHello could pass for a length.
+        // Check for TLS explicitly: with a high limit, the first bytes of a ClientHello are a valid length.
         let tls = std::mem::take(&mut self.first) && prefix.starts_with(&TLS_PREFIX);
         if length <= 0 || length as usize > limit || tls {
             let hint = hint(prefix);
@@ -95,7 +96,7 @@ impl FrameReader {
             self.taken += length;
             return Ok(KafkaFrame { bytes, permit });
         }
-        // Larger frames before justify a larger reservation, unless memory is short.
+        // A connection that has sent large frames before gets a larger first reservation, unless memory is short.
         let trusted = if arriving.is_half_free() {
             self.reservation
         } else {
@@ -107,7 +108,7 @@ impl FrameReader {
         activity.frame_paused();
         arriving.grow(&mut part, space).await;
         let mut buffer = self.pool.take(space);
-        // The buffered bytes are fewer than `space` and than the frame.
+        // The buffered bytes fit: there are fewer of them than `space`, and all belong to this frame.
         buffer.buffer().extend_from_slice(&self.ahead[self.taken..]);
         self.ahead.clear();
         self.taken = 0;
@@ -150,7 +151,7 @@ impl FrameReader {
             self.taken = 0;
             if self.ahead.is_empty() {
                 activity.frame_paused();
-                // A silent connection has no buffer.
+                // Allocate the buffer only after the first byte, so that a silent connection takes no memory.
                 if self.ahead.capacity() == 0 {
                     let mut first = [0; 1];
                     if source.read(&mut first).await? == 0 {
@@ -184,7 +185,7 @@ impl FrameReader {
 /// The first bytes of a TLS client: a handshake record of version 3 (RFC 8446, section 5.1).
 const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
 
-/// The protocol that an invalid length indicates.
+/// Guesses from an invalid length prefix which other protocol the client speaks, for the error message.
 fn hint(prefix: [u8; 4]) -> Option<&'static str> {
     match &prefix {
         [0x16, 0x03, ..] => Some("a TLS client on a port without TLS"),

@@ -7,17 +7,19 @@
 use super::schema::{Field, Shape};
 use super::table::Api;
 
-/// Maximum memory of a decoded request and of the part of its response that repeats it. Records stay in the frame, and
-/// do not count. Enough for some 200,000 partitions.
+/// Maximum memory of a decoded request, plus the part of its response that repeats the request. Records stay in the
+/// frame, and do not count. The limit is enough for about 200,000 partitions.
 const MAX_DECODED: usize = 128 << 20;
 /// The longest string. Kafka has this limit for compact strings, too.
 const MAX_TEXT: usize = i16::MAX as usize;
-/// A handler may copy a string, and the response may have it in a field and in a message.
+/// How many times each string is charged. A handler may copy a string, and the response may have it in a field and in a
+/// message.
 const TEXT_COPIES: usize = 4;
 /// Size of a reference to bytes in the frame: a string, an array, a blob.
 const REFERENCE_BYTES: usize = 32;
-/// Size of a map's first node, which each struct with unknown tagged fields needs, and of each entry.
+/// Size of the first node of a map. Each decoded struct with unknown tagged fields needs such a map.
 const TAG_NODE: usize = 512;
+/// Size of each entry in the map of a struct's unknown tagged fields.
 const TAG_ENTRY: usize = 64;
 
 /// Why a frame is not decoded. The connection is closed, as the client would not understand a response.
@@ -39,7 +41,8 @@ pub(crate) enum InvalidFrame {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// Maximum memory of the decoded request and of the part of its response that repeats it, without the frame.
+    /// Upper bound on the memory of the decoded request, plus the part of its response that repeats the request. The
+    /// frame itself does not count.
     pub memory: usize,
     /// Length of the body. Further bytes may follow.
     pub len: usize,
@@ -158,7 +161,7 @@ impl<'a> FrameWalker<'a> {
         Ok(())
     }
 
-    /// A length: 32 bits if `wide`, otherwise 16 bits, or compact in flexible versions. Null is 0.
+    /// Reads a length: compact in flexible versions, otherwise 32 bits if `wide` and else 16 bits. Returns 0 for null.
     fn length(&mut self, wide: bool) -> Result<usize, InvalidFrame> {
         if self.flexible {
             return Ok(self.varint()?.saturating_sub(1) as usize);
@@ -219,7 +222,8 @@ impl<'a> FrameWalker<'a> {
         self.charge(TEXT_COPIES * length)
     }
 
-    /// A count of elements. Each takes at least one byte of the rest of the frame, and decodes to `size` bytes.
+    /// Reads the number of elements of an array, and charges their memory. Each element takes at least one byte of the
+    /// remaining frame, and decodes to `size` bytes.
     fn count(&mut self, size: usize) -> Result<usize, InvalidFrame> {
         let wide = true;
         let count = self.length(wide)?;
@@ -250,7 +254,7 @@ impl<'a> FrameWalker<'a> {
                 Some(known) => self.value(&known.shape)?,
                 None => self.skip(size)?,
             }
-            // The codec ignores the size of fields that it knows.
+            // The codec ignores the declared size of a tagged field that it knows, so check the size here.
             if self.at != end {
                 return Err(InvalidFrame::Tag);
             }

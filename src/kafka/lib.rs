@@ -8,7 +8,7 @@
 //!
 //! Nothing is decoded before the guard has checked every count and length of the frame against the bytes received.
 //! Responses are sent in request order. The order of a produce is fixed when it is submitted, and another produce may
-//! follow at once. Any other request runs when all before it are answered.
+//! follow at once. Any other request runs only when all earlier requests have their responses.
 
 mod access;
 mod authentication;

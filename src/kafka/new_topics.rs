@@ -1,7 +1,7 @@
 //! Declares topics for Kafka clients: on request, and by their first use (`--kafka-auto-create`).
 //!
-//! As in Kafka, only a Metadata request creates a topic by its use, and only if it allows that (KIP-361). Kafka answers
-//! that request before the topic exists. Here the response has the topic, so that the first write succeeds.
+//! As in Kafka, only a Metadata request creates a topic by its use, and only if the request allows it (KIP-361). Kafka
+//! responds before the topic exists. Here the response already has the topic, so that the first write succeeds.
 
 use super::access::Access;
 use super::call::KafkaCall;
@@ -17,7 +17,7 @@ use storage::clock::own_ms;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// Most topics that one request creates. The client asks again for the others.
+/// Maximum number of topics that one request creates. The client requests the remaining topics again.
 const MAX_TOPICS_PER_REQUEST: usize = 100;
 /// How long a Metadata request waits for the catalog.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,12 +32,14 @@ pub(super) enum IfExists {
 /// Why topics were not created, by name.
 pub(super) type NotCreated = HashMap<TopicName, ResponseError>;
 
-/// Whether a topic may be declared at this path: its database exists, or is the one of plain names.
+/// Whether a topic may be declared at this path: its database exists, or plain names are in use, whose database is
+/// declared on demand.
 pub(super) fn has_database(call: &KafkaCall, access: &Access<'_>, path: TopicPath<'_>) -> bool {
     call.shared.names.plain_database().is_some() || access.state().database(path.namespace, path.database).is_some()
 }
 
-/// The command that declares a topic, and before it the missing parts of its path. Its last reply is the topic.
+/// The command that declares a topic, after its namespace and database if they are missing. The command's last reply is
+/// the topic.
 ///
 /// The caller must have checked [`has_database`], and the permission to create the topic.
 pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, if_exists: IfExists) -> CatalogCommand {
@@ -54,7 +56,7 @@ pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, 
     CatalogCommand::Batch(commands).on_behalf_of(Some(access.requester()))
 }
 
-/// Creates those of the topics that are missing, if the node and the caller's permissions allow it.
+/// Creates the missing topics among `names`, if the node's configuration and the caller's permissions allow it.
 pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicName>) -> NotCreated {
     let state = call.view();
     let config = &call.shared.config;
@@ -126,7 +128,8 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         Ok(Ok(_)) => {
             tracing::info!(topics = ?created, remote = %call.peer.remote, "topics were created automatically")
         }
-        // Other clients were faster. The next request sees how many topics still fit.
+        // Other clients have created topics meanwhile, and the limit is reached. The next request sees how many topics
+        // still fit.
         Ok(Err(CatalogFailure::Refused(CatalogError::TooManyTopics { .. }))) => {}
         Ok(Err(error)) => log(call, created[0], &error.to_string()),
         Err(_) => log(call, created[0], "the catalog does not respond"),

@@ -20,7 +20,7 @@ pub(crate) fn listing_bytes<'t>(topics: impl Iterator<Item = &'t Arc<Topic>>) ->
         .sum()
 }
 
-/// The index of an existing partition.
+/// Converts a partition index of a request. Fails if the topic has no such partition.
 pub(crate) fn index(topic: &Topic, index: i32) -> Result<u32, ResponseError> {
     u32::try_from(index)
         .ok()
@@ -28,7 +28,7 @@ pub(crate) fn index(topic: &Topic, index: i32) -> Result<u32, ResponseError> {
         .ok_or(ResponseError::UnknownTopicOrPartition)
 }
 
-/// Leader epochs are Raft terms.
+/// Converts a Raft term to Kafka's leader epoch.
 pub(crate) fn epoch(term: u64) -> i32 {
     i32::try_from(term).unwrap_or(i32::MAX)
 }
@@ -44,7 +44,7 @@ pub(crate) struct ReplicaIds {
     pub offline: Vec<i32>,
 }
 
-/// The leaders by range, looked up once per range and request.
+/// Looks up the leaders of ranges for one request, and caches the result for each range.
 pub(crate) struct LeaderLookup<'a> {
     state: &'a CatalogState,
     table: Table,
@@ -66,8 +66,8 @@ impl<'a> LeaderLookup<'a> {
         &self.brokers
     }
 
-    /// The broker id and the epoch of a range's leader as reported to clients, if known. An
-    /// epoch always comes with its own leader.
+    /// The broker id and the epoch of a range's leader as reported to clients, if known. Both come from the same
+    /// lookup, so the epoch always belongs to that leader.
     pub(crate) fn of(&mut self, range: RangeId) -> Option<(i32, i32)> {
         if let Some((_, known)) = self.known.iter().find(|(r, _)| *r == range) {
             return *known;
@@ -92,14 +92,15 @@ impl<'a> LeaderLookup<'a> {
         replicas(&voters.collect::<Vec<_>>(), leader.zip(shown), is_in_sync, is_offline)
     }
 
-    /// KIP-392: the broker with a copy of the range that is in sync and in this rack, unless that is the leader's rack.
+    /// KIP-392: a broker in `rack` with an in-sync replica of the range. `None` if there is none, or if the leader is
+    /// in that rack.
     pub(crate) fn replica_in(&self, rack: &str, range: RangeId) -> Option<i32> {
         let leader = self.brokers.shown(self.table.range(range)?.node, range)?;
         let is_near = |broker: &&Endpoint| broker.rack.as_deref() == Some(rack);
         let voters = self.state.range(range)?.voters.iter().copied();
         let near: Vec<&Endpoint> = voters
             .filter(|node| self.table.members().is_in_sync(range, *node))
-            // A stand-in would only forward the requests.
+            // Skip members without an address of their own: their stand-in would only forward the requests.
             .filter(|node| self.brokers.has_address(*node))
             .filter_map(|node| self.brokers.shown(node, range))
             .filter(is_near)
@@ -118,10 +119,11 @@ impl<'a> LeaderLookup<'a> {
     }
 }
 
-/// `voters`: nodes and their broker ids. `leader`: the leading node and the broker reported for it.
+/// Builds the replica lists of a partition. `voters` has the nodes with their broker ids. `leader` has the leading node
+/// and the broker that is reported for it.
 ///
-/// If another broker is reported for the leader, the two swap their ids. So the leader is one of
-/// the replicas, and the counts stay correct.
+/// If a stand-in is reported for the leader, the leader and the stand-in swap their ids. So the reported leader is one
+/// of the replicas, and the counts stay correct.
 fn replicas(
     voters: &[(NodeId, i32)],
     leader: Option<(NodeId, i32)>,
@@ -185,7 +187,7 @@ mod tests {
         assert_eq!((behind.in_sync, behind.offline), (vec![1, 3], vec![]));
     }
 
-    /// As behind a load balancer, or for a member hidden from clients.
+    /// A stand-in is listed behind a load balancer, or if the leader is hidden from clients.
     #[test]
     fn a_broker_listed_instead_of_the_leader_changes_no_count() {
         // Broker 3 is reported for node 20. Node 30 is dead.

@@ -17,12 +17,12 @@ const OTHER_IDENTITY: &str = "the authorization id must be empty or the user nam
 /// user may act for another.
 pub(super) fn parse(token: &[u8]) -> Result<Plain<'_>, &'static str> {
     let mut parts = token.split(|byte| *byte == 0);
-    let (Some(as_whom), Some(name), Some(password), None) = (parts.next(), parts.next(), parts.next(), parts.next())
+    let (Some(authzid), Some(name), Some(password), None) = (parts.next(), parts.next(), parts.next(), parts.next())
     else {
         return Err(FORM);
     };
     let text = |part| std::str::from_utf8(part).map_err(|_| FORM);
-    let as_whom = text(as_whom)?;
+    let authzid = text(authzid)?;
     let name = text(name)?;
     text(password)?;
     if name.is_empty() {
@@ -31,7 +31,7 @@ pub(super) fn parse(token: &[u8]) -> Result<Plain<'_>, &'static str> {
     if password.is_empty() {
         return Err(NO_PASSWORD);
     }
-    if !as_whom.is_empty() && as_whom != name {
+    if !authzid.is_empty() && authzid != name {
         return Err(OTHER_IDENTITY);
     }
     Ok(Plain { name, password })

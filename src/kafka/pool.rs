@@ -4,8 +4,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Smallest and largest capacity in the pool, as powers of two: 64 KiB and 16 MiB.
+/// Base-2 logarithm of the smallest buffer capacity in the pool (64 KiB).
 const MIN_SIZE_LOG2: u32 = 16;
+/// Base-2 logarithm of the largest buffer capacity in the pool (16 MiB).
 const MAX_SIZE_LOG2: u32 = 24;
 
 /// Free buffers by size class.
@@ -28,7 +29,7 @@ pub(crate) struct Pooled {
 }
 
 impl Pool {
-    /// Keeps at most `limit` bytes of free buffers.
+    /// Creates a pool that keeps at most `limit` bytes of free buffers.
     pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             classes: Mutex::default(),
@@ -67,7 +68,8 @@ impl Pool {
     }
 }
 
-/// The smallest class with this capacity; `None` below half the smallest class and above the largest.
+/// The smallest size class that holds `capacity` bytes. `None` if `capacity` is at most half the smallest class, or
+/// exceeds the largest class.
 fn class_for(capacity: usize) -> Option<usize> {
     if capacity <= 1 << (MIN_SIZE_LOG2 - 1) || capacity > 1 << MAX_SIZE_LOG2 {
         return None;
@@ -89,7 +91,7 @@ impl Pooled {
         }
     }
 
-    /// Shares the content. The buffer returns to the pool when the last slice is dropped.
+    /// Converts the buffer into shared `Bytes`. The buffer returns to the pool when the last slice is dropped.
     pub(crate) fn freeze(mut self) -> Bytes {
         if class_for(self.buffer.capacity()).is_some() {
             Bytes::from_owner(self)

@@ -14,17 +14,14 @@ use kafka_protocol::messages::RequestKind;
 /// A request as passed to its handler.
 #[derive(Debug)]
 pub struct DecodedFrame {
-    /// API of the request.
     pub api: &'static Api,
-    /// Its version.
     pub version: i16,
     /// Maximum decoded size according to the guard, without the frame.
     pub memory: usize,
-    /// The body.
     pub request: RequestKind,
 }
 
-/// Decodes a frame without its length.
+/// Decodes a frame, which must not include its length prefix.
 ///
 /// # Errors
 /// The reason for which the connection would be closed.

@@ -1,8 +1,9 @@
-//! Decides when a client must turn to another member. Usually any member forwards any request.
+//! Decides when a client is redirected to another member. Usually there is no need, because any member forwards any
+//! request.
 //!
 //! | this member | the client gets |
 //! |---|---|
-//! | is leaving the store | "not leader" for all that others lead. It might know no other member once this one is gone |
+//! | is leaving the store | "not leader" for what other members lead, or it might know no broker afterwards |
 //! | has lost a leadership | "not leader" for a moment, or a hint. Forwarding would hide the new leader from the client |
 //! | has no majority | its response, and then the connection closes (`barrier.rs`). Clients ask for leaders on the connections they have |
 
@@ -17,18 +18,20 @@ use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use tokio::time::Instant;
 
-/// When clients are told of a lost leadership, counted from the loss. All members know the new leader by its start. By
-/// its end, clients have refreshed their metadata anyway.
+/// The period after the loss of a leadership in which clients are redirected to the new leader. When the period begins,
+/// all members know the new leader. When it ends, clients have refreshed their metadata anyway.
 const NOTICE_PERIOD: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10 * 60);
-/// How long requests are refused, so that none overtakes the first. A client that stays is served again afterwards.
+/// How long a redirect refuses requests, so that no pipelined request overtakes the first refused request. A client
+/// that stays connected is served again afterwards.
 const NOTICE_TIME: Duration = Duration::from_secs(1);
-/// Most notices that a connection remembers. It gets no further ones until these are outdated.
+/// Maximum number of redirects that a connection remembers. It gets no further redirects until some have expired.
 const MAX_NOTICES: usize = 256;
 
-/// A request that a client repeats at the leader, without an error for its application.
+/// A kind of request that is safe to refuse: the client repeats it at the leader, and its application sees no error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Repeatable {
-    /// A produce or a fetch. Some clients refresh their metadata topic by topic.
+    /// A produce or a fetch for this topic. Each topic is redirected separately, because some clients refresh their
+    /// metadata topic by topic.
     Records(TopicId),
     /// The heartbeat of a group's member.
     Heartbeat,
@@ -37,7 +40,7 @@ pub(crate) enum Repeatable {
 /// The redirects of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Redirects {
-    /// When each notice of a new leader began.
+    /// When the redirect of each kind of request to each new leader began.
     notices: Mutex<HashMap<(Repeatable, NodeId), Instant>>,
     /// The correlation id of the last request that has arrived.
     last_request: AtomicI32,
@@ -49,7 +52,8 @@ impl Redirects {
         self.last_request.store(correlation, Relaxed);
     }
 
-    /// Whether a request falls into the one notice of a leadership that was lost at `lost`.
+    /// Whether to refuse this request in order to redirect the client to `leader`, to which this member lost a
+    /// leadership at `lost`. Each loss causes one redirect, which lasts `NOTICE_TIME`.
     fn gives_notice(&self, request: Repeatable, leader: NodeId, lost: Instant) -> bool {
         let mut notices = self.notices.lock();
         match notices.get(&(request, leader)) {
@@ -68,7 +72,8 @@ impl Redirects {
 }
 
 impl KafkaCall {
-    /// Whether the client must send a request to `leader` itself. `request`: `None` if a refusal could harm the client.
+    /// Whether the client must send a request to `leader` directly, instead of having it forwarded. `request` is `None`
+    /// if a refusal could harm the client.
     pub(crate) fn must_redirect(&self, leader: NodeId, request: Option<Repeatable>) -> bool {
         if !self.can_reach(leader) {
             return false;
@@ -80,7 +85,7 @@ impl KafkaCall {
         {
             return true;
         }
-        // A program that skips ApiVersions may not look for leaders either.
+        // Do not redirect a client that skipped ApiVersions: such a simple program may not look for leaders either.
         let Some(request) = request.filter(|_| self.peer.library.get().is_some()) else {
             return false;
         };
@@ -88,18 +93,19 @@ impl KafkaCall {
         lost.is_some_and(|lost| self.peer.redirects.gives_notice(request, leader, lost))
     }
 
-    /// Whether the response for a stored batch names `leader` (KIP-951). A producer without idempotence would reorder
-    /// refused batches. librdkafka follows this hint, although Kafka sends it only with errors.
+    /// Whether the response for a stored batch names `leader` as a hint (KIP-951). A producer without idempotence gets
+    /// a hint instead of a refusal, because it would reorder refused batches. librdkafka follows the hint, although
+    /// Kafka sends it only with errors.
     ///
-    /// Its next batch then goes to the leader, and would overtake those that wait here. So only the last response has a
-    /// hint.
+    /// The producer's next batch then goes to the leader, and would overtake batches that still wait here. So only the
+    /// response to the connection's latest request has a hint.
     pub(crate) fn hints_at(&self, leader: NodeId) -> bool {
         let lost = self.broker().routes().table().lost_leadership_to(leader);
         let is_last = self.peer.redirects.last_request.load(Relaxed) == self.correlation;
         is_last && lost.is_some_and(|lost| NOTICE_PERIOD.contains(&lost.elapsed())) && self.can_reach(leader)
     }
 
-    /// Whether the client has another address for `leader` than for this member.
+    /// Whether `leader` has an address for this client that differs from this member's address.
     fn can_reach(&self, leader: NodeId) -> bool {
         let state = self.view();
         let address = |node| state.member(node)?.kafka_address(self.peer.listener.name.as_deref());

@@ -1,20 +1,21 @@
 //! Error codes for batches that were pipelined behind a refused batch.
 //!
-//! A client has several batches of a partition in flight. While the leader changes, the first one may be refused and
-//! the following ones reach the new leader with a sequence gap. Apache Kafka refuses all of them with
-//! NOT_LEADER_OR_FOLLOWER. With OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka would start a new producer epoch and resend
-//! all unacknowledged batches of every partition. Batches that were stored but not acknowledged yet would be
-//! duplicated. So they get the same code as the first one, and the client resends them in order.
-//! A client may have given up on the first batch, so this holds only for [`RESEND_TIME`].
+//! A client has several batches of a partition in flight. While the leader changes, the first batch may be refused, and
+//! the following batches reach the new leader with a sequence gap. Apache Kafka refuses all of them with
+//! NOT_LEADER_OR_FOLLOWER. After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka would start a new producer epoch and resend
+//! all unacknowledged batches of every partition. That would duplicate batches that were stored but not acknowledged
+//! yet. So the following batches get the same code as the first batch, and the client resends them in order. A client
+//! may have given up on the first batch, so this rule holds only for [`RESEND_TIME`].
 //!
-//! In a store with several members, the first batch may also be on its way to another member: a client connects to a
-//! new leader at once, and resends the batches of the old connection later. A connection that has not stored anything
-//! of the producer and partition can't distinguish this from a real gap. For [`IN_FLIGHT_TIME`] it assumes the former.
+//! In a store with several members, the first batch may also be in flight to another member: a client connects to a new
+//! leader at once, and resends the batches of the old connection later. A connection that has not stored any batch of
+//! the producer and partition can't distinguish this case from a real gap. For [`IN_FLIGHT_TIME`] it assumes that the
+//! batch is in flight.
 //!
 //! A producer that wrote to a dropped topic continues with its next sequence in the new topic of the same name. Only
-//! the first batch on the connection may start with any sequence; the following ones wait for it. In a store with
-//! several members, that first batch must follow the last one that the connection stored in the dropped topic.
-//! Otherwise it is refused until no earlier batch can be on its way.
+//! the first batch on the connection may start with any sequence; the following batches wait for it. In a store with
+//! several members, that first batch must follow the last batch that the connection stored in the dropped topic.
+//! Otherwise it is refused until no earlier batch can still be in flight.
 
 use parking_lot::Mutex;
 use record::BatchHeader;
@@ -24,16 +25,17 @@ use std::time::Duration;
 use storage::ids::{PartitionId, TopicId};
 use tokio::time::Instant;
 
-/// Maximum number of producers and partitions per connection.
+/// Maximum number of pairs of producer and partition that a connection tracks.
 const MAX_PRODUCERS: usize = 4096;
 
 /// How long a missing batch may be on its way to another member: longer than an election
 /// and the timeout for an unreachable member.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(30);
-/// How long a client may send later batches without the refused one. Clients pause for at most a second between tries.
+/// How long a client may keep sending later batches without resending the refused batch. Clients pause for at most a
+/// second between tries.
 const RESEND_TIME: Duration = Duration::from_secs(3);
 
-/// The sequence of an idempotent batch.
+/// The producer, epoch and sequence numbers of an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sequenced {
     partition: PartitionId,
@@ -47,9 +49,10 @@ pub(crate) struct Sequenced {
 /// The state of a producer and partition on one connection.
 #[derive(Debug, Default)]
 struct ProducerState {
-    /// The epoch and the first sequence of the first refused batch, until it is stored.
+    /// The epoch and the first sequence of the earliest refused batch. Cleared when that batch is stored.
     missing: Option<(i16, i32)>,
-    /// When a batch behind it first met the gap, since the last batch that was refused or stored.
+    /// When a later batch first failed because of the `missing` batch. Reset whenever a batch is recorded as refused or
+    /// stored.
     awaited_since: Option<Instant>,
     /// The newest epoch with a stored batch, and the next sequence.
     stored: Option<(i16, i32)>,
@@ -95,7 +98,7 @@ impl Sequenced {
         (self.epoch, self.first)
     }
 
-    /// True if the batch that starts there was sent before this one, with the same epoch.
+    /// True if this batch was sent after the batch with the given epoch and first sequence. The epochs must be equal.
     fn is_after(&self, (epoch, first): (i16, i32)) -> bool {
         self.epoch == epoch && (1..i32::MAX / 2).contains(&distance(first, self.first))
     }
@@ -106,7 +109,7 @@ impl RefusedBatches {
     pub(crate) fn refused(&self, batch: Sequenced) {
         self.update_state(batch, |known| {
             known.awaited_since = None;
-            // An earlier batch may be missing already.
+            // Keep an earlier missing batch, unless it is from an older epoch.
             if known.missing.is_none_or(|(epoch, _)| epoch < batch.epoch) {
                 known.missing = Some(batch.start());
             }
@@ -123,11 +126,11 @@ impl RefusedBatches {
         });
     }
 
-    /// True if the batch may be the first one of its producer in the partition, for a producer that wrote to an earlier
-    /// topic of this name. It then counts as missing until it is stored, so that the following ones wait for it.
-    /// `others`: preceding batches may be on their way to other members.
-    pub(crate) fn may_begin(&self, batch: Sequenced, earlier: TopicId, others: bool) -> bool {
-        if others && !self.continues_earlier_topic(batch, earlier) && self.may_be_in_flight(batch) {
+    /// For a producer that wrote to an earlier topic of this name: true if the batch may be its first in the partition.
+    /// The batch then counts as missing until it is stored, so that the following batches wait for it. `has_peers`: the
+    /// store has other members, to which preceding batches may be in flight.
+    pub(crate) fn may_begin(&self, batch: Sequenced, earlier: TopicId, has_peers: bool) -> bool {
+        if has_peers && !self.continues_earlier_topic(batch, earlier) && self.may_be_in_flight(batch) {
             return false;
         }
         self.update_state(batch, |known| {
@@ -142,7 +145,8 @@ impl RefusedBatches {
         .unwrap_or(true)
     }
 
-    /// True if the batch follows the last one that this connection stored in the same partition of the earlier topic.
+    /// True if the batch directly follows the last batch that this connection stored in the same partition of the
+    /// earlier topic.
     fn continues_earlier_topic(&self, batch: Sequenced, earlier: TopicId) -> bool {
         let partition = PartitionId {
             topic: earlier,
@@ -154,18 +158,18 @@ impl RefusedBatches {
     }
 
     /// True if the gap before the batch, which begins at `expected`, may close when the client tries again.
-    /// `others`: preceding batches may be on their way to other members.
-    pub(crate) fn may_gap_close(&self, batch: Sequenced, expected: i32, others: bool) -> bool {
+    /// `has_peers`: the store has other members, to which preceding batches may be in flight.
+    pub(crate) fn may_gap_close(&self, batch: Sequenced, expected: i32, has_peers: bool) -> bool {
         if !self.is_gap_after_refusal(batch, expected) {
-            return others && self.may_be_in_flight(batch);
+            return has_peers && self.may_be_in_flight(batch);
         }
         let since = self.update_state(batch, |known| *known.awaited_since.get_or_insert_with(Instant::now));
         since.is_some_and(|since| since.elapsed() < RESEND_TIME)
     }
 
-    /// True if the gap before the batch, which begins at `expected`, is due to a refused batch of this
-    /// connection. After an unknown outcome, that may be any of the following batches. A partition without state
-    /// for the producer expects 0, whatever was refused.
+    /// True if the gap before the batch, which begins at `expected`, is due to a refused batch of this connection.
+    /// After an unknown outcome, some refused batches may have been stored, so the gap may begin at any of them. A
+    /// partition without state for the producer expects sequence 0, whatever was refused.
     fn is_gap_after_refusal(&self, batch: Sequenced, expected: i32) -> bool {
         let known = self.known.lock();
         let missing = known.get(&batch.key()).and_then(|known| known.missing);
@@ -194,7 +198,8 @@ impl RefusedBatches {
     fn update_state<T>(&self, batch: Sequenced, what: impl FnOnce(&mut ProducerState) -> T) -> Option<T> {
         let mut known = self.known.lock();
         if known.len() >= MAX_PRODUCERS && !known.contains_key(&batch.key()) {
-            // Only entries with a missing batch must stay. Without the others, a gap counts as temporary for a while.
+            // Only entries with a missing batch must stay. Forgetting another entry only makes a real gap count as
+            // retriable for a while.
             known.retain(|_, known| known.missing.is_some());
         }
         let full = known.len() >= MAX_PRODUCERS;
@@ -326,8 +331,8 @@ mod tests {
         assert!(may_begin(batch(1, 0)), "another epoch");
     }
 
-    /// Regression: the first batch was on its way to the old leader. The new leader accepted the second as
-    /// the first, and then refused the real first one.
+    /// Regression: the first batch was in flight to the old leader. The new leader accepted the second batch as the
+    /// producer's first, and then refused the real first batch.
     #[tokio::test(start_paused = true)]
     async fn the_first_batch_continues_the_earlier_topic_or_waits() {
         let skipped = RefusedBatches::default();
@@ -347,7 +352,7 @@ mod tests {
         assert!(may_begin(two));
     }
 
-    /// Regression: each stored batch took an entry for good.
+    /// Regression: each stored batch took an entry of the table permanently.
     #[test]
     fn refused_batches_are_never_forgotten() {
         let skipped = RefusedBatches::default();

@@ -7,7 +7,7 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Encodable;
 use partition_log::Piece;
 
-/// The first size of the buffer for a response whose size was not computed.
+/// The initial buffer capacity for a response whose size was not computed.
 pub(crate) const SMALL_RESPONSE: usize = 512;
 
 /// The outcome of a request.
@@ -24,7 +24,7 @@ pub(crate) enum KafkaResponse {
     Close(RequestError),
 }
 
-/// Why a request is not answered and its connection is closed.
+/// Why a request gets no response and its connection is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RequestError {
     #[error("the frame holds no request header")]
@@ -71,7 +71,7 @@ pub(crate) enum RequestError {
     Unacknowledged,
 }
 
-/// Starts a response: reserves room for the length and writes the header.
+/// Starts a response: writes a placeholder for the length, and the header.
 pub(crate) fn begin(api: &Api, version: i16, correlation: i32, capacity: usize) -> BytesMut {
     let mut out = BytesMut::with_capacity(capacity.max(64));
     out.put_i32(0);
@@ -82,7 +82,7 @@ pub(crate) fn begin(api: &Api, version: i16, correlation: i32, capacity: usize) 
     out
 }
 
-/// Writes the length. `more` bytes follow outside the buffer.
+/// Fills in the length of a response. `more` is the number of its bytes that are outside the buffer.
 pub(crate) fn finish(out: &mut BytesMut, more: usize) -> Result<(), RequestError> {
     let len = i32::try_from(out.len() - 4 + more).map_err(|e| RequestError::Encoding(e.to_string()))?;
     out[..4].copy_from_slice(&len.to_be_bytes());

@@ -1,7 +1,8 @@
-//! How the layouts of requests are written down. The guard checks a request by its layout before the codec decodes it.
+//! Types that describe the layouts of requests. The guard checks a request against its layout before the codec decodes
+//! it.
 //!
-//! The codec allocates each array at the length that the frame announces. Nothing in the bytes tells such a length from
-//! another number, so the guard must know where the arrays are.
+//! The codec allocates each array at the length that the frame announces. Nothing in the bytes distinguishes such a
+//! length from another number, so the guard must know where the arrays are.
 
 /// The content of a field. Only lengths matter here.
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +17,7 @@ pub(super) enum Shape {
     Values(&'static Shape),
     /// An array of structs, each with its own tagged fields.
     Structs(&'static [Field]),
-    /// One such struct.
+    /// A single struct with its own tagged fields.
     Struct(&'static [Field]),
 }
 
@@ -59,11 +60,11 @@ impl Field {
     }
 }
 
-/// Also a boolean.
+/// A field of one byte: an integer or a boolean.
 pub(super) const I8: Field = Field::new(Shape::Fixed(1));
 pub(super) const I16: Field = Field::new(Shape::Fixed(2));
 pub(super) const I32: Field = Field::new(Shape::Fixed(4));
-/// Also a float.
+/// A field of eight bytes: an integer or a float.
 pub(super) const I64: Field = Field::new(Shape::Fixed(8));
 pub(super) const UUID: Field = Field::new(Shape::Fixed(16));
 pub(super) const TEXT: Field = Field::new(Shape::Text);

@@ -1,4 +1,4 @@
-//! The Kafka server: the shared state of its connections, and how each is served.
+//! The Kafka server: creates the state that its connections share, and serves each connection.
 
 use super::call::{KafkaContext, KafkaPeer};
 use super::config::KafkaConfig;
@@ -33,7 +33,6 @@ const NAME_LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A running Kafka port. Dropping it closes the port and its connections.
 pub struct KafkaServer {
-    /// Its listener and its connections.
     pub port: Port,
     shared: Arc<KafkaContext>,
 }

@@ -1,6 +1,7 @@
 //! Share sessions (KIP-932): the partitions from which a member of a share group fetches.
 //!
-//! A session belongs to its connection, whichever members lead the partitions. When it ends, its records are released.
+//! A session belongs to its connection, whichever members lead the partitions. When a session ends, the records that it
+//! has acquired are released.
 
 use broker::queues::{QueuePartition, Queues, Worker};
 use cluster::catalog::Account;
@@ -11,19 +12,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The epochs that open and close a session.
+/// The session epoch of a request that opens a session.
 pub(crate) const OPEN_EPOCH: i32 = 0;
+/// The session epoch of a request that closes a session.
 pub(crate) const CLOSE_EPOCH: i32 = -1;
 
-/// Most sessions of a connection, and most partitions in all of them. Clients have one session on a connection.
+/// Maximum number of share sessions on a connection. Clients normally have one.
 const MAX_SESSIONS: usize = 32;
+/// Maximum number of partitions in all share sessions of a connection.
 const MAX_PARTITIONS: usize = 10_000;
-/// Partitions that a connection may always have. Further ones come from [`SessionCapacity`].
+/// The number of partitions that the sessions of a connection may always have. Larger sessions need a permit of
+/// [`SessionCapacity`].
 const FREE_PARTITIONS: usize = 256;
-/// The size of that room. A partition takes about 100 bytes.
+/// The number of partitions in [`SessionCapacity`]. A partition takes about 100 bytes.
 const SHARED_PARTITIONS: usize = 500_000;
 
-/// A node's room for the partitions of large sessions.
+/// The node's limit on the total number of partitions in large share sessions.
 #[derive(Debug)]
 pub(crate) struct SessionCapacity(SharedLimit);
 
@@ -33,26 +37,28 @@ impl Default for SessionCapacity {
     }
 }
 
-/// A partition as requests name it.
+/// A partition as requests name it: by topic id and index.
 pub(crate) type SharePartition = (Uuid, i32);
 
-/// The session of one member.
+/// The share session of one group member.
 #[derive(derive_more::Debug)]
 #[debug("ShareSession")]
 pub(crate) struct ShareSession {
     queues: Arc<Queues>,
     pub group: String,
     pub worker: Worker,
-    /// The epoch of its last request.
+    /// The epoch of the session's last request.
     pub epoch: i32,
     pub partitions: BTreeSet<SharePartition>,
-    /// Where it may hold records.
+    /// The queue partitions in which the session may hold locked records.
     used: BTreeSet<QueuePartition>,
     capacity: Option<SharePermit>,
 }
 
 impl ShareSession {
-    /// Call it before an acquisition, whose response may be lost. Beyond the limit, locks end only by their time.
+    /// Remembers partitions whose records must be released when the session ends. Call it before an acquisition,
+    /// because the result may be lost. Beyond `MAX_PARTITIONS`, partitions are not remembered, and their locks only
+    /// expire.
     pub fn note_use(&mut self, targets: &[QueuePartition]) {
         if self.used.len() < MAX_PARTITIONS {
             self.used.extend(targets);
@@ -63,7 +69,7 @@ impl ShareSession {
         self.partitions.len().max(self.used.len())
     }
 
-    /// Releases its records. Where that fails, their locks expire.
+    /// Releases the records that the session holds. If that fails for a partition, the locks there expire later.
     pub fn release(&mut self) -> impl Future<Output = ()> + use<> {
         let targets = std::mem::take(&mut self.used).into_iter().collect();
         let queues = self.queues.clone();
@@ -80,12 +86,14 @@ impl Drop for ShareSession {
     }
 }
 
-/// The sessions of one connection. It runs one request at a time, which takes its session out.
+/// The share sessions of one connection. A request takes its session out of the list while it runs, and the connection
+/// runs one request at a time.
 #[derive(Debug, Default)]
 pub(crate) struct ShareSessions(Mutex<Vec<ShareSession>>);
 
 impl ShareSessions {
-    /// Opens a session, or takes the one whose next request has this epoch.
+    /// Opens a session, or takes the member's existing session out of the list. Fails if `epoch` is not valid for the
+    /// session's next request.
     pub fn take(
         &self,
         queues: &Arc<Queues>,
@@ -125,7 +133,7 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Reserves room for a session that was taken out.
+    /// Reserves capacity for the partitions of a session that was taken out with [`Self::take`].
     pub fn reserve(
         &self,
         session: &mut ShareSession,
@@ -145,7 +153,7 @@ impl ShareSessions {
         Ok(())
     }
 
-    /// Keeps a session for its next request, unless the last one has closed it.
+    /// Keeps a session for its next request. If the last request has closed the session, releases its records instead.
     pub async fn put_back(&self, mut session: ShareSession) {
         if session.epoch == CLOSE_EPOCH {
             session.release().await;

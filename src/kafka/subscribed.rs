@@ -7,7 +7,7 @@ use kafka_protocol::messages::TopicName;
 use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Most short names that a connection remembers.
+/// Maximum number of short names that a connection remembers.
 const MAX_NAMES: usize = 10_000;
 
 /// Sorted hashes of the short names in the connection's last subscription.

@@ -7,14 +7,13 @@ use kafka_protocol::messages::ApiKey;
 /// A served request type.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
-    /// Its API key.
     pub key: ApiKey,
     /// Lowest version reported to clients.
     pub min: i16,
-    /// Highest version.
+    /// Highest version that is served.
     pub max: i16,
-    /// Lowest version that is decoded. It differs only for Produce: librdkafka before 2.11.1 disables compression if
-    /// version 0 is not listed (KAFKA-18659). A request with such a version closes the connection.
+    /// Lowest version that is decoded. It differs from `min` only for Produce: librdkafka before 2.11.1 disables
+    /// compression if version 0 is not listed (KAFKA-18659). A request with a lower version closes the connection.
     pub decoded_from: i16,
     /// First version with compact lengths and tagged fields (KIP-482).
     pub flexible_from: i16,
@@ -33,7 +32,8 @@ pub(super) enum Consistency {
     Confirmed,
     /// The request runs on the local view. Clients retry a missing topic, so only a denial needs a barrier.
     Local,
-    /// The same, for a request that clients repeat at the same member until it finds a leader.
+    /// Like `Local`, but for a request that clients repeat at the same member until they find a leader. A member
+    /// without a majority closes the connection after an incomplete response.
     Discovery,
 }
 
@@ -41,24 +41,25 @@ const fn consistency(key: ApiKey) -> Consistency {
     use ApiKey::*;
     match key {
         Metadata | FindCoordinator | InitProducerId => Consistency::Discovery,
-        // The partition's leader decides these.
+        // These requests need no barrier, because the partition's leader decides their outcome.
         Produce | Fetch | ListOffsets | OffsetForLeaderEpoch | ShareFetch | ShareAcknowledge => Consistency::Local,
-        // The group's coordinator decides these.
+        // These requests need no barrier, because the group's coordinator decides their outcome.
         JoinGroup | SyncGroup | LeaveGroup | OffsetCommit => Consistency::Local,
         Heartbeat | ConsumerGroupHeartbeat | ShareGroupHeartbeat => Consistency::Local,
-        // Operators need these while there is no majority.
+        // These requests must work without a majority, because operators need them then.
         ApiVersions | SaslHandshake | SaslAuthenticate => Consistency::Local,
         DescribeCluster | DescribeQuorum | DescribeLogDirs => Consistency::Local,
         _ => Consistency::Confirmed,
     }
 }
 
-/// For requests without a flexible version.
+/// The `flexible_from` of a request type that has no flexible version.
 const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 const fn entry_bytes(key: ApiKey) -> usize {
     match key {
-        // These requests hold their memory for long, or list many partitions of which the response has few.
+        // These requests are charged less: they hold their memory for a long time, or list many partitions of which the
+        // response has few.
         ApiKey::Fetch | ApiKey::SyncGroup | ApiKey::ConsumerGroupHeartbeat => 128,
         _ => 512,
     }
@@ -160,7 +161,7 @@ pub const TABLE: &[Api] = &[
 ];
 
 impl Api {
-    /// The row of a key.
+    /// Finds the entry of an API key in [`TABLE`]. `None` if the request type is not served.
     pub fn of(key: i16) -> Option<&'static Api> {
         TABLE.iter().find(|a| a.key as i16 == key)
     }

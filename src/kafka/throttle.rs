@@ -1,9 +1,9 @@
 //! Applies quotas to a connection (KIP-219).
 //!
-//! A produce is answered at once, with the time that the client should wait. The connection then reads nothing for as
-//! long, in case the client does not. A fetch gets no records while its quota is in debt.
+//! A produce gets its response at once, with the time that the client should wait. The connection then reads nothing
+//! for that time, in case the client does not wait. A fetch gets no records while its quota is in debt.
 //!
-//! Only the member with the client's connection counts the bytes: not the leader that it forwards to.
+//! Only the member with the client's connection counts the bytes. The leader to which it forwards does not.
 
 use super::call::KafkaCall;
 use auth::{AboveQuota, QuotaClient, Subject};
@@ -11,11 +11,11 @@ use cluster::catalog::QuotaKind;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
 
-/// The longest delay of a fetch, and of the client's next one. It then asks again: so none times out, and all consumers
-/// of a quota get their turn.
+/// The longest time for which a quota delays a fetch, or makes the client wait before its next fetch. The client then
+/// tries again, so no fetch times out, and all consumers that share a quota are served.
 const MAX_FETCH_DELAY: Duration = Duration::from_millis(500);
 
-/// The value of `throttle_time_ms`.
+/// Converts a delay to the value of `throttle_time_ms`.
 pub(crate) fn millis(delay: Duration) -> i32 {
     i32::try_from(delay.as_millis()).unwrap_or(i32::MAX)
 }
@@ -26,11 +26,13 @@ impl KafkaCall {
         QuotaClient { subject, id }
     }
 
-    /// Counts a request of this size when it arrives, if it is a produce. The connection must then read nothing for
-    /// [`Self::throttle`], so that the client's next requests take no memory here.
+    /// Charges a produce of this size to the write quota when it arrives. Other requests are not charged. The
+    /// connection must then read nothing for [`Self::throttle`], so that the client's next requests take no memory
+    /// here.
     ///
     /// # Errors
-    /// The connection must close. Every client then sends its unanswered requests again, in their order.
+    /// The client is too far above its quota, and the connection must close. The client then resends its in-flight
+    /// requests in order.
     pub fn charge_arrival(&mut self, bytes: usize) -> Result<(), AboveQuota> {
         if self.api.key == ApiKey::Produce && self.shared.is_authenticated(&self.peer) {
             let quotas = &self.shared.auth.quotas;
@@ -42,8 +44,8 @@ impl KafkaCall {
         Ok(())
     }
 
-    /// Waits briefly if the read quota is in debt. Returns the most bytes of records for the response: those of one
-    /// second, or `None` while the debt lasts.
+    /// Waits briefly if the read quota is in debt. Returns the maximum bytes of records for the response, which is the
+    /// quota for one second, or `None` while the debt lasts.
     pub async fn fetch_quota(&self) -> Option<usize> {
         let quotas = &self.shared.auth.quotas;
         let client = self.quota_client(&self.subject);
@@ -55,11 +57,12 @@ impl KafkaCall {
         if !delay.is_zero() {
             tokio::time::sleep(delay.min(MAX_FETCH_DELAY)).await;
         }
-        // Others may have added to the debt meanwhile. If that counted, the fastest would always win.
+        // Decide by the debt before the wait. Other consumers may have added to it meanwhile, and if that counted, the
+        // fastest consumer would always win.
         (delay <= MAX_FETCH_DELAY).then(|| rate.try_into().unwrap_or(usize::MAX))
     }
 
-    /// Counts the records of a fetch response. Returns how long the client should wait.
+    /// Charges the records of a fetch response to the read quota. Returns how long the client should wait.
     pub fn charge_fetch(&self, bytes: usize) -> Duration {
         if bytes == 0 {
             return Duration::ZERO;

@@ -1,7 +1,8 @@
 //! Topic, broker and group configurations, as reported to Kafka clients and set by them.
 //!
-//! A topic takes every key of Kafka, and keeps the value to report it back. Some keys also set a field of the topic
-//! ([`fields`]). The others have no effect. A value is refused only if ignoring it would break a promise to the client.
+//! A topic accepts every topic key of Kafka, and keeps the value to report it back. Some keys also set a field of the
+//! topic ([`fields`]). The other keys have no effect. A value is refused only if ignoring it would break a promise to
+//! the client.
 
 mod fields;
 mod keys;
@@ -33,7 +34,6 @@ pub(crate) enum ConfigSource {
 /// far future would prevent the deletion of its segment and mislead lookups by time.
 pub(crate) const MAX_AHEAD_MS: u64 = 3_600_000;
 
-/// The settings of a topic.
 pub(crate) fn settings(topic: &Topic) -> TopicSpec {
     TopicSpec {
         retain_ms: topic.retain_ms,
@@ -49,7 +49,8 @@ pub(crate) fn settings(topic: &Topic) -> TopicSpec {
     }
 }
 
-/// The effective settings of a topic. Its writes may wait for fewer replicas than it asked for when it had fewer.
+/// The settings of a topic as they take effect. `min.insync.replicas` is lowered to the majority if it exceeds that,
+/// which can happen after the topic has gained replicas.
 pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSpec {
     let mut settings = settings(topic);
     let namespace = state.namespace_by_id(topic.namespace);
@@ -60,7 +61,8 @@ pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSp
     settings
 }
 
-/// The changes that give the named keys their values in `settings`, whatever they are now.
+/// The catalog changes that set each key for which `is_named` is true to its value in `settings`, whatever its current
+/// value is.
 pub(crate) fn changes(settings: &TopicSpec, is_named: impl Fn(&str) -> bool) -> Vec<TopicChange> {
     let of_key = |key: &ConfigKey| {
         let text = TopicChange::KafkaConfig(key.name.to_owned(), settings.kafka_configs.get(key.name).cloned());
@@ -77,7 +79,8 @@ fn invalid(why: String) -> AdminError {
     AdminError::new(ResponseError::InvalidConfig, why)
 }
 
-/// Whether a majority satisfies `min.insync.replicas`. As in Kafka, it counts only up to the number of replicas (KIP-966).
+/// Whether a majority of the replicas satisfies `min.insync.replicas`. As in Kafka, the setting is capped at the number
+/// of replicas (KIP-966).
 fn waits_for_enough(settings: &TopicSpec, replicas: usize) -> bool {
     settings.min_in_sync.map_or(1, usize::from).min(replicas) <= majority(replicas)
 }
@@ -87,7 +90,7 @@ fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// Checks the settings against the namespace's REPLICATION clause.
+/// Checks that `min.insync.replicas` can be met with the replication factor of the namespace's REPLICATION clause.
 pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, replication: Option<u8>) -> Result<(), AdminError> {
     let replicas = state.replicas(replication);
     if waits_for_enough(settings, replicas) {
@@ -107,7 +110,7 @@ pub(crate) fn check_cleanup(settings: &TopicSpec) -> Result<(), AdminError> {
 }
 
 impl ConfigKey {
-    /// The value as Kafka reports it, if it is valid.
+    /// Validates a value of this key, and returns it in the form that Kafka reports.
     pub(crate) fn check(&self, value: &str) -> Result<String, AdminError> {
         let normal = self.values.normalise(value);
         normal.ok_or_else(|| self.refusal(value, &self.values.expected()))
@@ -139,8 +142,8 @@ pub(crate) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) -> 
     Ok(())
 }
 
-/// The settings for a topic that has these effective ones in another cluster, and the reason for each that is refused.
-/// `replication`: the REPLICATION clause of its namespace.
+/// Converts the `effective` configuration of a topic in another cluster to settings for this store. Also returns the
+/// reason for each value that is refused. `replication` is the REPLICATION clause of the topic's namespace.
 pub fn adopt_settings(
     effective: &BTreeMap<String, String>,
     config: &KafkaConfig,
@@ -170,7 +173,8 @@ pub fn topic_setting(topic: &Topic, config: &KafkaConfig, name: &str) -> Option<
 /// The value of a topic key, with its source.
 pub(crate) fn topic_value(settings: &TopicSpec, config: &KafkaConfig, key: &ConfigKey) -> (String, ConfigSource) {
     let field = fields::get(settings, key.name);
-    // TessariQL changes only the fields, so a client's text may be outdated.
+    // Report the text that a Kafka client set only if it still matches the field. TessariQL changes the fields, but not
+    // these texts.
     let is_current = |text: &&String| {
         let mut from_text = TopicSpec::default();
         fields::set(&mut from_text, key.name, Some(text));

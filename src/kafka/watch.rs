@@ -1,8 +1,8 @@
-//! Notifies connections of catalog changes: waiting fetches of changed topics or permissions, and
+//! Notifies connections of catalog changes. It wakes waiting fetches when topics or permissions change, and ends
 //! connections whose user was dropped or changed.
 //!
-//! One task filters the changes. Most of them, such as new producer ids or wrong passwords, don't concern connections.
-//! Waking all waiting fetches for each would let a client keep a node busy.
+//! One task filters the changes. Most changes, such as new producer ids or wrong passwords, don't concern connections.
+//! Waking all waiting fetches for each change would let a client keep a node busy.
 
 use super::call::{KafkaContext, KafkaPeer};
 use auth::NotAuthenticated;
@@ -31,7 +31,8 @@ impl CatalogWatch {
         if authenticated.len() == authenticated.capacity() {
             authenticated.retain(|_, peer| peer.strong_count() > 0);
         }
-        // The key is the address of a live connection. That of a closed one may be reused.
+        // The key is the memory address of the connection's state, which is unique among open connections. The address
+        // of a closed connection may be reused.
         authenticated.insert(Arc::as_ptr(peer) as usize, Arc::downgrade(peer));
     }
 

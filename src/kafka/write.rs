@@ -20,7 +20,7 @@ const COPY_BYTES: usize = 256 << 10;
 /// Bytes per `sendfile` call, so that a connection does not occupy the thread for long.
 const SENDFILE_BYTES: usize = 1 << 20;
 
-/// A socket, or what wraps one.
+/// The writing half of a client connection: a TCP socket, or a stream that wraps a socket.
 pub(crate) trait ResponseSink: AsyncWrite + Unpin + Send {
     /// Sends bytes of a file without copying them through this process; `None` if that is not possible.
     fn send_file(
@@ -38,7 +38,8 @@ impl ResponseSink for tcp::WriteHalf<'_> {
     async fn send_file(&self, file: &Arc<dyn File>, position: u64, len: usize) -> io::Result<Option<usize>> {
         let Some(from) = file.descriptor() else { return Ok(None) };
         let len = len.min(SENDFILE_BYTES);
-        // `sendfile` would wait for the disk on this thread and delay all its connections.
+        // Load uncached data on a blocking thread first. `sendfile` would wait for the disk on this thread and delay
+        // all its connections.
         if !file.is_cached(position, len as u64) {
             let file = file.clone();
             let warm = move || file.preload(position, len as u64);
@@ -53,7 +54,7 @@ impl ResponseSink for tcp::WriteHalf<'_> {
 /// TLS must encrypt each byte in this process, so files are read in pieces of limited size.
 impl ResponseSink for WriteHalf<&mut ClientStream> {}
 
-/// Writes one buffer.
+/// Writes one buffer completely, and flushes the sink.
 pub(crate) async fn write_buffer<S: ResponseSink>(
     sink: &mut S,
     mut bytes: impl Buf,
@@ -116,7 +117,7 @@ async fn vectored<S: ResponseSink>(
     mut slices: &mut [IoSlice<'_>],
     activity: &ConnectionActivity,
 ) -> io::Result<()> {
-    // This also drops empty slices at the front.
+    // Advancing by 0 drops any empty slices at the front, whose write would look like a closed socket.
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
         activity.write_progress();

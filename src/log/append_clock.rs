@@ -1,30 +1,34 @@
 //! Keeps the times of a partition's batches in the order of their offsets.
 //!
-//! The member that receives a batch reads its own clock, so a later batch may bring an earlier time. Searches by time and
-//! the ids of Redis entries need times that never fall. But retention must not stop because a clock was once a year ahead.
-//! So each batch has two times, which are equal unless a clock was set back:
+//! The member that receives a batch reads its own clock, so a later batch may bring an earlier time. Searches by time
+//! and the ids of Redis entries need times that never decrease. But retention must not stop because a clock was once a
+//! year ahead. So each batch has two times, which are equal unless a clock was set back:
 //!
 //! ```text
 //!   clock          100  99  101  900000  102     103
 //!   append time    100  100 101  900000  102     103       stored with the batch
-//!   id time        100  100 101  900000  900000  900000    follows from it, and from the list of setbacks
+//!   id time        100  100 101  900000  900000  900000    derived from the append time and the list of setbacks
 //! ```
 
 use super::Offset;
 use super::partition::PartitionLog;
 
-/// A time that falls by more milliseconds shows that a clock was set back. Clocks that agree differ by two minutes at most.
+/// If the time decreases by more than this many milliseconds, a clock was set back. Members' clocks that count as
+/// agreeing differ by two minutes at most.
 const SET_BACK_MS: i64 = 180_000;
 
-/// A partition records at most so many setbacks. Afterwards its append times never fall, so retention may be late.
+/// Maximum number of clock setbacks that a partition records. Afterwards its append times never decrease, so retention
+/// may be late.
 const MAX_SETBACKS: usize = 256;
 
-/// The time of one partition. It is replicated state, and ends with the partition. Times are milliseconds since the epoch.
+/// Assigns append times to the batches of one partition. It is replicated state, and is deleted with the partition.
+/// Times are milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendClock {
-    /// The append time of the last batch, even if that is deleted.
+    /// The append time of the last batch, even if that batch was deleted.
     pub last_ms: i64,
-    /// The first offset after each setback, with the lowest id time from there on. Both ascend.
+    /// For each time that a clock was set back: the first offset after the setback, and the lowest id time from that
+    /// offset on. Both values ascend.
     pub setbacks: Vec<(Offset, i64)>,
 }
 
@@ -38,13 +42,14 @@ impl AppendClock {
         self.last_ms
     }
 
-    /// The id time of the record with this offset and append time.
+    /// The id time of the record with this offset and append time. Unlike append times, id times never decrease with
+    /// the offset.
     pub fn id_ms(&self, offset: Offset, append_ms: i64) -> i64 {
         let setback = self.setbacks.iter().rfind(|(first, _)| *first <= offset);
         setback.map_or(append_ms, |(_, floor_ms)| append_ms.max(*floor_ms))
     }
 
-    /// The clock for a copy of the partition that ends earlier.
+    /// The clock for a copy of the partition that ends at the earlier offset `end`.
     pub fn truncated(mut self, end: Offset) -> Self {
         for (first, _) in &mut self.setbacks {
             *first = end.min(*first);
@@ -54,8 +59,8 @@ impl AppendClock {
 }
 
 impl PartitionLog {
-    /// Returns the append time for the batch at `offset`, which a member has received at `now_ms`. The state machine calls
-    /// it once for each batch, even if the log has that batch already.
+    /// Returns the append time for the batch at `offset`, which a member has received at `now_ms`. The state machine
+    /// calls it once for each batch, even if the log has that batch already.
     pub fn advance_clock(&self, offset: Offset, now_ms: i64) -> i64 {
         self.state.lock().clock.advance(offset, now_ms)
     }
@@ -65,12 +70,12 @@ impl PartitionLog {
         self.state.lock().clock.id_ms(offset, append_ms)
     }
 
-    /// The clock as the state machine has left it.
+    /// A copy of the partition's clock, as of the last batch that the state machine applied.
     pub fn clock(&self) -> AppendClock {
         self.state.lock().clock.clone()
     }
 
-    /// Takes the clock of a checkpoint, a snapshot or a backup.
+    /// Replaces the partition's clock with the clock from a checkpoint, a snapshot or a backup.
     pub fn set_clock(&self, clock: AppendClock) {
         self.state.lock().clock = clock;
     }

@@ -1,4 +1,4 @@
-//! Makes the types of transfers from `proto/`.
+//! Generates the Protobuf types for transfers of partition logs from `proto/`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=../../proto/tessaridb/log");

@@ -6,9 +6,9 @@
 //!                                                    active, too young, or in no checkpoint
 //! ```
 //!
-//! A pass notes the newest offset of each key in the dirty part. Then it rewrites the segments up to there, oldest
-//! first, and merges small ones. If the table of keys fills up, the pass ends early, and a later one continues. Offsets
-//! never change.
+//! A pass records the newest offset of each key in the dirty part. Then it rewrites the segments up to the end of that
+//! part, oldest first, and merges small segments. If the table of keys fills up, the pass ends early, and a later pass
+//! continues. Offsets never change.
 
 use super::format::{CompactionMarks, SegmentId};
 use super::partition::{PartitionLog, PartitionLogState, is_older};
@@ -31,27 +31,28 @@ const READ_BYTES: usize = 1 << 20;
 /// The rules of one pass. Times are in milliseconds, and ages count from the append time.
 #[derive(Clone, Debug)]
 pub struct Compaction {
-    /// The time since the epoch.
+    /// The current time, in milliseconds since the epoch.
     pub now_ms: i64,
-    /// Segments that end behind this offset are left alone.
+    /// Segments that end after this offset are not compacted.
     pub up_to: Offset,
     /// The share of dirty bytes from which a pass is due, 0 to 1.
     pub min_dirty_ratio: f64,
-    /// Segments with a younger record are left alone.
+    /// Segments that have a record younger than this are not compacted.
     pub min_lag_ms: u64,
-    /// A pass is also due if a dirty record is older.
+    /// A pass is due, whatever the dirty ratio, if a dirty record is older than this.
     pub max_lag_ms: Option<u64>,
-    /// The time from which the tombstones that this pass meets first may be removed.
+    /// The delete horizon for tombstones that this pass compacts for the first time: the time from which they may be
+    /// removed.
     pub delete_horizon_ms: i64,
-    /// The least of this copy's compacted end and each other one's [`PartitionLog::expired_end`]. Later tombstones
-    /// stay.
+    /// Tombstones from this offset on are kept. It is the minimum of this replica's compacted end and the
+    /// [`PartitionLog::expired_end`] of each other replica.
     pub compacted_everywhere: Offset,
-    /// Segments are merged up to this size, and at most up to the size of a segment.
+    /// Segments are merged up to this size in bytes, and never beyond the maximum size of a segment.
     pub merge_bytes: Option<u64>,
-    /// Segments are merged only if their newest records are in the same period of this length. So a segment
-    /// can't stay young by one merge after the other.
+    /// Segments are merged only if their newest records are in the same period of this length. Otherwise repeated
+    /// merges could keep a segment too young for retention for ever.
     pub merge_ms: Option<u64>,
-    /// Most keys in the table, at least 1.
+    /// Maximum number of keys in the table of a pass, at least 1.
     pub max_keys: usize,
 }
 
@@ -70,8 +71,8 @@ struct Candidate {
     has_removable_tombstone: bool,
 }
 
-/// The newest offset of each key. Keys are known by a hash of 128 bits with a secret seed, so that their size does not
-/// matter and no producer can make two collide.
+/// The newest offset of each key. The table stores a 128-bit hash of each key, so that the size of keys does not
+/// matter. The hash has a secret seed, so that no producer can make two keys collide.
 #[derive(Default)]
 struct KeyTable {
     seeds: [RandomState; 2],
@@ -83,7 +84,7 @@ impl KeyTable {
         self.seeds.each_ref().map(|seed| seed.hash_one(key))
     }
 
-    /// Returns `false` if the table is full.
+    /// Records the newest offset of a key. Returns `false` if the key is new and the table is full.
     fn insert(&mut self, key: &[u8], offset: Offset, max_keys: usize) -> bool {
         let hash = self.hash(key);
         let has_capacity = self.newest.len() < max_keys || self.newest.contains_key(&hash);
@@ -103,7 +104,8 @@ impl PartitionLogState {
         let mut end = Offset(0);
         for (number, segment) in self.segments.iter().enumerate().skip(self.held_segments()) {
             end = segment.marks.compacted_end.max(end);
-            // Later segments may be compacted further, if a repair has brought old records back into this one.
+            // Stop at the first segment that is not fully compacted. Later segments may be compacted further, if a
+            // repair has brought old records back into this segment.
             if end < self.segment_end(number) {
                 break;
             }
@@ -131,7 +133,7 @@ impl PartitionLogState {
     }
 }
 
-/// Whether enough of the bytes are dirty.
+/// Whether dirty segments make up at least `min_ratio` of the bytes in `segments`.
 fn is_dirty_enough(segments: &[Candidate], compacted_end: Offset, min_ratio: f64) -> bool {
     let bytes = |from| segments.iter().filter(|s| s.end > from).map(|s| s.bytes).sum::<u64>() as f64;
     let dirty = bytes(compacted_end);
@@ -139,7 +141,7 @@ fn is_dirty_enough(segments: &[Candidate], compacted_end: Offset, min_ratio: f64
 }
 
 impl PartitionLog {
-    /// Below this offset, the log has at most one record of each key. That also holds after a crash.
+    /// Below this offset, the log has at most one record of each key, even after a crash.
     pub fn compacted_end(&self) -> Offset {
         self.state.lock().compacted_end()
     }
@@ -169,14 +171,16 @@ impl PartitionLog {
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. A batch that can't be
-    /// decoded is an error, too: its keys would outlive their tombstones. Segments rewritten before the error stay so.
+    /// decoded is an error, too: its keys would outlive their tombstones. Segments that were rewritten before the error
+    /// stay rewritten.
     pub fn compact(self: &Arc<Self>, rules: &Compaction, throttle: OnRead<'_>) -> RewriteResult<u64> {
         let mut pass = CompactionPass::new(self, rules, throttle);
         let (mut segments, dirty_end) = pass.plan();
         if let Some(dirty_end) = dirty_end {
             pass.read_keys(dirty_end)?;
-            // After a repair, later segments may be marked as compacted beyond this pass, although earlier ones still
-            // have their keys. The log's compacted end must stop at a lower mark, so that one is written first.
+            // After a repair, later segments may be marked as compacted beyond the end of this pass, although earlier
+            // segments still have their keys. The log's compacted end must then stop at this pass's lower mark, so the
+            // last segment, which gets that mark, is rewritten first.
             let is_overtaken = self
                 .state
                 .lock()
@@ -196,8 +200,8 @@ impl PartitionLog {
         pass.rewrite_all(&segments)
     }
 
-    /// Rewrites the closed segments from the one with `from` on, up to `rules.up_to`, and removes no record. Blocks,
-    /// and fails as [`Self::compact`] does.
+    /// Rewrites the closed segments from the segment that contains `from` up to `rules.up_to`, and removes no record.
+    /// Blocks, and fails as [`Self::compact`] does.
     pub(super) fn copy_segments(
         self: &Arc<Self>,
         from: Offset,
@@ -240,7 +244,7 @@ impl<'a> CompactionPass<'a> {
         }
     }
 
-    /// The segments to rewrite, and the end of their dirty part. `None` if only tombstones are removed.
+    /// The segments to rewrite, and the end of their dirty part. The end is `None` if the pass only removes tombstones.
     fn plan(&self) -> (Vec<Candidate>, Option<Offset>) {
         let log = self.log;
         let rules = self.rules;
@@ -270,7 +274,7 @@ impl<'a> CompactionPass<'a> {
         min_lag_ms > 0 && segment.end > self.end && !self.log.is_segment_older(segment.id, now_ms, min_lag_ms)
     }
 
-    /// Fills the table from the compacted end to `to`, or until it is full.
+    /// Reads the records from the compacted end up to `to` into the key table. Stops early if the table is full.
     fn read_keys(&mut self, to: Offset) -> RewriteResult<()> {
         let mut keys = KeyTable::default();
         let mut end = to;
@@ -292,7 +296,7 @@ impl<'a> CompactionPass<'a> {
         Ok(())
     }
 
-    /// How many of the first segments become one. At least 1.
+    /// How many segments at the start of `segments` can be merged into one. At least 1.
     fn mergeable(&self, segments: &[Candidate]) -> usize {
         let log = self.log;
         let first = &segments[0];
@@ -324,11 +328,12 @@ impl<'a> CompactionPass<'a> {
         Ok(saved)
     }
 
-    /// Replaces consecutive segments by one with the records that stay. Returns the bytes saved.
+    /// Replaces consecutive segments by one segment with the records that are kept. Returns the bytes saved.
     fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
-        // The new index would hide the damage of an old one. Once it is noted, `throttle` can let a repair go first.
+        // Verify the old files first, because a new index would hide the damage of an old index. Once damage is
+        // recorded, `throttle` can interrupt the pass so that a repair runs first.
         for id in &ids {
             if let Err(damage) = self.log.verify_files(*id) {
                 self.log.note_damage(id.base.max(self.log.log_start()), &damage);
@@ -350,13 +355,14 @@ impl<'a> CompactionPass<'a> {
         draft.commit(times.at(end - 1), marks)
     }
 
-    /// What stays of a batch. Notes its tombstones in `marks`.
+    /// Returns the batch with only the records that are kept, or `None` if there are none. Records its tombstones in
+    /// `marks`.
     fn filter(&self, header: &BatchHeader, batch: &Bytes, marks: &mut CompactionMarks) -> io::Result<Option<Bytes>> {
         if header.base_offset >= self.end {
             return Ok(Some(batch.clone()));
         }
-        // A dirty batch may come from another copy, with the horizon of that. This copy has served the deleted values
-        // until now, so the time of the tombstones begins again.
+        // A dirty batch may come from another replica, with that replica's delete horizon. This replica has served the
+        // deleted values until now, so remove the horizon, which restarts the retention of the tombstones.
         let is_dirty = self.dirty_start < self.end.min(header.base_offset + header.offset_count());
         let batch = if is_dirty {
             without_delete_horizon(*header, batch)
@@ -410,7 +416,7 @@ impl<'a> CompactionPass<'a> {
                 if header.base_offset >= offsets.end {
                     return Ok(());
                 }
-                // A rewritten batch gets a new checksum, which would hide damage.
+                // Check the checksum first: a rewritten batch gets a new checksum, which would hide damage.
                 check_crc(&batch).map_err(io::Error::other)?;
                 if visit(&header, &batch)?.is_break() {
                     return Ok(());

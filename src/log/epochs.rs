@@ -2,14 +2,14 @@
 
 use super::Offset;
 
-/// Oldest first; epochs and offsets both grow.
+/// The leader epochs of a log with their start offsets, oldest first. Both epochs and offsets ascend.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Epochs {
     pub list: Vec<(i32, Offset)>,
 }
 
 impl Epochs {
-    /// Records an append of `epoch` at `offset`. Fillers have the epoch -1, and begin none.
+    /// Records an append of `epoch` at `offset`. Filler batches have the epoch -1, and begin no epoch.
     pub fn note(&mut self, epoch: i32, offset: Offset) {
         if epoch > self.latest().unwrap_or(-1) {
             self.list.push((epoch, offset));
@@ -36,7 +36,8 @@ impl Epochs {
         self.list.last().map(|(epoch, _)| *epoch)
     }
 
-    /// See [`super::PartitionLog::epoch_end`]. An epoch before the first known one ends where that begins.
+    /// See [`super::PartitionLog::epoch_end`]. An epoch before the first known epoch ends where that first epoch
+    /// begins.
     pub fn end(&self, epoch: i32, log_end: Offset) -> Option<(i32, Offset)> {
         let latest = self.latest()?;
         if epoch < 0 || epoch > latest {

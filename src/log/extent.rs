@@ -20,12 +20,14 @@ use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
 
-/// Bytes per read while an extent is verified. They stay in the processor's cache.
+/// Bytes per read while an extent is verified. A read of this size fits into the processor's cache.
 const VERIFY_STEP: usize = 128 << 10;
 
-/// Smaller extents are sent from the buffer in which they were verified. That costs less than system calls for each.
+/// Extents below this size are sent from the buffer in which they were verified. That costs less than a `sendfile` call
+/// for each.
 const MIN_SENDFILE_BYTES: usize = 32 << 10;
-/// The limit on all these buffers. While readers hold that much, further extents are sent from their files.
+/// The limit on the total size of the buffers from which small extents are sent. While readers hold that much, further
+/// extents are sent from their files.
 pub(super) const BUFFERED_BYTES: usize = 32 << 20;
 
 /// A batch's checksum covers everything from this byte on.
@@ -62,7 +64,7 @@ impl Reference {
     }
 }
 
-/// The records of an extent, and their part of [`BUFFERED_BYTES`].
+/// The records of an extent in memory, with the permit for their share of [`BUFFERED_BYTES`].
 struct Buffer {
     bytes: Vec<u8>,
     _permit: OwnedSemaphorePermit,
@@ -75,7 +77,7 @@ impl AsRef<[u8]> for Buffer {
 }
 
 impl PartitionLog {
-    /// The file with an extent. `None` if it is not open, and the caller must avoid the disk.
+    /// Opens the file that contains an extent. `None` if the file is not open yet and `disk` forbids blocking.
     pub(super) fn open_extent(&self, extent: Extent, disk: DiskAccess) -> Result<Option<Arc<dyn File>>, ReadError> {
         let file = match &self.shared.config.extents {
             Some(extents) if disk == DiskAccess::Wait => extents.open(extent.segment).map(Some),
@@ -85,8 +87,8 @@ impl PartitionLog {
         file.map_err(|error| self.damaged_extent(extent, &error))
     }
 
-    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Returns the batch as readers get
-    /// it. `None` if that needs the disk, and the caller must avoid it.
+    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Returns the batch's header and
+    /// its records. `None` if the read needs the disk and `disk` forbids blocking.
     pub(super) fn read_extent(&self, reference: &Reference, disk: DiskAccess) -> Result<Option<[Piece; 2]>, ReadError> {
         let Some(file) = self.open_extent(reference.extent, disk)? else {
             return Ok(None);
@@ -135,7 +137,7 @@ impl PartitionLog {
         let state = self.state.lock();
         let mut needed = state.stored_start();
         for segment in &state.segments {
-            // A missing segment may have references, too.
+            // Stop at a gap between segments: a missing segment may have references to extents, too.
             match segment.rewrite.filter(|_| segment.base <= needed) {
                 Some(rewrite) => needed = needed.max(rewrite.end),
                 None => break,

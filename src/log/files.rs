@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use storage::fs::{DirEntry, File, FileSystem, VolumeSync};
 
-/// The directory of all partition logs.
+/// The files in the directory of all partition logs, with a cache of their open handles.
 pub(super) struct FileCache {
     fs: Arc<dyn FileSystem>,
     dir: PathBuf,
@@ -47,7 +47,7 @@ impl FileCache {
         self.dir.join(id.name())
     }
 
-    /// A file, if it is open.
+    /// Returns a file if it is already open. Never touches the disk.
     pub fn opened(&self, id: FileId) -> Option<Arc<dyn File>> {
         self.open.lock().get(&id).cloned()
     }
@@ -82,7 +82,7 @@ impl FileCache {
                 file.set_len(0)?;
                 file
             }
-            // Somebody has removed the whole directory.
+            // The whole directory was removed while the node was running.
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 self.fs.create_dir(&self.dir)?;
                 self.fs.create(&path)?
@@ -95,7 +95,7 @@ impl FileCache {
         Ok(file)
     }
 
-    /// Deletes a file. `Ok` if there is none.
+    /// Deletes a file. A missing file is no error.
     pub fn remove(&self, id: FileId) -> io::Result<()> {
         self.open.lock().remove(&id);
         match self.fs.remove(&self.path(id)) {
@@ -109,7 +109,7 @@ impl FileCache {
         self.with_descriptor(|| self.fs.open(&self.path(id)))?.set_len(len)
     }
 
-    /// Renames a file. That is durable after [`Self::sync_dir`].
+    /// Renames a file. The rename is durable after [`Self::sync_dir`].
     pub fn rename(&self, from: FileId, to: FileId) -> io::Result<()> {
         self.open.lock().remove(&from);
         self.fs.rename(&self.path(from), &self.path(to))
@@ -137,7 +137,7 @@ impl FileCache {
         Ok(true)
     }
 
-    /// If the process has no file descriptor left, clears the cache and retries once.
+    /// Runs `call`, which opens a file. If the process has no file descriptor left, clears the cache and retries once.
     fn with_descriptor<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match call() {
             Err(e) if matches!(e.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) => {

@@ -10,7 +10,6 @@ pub(super) const FILE_HEADER: u64 = 64;
 
 pub(super) const ENTRY_LEN: usize = 40;
 
-/// The type of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum FileKind {
     Segment,
@@ -47,12 +46,12 @@ pub(super) struct SegmentId {
 }
 
 impl SegmentId {
-    /// A segment that appends have written.
+    /// The id of a segment that appends have written, and not compaction.
     pub fn appended(base: Offset) -> Self {
         Self { base, rewrite: None }
     }
 
-    /// One of its files.
+    /// The id of this segment's file of the given kind.
     pub fn file(self, partition: PartitionId, kind: FileKind) -> FileId {
         FileId {
             partition,
@@ -62,16 +61,17 @@ impl SegmentId {
     }
 }
 
-/// Identifies a segment that compaction wrote. It replaces all segments of a lower generation within its offsets.
+/// Identifies a segment that compaction wrote. Such a segment replaces all segments of a lower generation within its
+/// offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Rewrite {
     /// The offset after the segment.
     pub end: Offset,
-    /// From 1. Appended segments count as 0.
+    /// Rewritten segments have generations from 1 on. Appended segments count as generation 0.
     pub generation: u64,
 }
 
-/// What compaction knows of a segment that it wrote. Stored in the segment's header.
+/// The compaction state of a rewritten segment. It is stored in the segment's header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CompactionMarks {
     /// Below this offset, the log has at most one record of each key.
@@ -99,7 +99,8 @@ pub(super) struct FileId {
 }
 
 impl FileId {
-    /// `<topic>-<partition>-<base offset>.<kind>`. After compaction, `-<end offset>-<generation>` follows the base offset.
+    /// The file's name: `<topic>-<partition>-<base offset>.<kind>`. After compaction, `-<end offset>-<generation>`
+    /// follows the base offset.
     pub fn name(&self) -> String {
         let SegmentId { base, rewrite } = self.segment;
         let rewrite = rewrite.map_or_else(String::new, |Rewrite { end, generation }| {
@@ -128,7 +129,7 @@ impl FileId {
         (parts.next().is_none() && id.name() == name).then_some(id)
     }
 
-    /// The file's header.
+    /// Encodes the file's header, with its checksum.
     pub fn header(&self, marks: CompactionMarks) -> [u8; FILE_HEADER as usize] {
         let mut head = [0; FILE_HEADER as usize];
         head[..8].copy_from_slice(self.kind.magic());
@@ -164,7 +165,7 @@ pub(super) struct IndexEntry {
     pub offset: Offset,
     /// Position of the batch in the segment file. In the last entry of a closed segment: the file's length.
     pub position: u64,
-    /// Append time of the batch. In the last entry of a closed segment: of the last batch.
+    /// Append time of the batch. In the last entry of a closed segment: the append time of the segment's last batch.
     pub append_ms: i64,
     /// Largest timestamp of the segment's earlier batches; `i64::MIN` if there are none.
     pub max_before: i64,
@@ -182,7 +183,7 @@ impl IndexEntry {
         bytes
     }
 
-    /// `None` if the checksum is wrong.
+    /// Decodes an entry. `None` if the bytes are too few or the checksum is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; ENTRY_LEN] = bytes.first_chunk()?;
         if crc32_iscsi(&bytes[..36]).to_be_bytes() != bytes[36..] {

@@ -4,8 +4,8 @@
 //!   stored start <= log start <= log end
 //! ```
 //!
-//! A trim raises the log start at once, so clients notice no hold. Only the deletion of the files waits. Holds are in
-//! no checkpoint, and end with the process.
+//! A trim raises the log start at once, so clients do not notice a hold. Only the deletion of the files waits. Holds
+//! are not stored in checkpoints, and end with the process.
 
 use super::Offset;
 use super::partition::{PartitionLog, PartitionLogState};
@@ -13,9 +13,10 @@ use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 
-/// Keeps the records of a log readable until it is dropped, even if they are trimmed meanwhile.
+/// Keeps the records of a log readable until the hold is dropped, even if they are trimmed meanwhile.
 ///
-/// The trimmed records go earlier if the disk is full, the partition is dropped, or their segment is rewritten.
+/// Trimmed records are deleted despite a hold if the disk is full, the partition is dropped, or their segment is
+/// rewritten.
 pub struct LogHold {
     log: Arc<PartitionLog>,
     start: Offset,
@@ -27,12 +28,12 @@ impl PartitionLogState {
         self.held_start.unwrap_or(self.log_start)
     }
 
-    /// The first offset that a reader may get. `hold`: the start of its hold.
+    /// The first offset that a reader may get. `hold` is the start of the reader's hold, if it has one.
     pub fn start_for(&self, hold: Option<Offset>) -> Offset {
         hold.map_or(self.log_start, |start| start.max(self.stored_start()))
     }
 
-    /// The number of segments that are stored only for holds. They are the first ones.
+    /// The number of segments at the start of the log that are trimmed, and are stored only for holds.
     pub fn held_segments(&self) -> usize {
         (0..self.segments.len())
             .take_while(|at| self.segment_end(*at) <= self.log_start)
@@ -67,10 +68,11 @@ impl LogHold {
         self.start
     }
 
-    /// Like [`PartitionLog::read_chunk`], with the first offset that is still held in place of the log start.
+    /// Like [`PartitionLog::read_chunk`], but the read may begin at the first offset that is still held, below the log
+    /// start.
     ///
     /// # Errors
-    /// As for that function.
+    /// The same errors as [`PartitionLog::read_chunk`].
     pub fn read_chunk(&self, from: Offset, to: Offset, max_bytes: usize) -> io::Result<Bytes> {
         self.log.read_chunk_for(Some(self.start), from, to, max_bytes)
     }

@@ -5,8 +5,8 @@ use super::format::{ENTRY_LEN, FILE_HEADER, FileId, IndexEntry};
 use super::transfer::malformed;
 use std::io;
 
-/// Finds the boundary between the entries for which `before` holds and those for which it does not. Returns the entries
-/// on both sides of it. `before` must be true for a prefix of the file's `count` entries only.
+/// Binary search in an index file with `count` entries. Returns the last entry for which `before` is true, and the
+/// first entry for which it is false. `before` must be true for a prefix of the entries, and false for the rest.
 pub(super) fn search(
     files: &FileCache,
     id: FileId,

@@ -10,10 +10,11 @@
 //! ```
 //!
 //! An append is visible to reads as soon as it returns. It needs no sync, since the write-ahead log already contains
-//! it. A partition that never stored a record has no file, only a map entry.
+//! the batch. A partition that never stored a record has no file, only a map entry.
 //!
-//! The records of a large batch stay in the write-ahead log's file, as an [`Extent`]. Its segment gets only the header
-//! and a reference. Small batches are copied, which sorts them by partition.
+//! The records of a large batch stay in the write-ahead log's file, as an [`Extent`]. The partition's segment gets only
+//! the batch's header and a reference. Small batches are copied into the segment, so that the batches of a partition
+//! lie together.
 
 mod append_clock;
 mod compaction;
@@ -78,16 +79,17 @@ pub struct LogConfig {
     pub index_interval: u32,
     /// Limit on bytes in all tails, appended but not yet written to files. Appends beyond it wait. Default 64 MiB.
     pub tail_bytes: usize,
-    /// The extents of the write-ahead log. Without them, all batches are copied.
+    /// The extents of the write-ahead log. With `None`, all batches are copied into segment files.
     pub extents: Option<Arc<Extents>>,
 }
 
-/// A batch to append: stamped, and passed by reference.
+/// A batch to append, with its offsets, leader epoch and append time already assigned. Its bytes are shared, not
+/// copied.
 #[derive(Clone, Debug)]
 pub struct StampedBatch {
     /// First bytes of the batch, with base offset and leader epoch filled in. With an extent, exactly the header.
     pub head: Bytes,
-    /// The remaining bytes, unchanged.
+    /// The bytes of the batch after `head`, as the producer sent them.
     pub rest: Bytes,
     /// Offset of the first record; must be the log end.
     pub base_offset: Offset,
@@ -104,9 +106,9 @@ pub struct StampedBatch {
 }
 
 impl StampedBatch {
-    /// Whether it has fewer records than offsets.
+    /// Whether the batch has fewer records than offsets, as after compaction.
     pub fn has_gaps(&self) -> bool {
-        // The count of records ends the header.
+        // The record count is the last field of the header.
         let mut bytes = Buf::chain(&self.head[..], &self.rest[..]);
         bytes.advance(HEADER_LEN - 4);
         i64::from(bytes.get_i32()) <= self.last_offset - self.base_offset
@@ -133,8 +135,9 @@ impl StampedBatch {
         }
     }
 
-    /// Batches without records that stand for offsets that compaction has removed. With them, each stored batch begins
-    /// where the previous one ends. That protects base offsets, which no checksum covers. Reads skip them.
+    /// Creates filler batches: batches without records that stand for offsets that compaction has removed. With
+    /// fillers, each stored batch begins where the previous batch ends. That reveals damage to base offsets, which no
+    /// checksum covers. Reads skip fillers.
     pub fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = Self> {
         (gap.start.0..gap.end.0)
             .step_by(i32::MAX as usize)
@@ -154,18 +157,19 @@ impl StampedBatch {
             })
     }
 
-    /// Bytes that readers get.
+    /// The size of the whole batch in bytes, as readers get it.
     fn len(&self) -> usize {
         self.head.len() + self.rest.len()
     }
 
-    /// Bytes in the segment file.
+    /// The bytes that the batch takes in the segment file. With an extent, only the reference counts.
     fn file_len(&self) -> usize {
         self.extent.map_or_else(|| self.len(), |_| extent::REFERENCE_LEN)
     }
 }
 
-/// A partition log's state at a checkpoint. Opening truncates the log to it; the rest is replayed.
+/// A partition log's state at a checkpoint. Opening the log truncates it to this state, and later batches are replayed
+/// from the write-ahead log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogCheckpoint {
     /// First offset of the log.
@@ -174,25 +178,24 @@ pub struct LogCheckpoint {
     pub log_end: Offset,
     /// Base offset of the active segment, if there is any file.
     pub segment: Option<Offset>,
-    /// Its length in bytes.
+    /// Length of the active segment in bytes.
     pub segment_len: u64,
-    /// Append time of its last batch, which reveals an index that has lost entries. [`UNKNOWN_TIME`] if unknown.
+    /// Append time of the active segment's last batch, or [`UNKNOWN_TIME`]. It reveals an index that has lost entries.
     pub last_append_ms: i64,
     /// Leader epochs with their start offsets, oldest first.
     pub epochs: Vec<(i32, Offset)>,
     /// The segments with extents: base offset, and how many more bytes readers get than the segment file has.
     pub extent_bytes: Vec<(Offset, u64)>,
-    /// The clock at the applied state, even if the log is ahead of that.
+    /// The partition's clock as of the last applied entry, even if the log has later batches.
     pub clock: AppendClock,
 }
 
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// Below the log start or above the log end (Kafka: OFFSET_OUT_OF_RANGE).
+    /// The offset is below the log start or above the log end (Kafka: OFFSET_OUT_OF_RANGE).
     #[error("offset {requested} is not in {log_start}..={log_end}")]
     OutOfRange {
-        /// The requested offset.
         requested: Offset,
         /// First offset of the log.
         log_start: Offset,
@@ -202,11 +205,9 @@ pub enum ReadError {
     /// A file is missing, can't be read or fails its checksum. Damaged data is reported, never served.
     #[error("{file} at byte {position}: {why}")]
     Storage {
-        /// The file.
         file: String,
-        /// Position of the damage.
+        /// Byte position of the damage in the file.
         position: u64,
-        /// What is wrong there.
         why: String,
     },
 }

@@ -19,22 +19,22 @@ use storage::threads::{self, Thread};
 use storage::wal::Extents;
 use tokio::sync::watch;
 
-/// From this number of files on, sync the whole file system instead, if possible. With 2,000 files this takes half the
-/// time and almost no CPU (ext4).
+/// With this many files to sync or more, the whole file system is synced instead, if possible. With 2,000 files on
+/// ext4, that takes half the time and almost no CPU.
 const VOLUME_SYNC: usize = 32;
 
 /// Number of concurrent syncs. The file system combines their commits.
 const SYNC_THREADS: usize = 8;
 
-/// Largest segment of a compacted topic. Compaction writes a new segment before it deletes the old one, so one must fit
-/// into the headroom of a full disk.
+/// Maximum size of a segment of a compacted topic. Compaction writes a new segment before it deletes the old segment,
+/// so a whole segment must fit into the headroom of a full disk.
 pub const COMPACTED_SEGMENT_BYTES: u64 = 64 << 20;
 
 /// All partition logs of a node.
 pub struct Logs {
     pub(super) shared: Arc<LogContext>,
     pub(super) partitions: Arc<Partitions>,
-    /// What clients wrote to and read from partitions that have moved to other members since.
+    /// The traffic counters of partitions that have been reassigned from this node to other members.
     moved: Mutex<HashMap<PartitionId, ClientTraffic>>,
     threads: Mutex<Option<Threads>>,
 }
@@ -83,9 +83,9 @@ impl Logs {
         }))
     }
 
-    /// Opens the directory without checkpoints, to read the batches that are still intact. The files have only
-    /// committed batches. The logs' bounds are unknown, so a read fails where the files end. Recovery writes: use an
-    /// [`Overlay`](storage::fs::Overlay).
+    /// Opens the directory without checkpoints, to read the batches that are still intact. That is safe because the
+    /// files have only committed batches. The logs' bounds are unknown, so a read fails where the files end. Opening
+    /// writes to the files, so pass an [`Overlay`](storage::fs::Overlay) as `fs`.
     ///
     /// # Errors
     ///
@@ -126,7 +126,8 @@ impl Logs {
         all
     }
 
-    /// One offset in each segment that is known to be damaged. Reads and [`PartitionLog::scrub`] find them.
+    /// The log and one offset of each segment that is known to be damaged. Reads and [`PartitionLog::scrub`] find the
+    /// damage.
     pub fn damaged(&self) -> Vec<(Arc<PartitionLog>, Offset)> {
         let known = self.shared.damaged.lock().clone();
         let still_stored = |((id, segment), offset)| {
@@ -144,12 +145,12 @@ impl Logs {
         self.shared.damaged.lock().keys().any(|(damaged, _)| *damaged == id)
     }
 
-    /// How many damaged segments were found since the start.
+    /// How many damaged segments were found since the node started.
     pub fn damage_found(&self) -> u64 {
         self.shared.damage_found.load(Ordering::Relaxed)
     }
 
-    /// How often records were deleted since the start. Their space may be freed only by the next checkpoint.
+    /// How often records were deleted since the node started. Their space may be freed only by the next checkpoint.
     pub fn deletions(&self) -> u64 {
         self.shared.deletions.load(Ordering::Relaxed)
     }
@@ -159,19 +160,19 @@ impl Logs {
         self.shared.compacted.store(Arc::new(topics));
     }
 
-    /// Measures the writes of batches to their files.
+    /// The timer that measures how long the writes of batches to their files take.
     pub fn write_timer(&self) -> Arc<WriteTimer> {
         self.shared.timer.clone()
     }
 
-    /// Removes a partition and deletes its files in the background. Readers that hold pieces are not affected. The same
-    /// id may store records again only after a checkpoint without it is durable.
+    /// Removes a partition and deletes its files in the background. Readers that hold pieces are not affected. A
+    /// partition with the same id may store records only after a checkpoint without the old partition is durable.
     pub fn drop_partition(&self, id: PartitionId) {
         self.remove(id, |_| ());
     }
 
-    /// [`Logs::drop_partition`] for partitions that have moved to other members. Their traffic still counts, because
-    /// the counters of a topic must not decrease. `exists` tells whether a topic is still declared.
+    /// Like [`Logs::drop_partition`], but for partitions that were reassigned to other members. Their traffic still
+    /// counts, because the counters of a topic must not decrease. `exists` tells whether a topic is still declared.
     pub fn drop_moved(&self, partitions: Vec<PartitionId>, exists: impl Fn(TopicId) -> bool) {
         for id in partitions {
             self.remove(id, |traffic| self.moved.lock().entry(id).or_default().add(traffic));
@@ -180,8 +181,8 @@ impl Logs {
     }
 
     fn remove(&self, id: PartitionId, keep: impl FnOnce(&ClientTraffic)) {
-        // Hold the lock: a new log of the same partition must see that the old files are queued for removal, and
-        // `traffic` must find the counts of the old log in one of two places.
+        // Hold the lock throughout: a new log of the same partition must see that the old files are queued for removal,
+        // and `traffic` must find the counts of the old log either in `partitions` or in `moved`.
         let mut partitions = self.partitions.write();
         if let Some(log) = partitions.remove(&id) {
             keep(&log.traffic);
@@ -204,7 +205,7 @@ impl Logs {
         sum
     }
 
-    /// Appended bytes that are not yet in files, and their limit.
+    /// The number of appended bytes that are not yet in files, and the limit on that number.
     pub fn unwritten_bytes(&self) -> (usize, usize) {
         (self.shared.unwritten(), self.shared.config.tail_bytes)
     }
@@ -220,12 +221,13 @@ impl Logs {
     }
 
     /// Returns a job that makes everything appended to `partitions` so far durable: it writes the tails, then syncs
-    /// files and directory. Call this between applies, and run the job on a blocking thread. It waits while the disk is
-    /// full.
+    /// files and directory. Call this between applies, and run the job on a blocking thread. The job waits while the
+    /// disk is full.
     ///
     /// # Errors
     ///
-    /// Of the job: a write or sync has failed, now or earlier. Logs are never written again then.
+    /// The job fails if a write or sync has failed, now or earlier. The logs are never written again after such a
+    /// failure.
     pub fn sync_job(&self, partitions: Vec<PartitionId>) -> Box<dyn FnOnce() -> io::Result<()> + Send> {
         let shared = self.shared.clone();
         let logs: Vec<Arc<PartitionLog>> = {
@@ -239,7 +241,7 @@ impl Logs {
             if let Some(extents) = shared.config.extents.as_ref() {
                 retry_while_full(&shared, || sync_extents(&shared, extents))?;
             }
-            // Taken only now: a job that waits for disk space must not hold up the others.
+            // Take the lock only now: a job that waits for disk space must not block other sync jobs.
             let _one = shared.syncing.lock();
             shared.check()?;
             let done = sync(&shared, &logs);
@@ -311,7 +313,7 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
 pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
     let _one = shared.syncing.lock();
     shared.check()?;
-    // Fails under the lock, so that no other job repeats a failed sync.
+    // Record a failure while the lock is held, so that no other job repeats a failed sync.
     extents.sync().inspect_err(|error| {
         if !is_full(error) {
             shared.fail(error);
@@ -325,7 +327,7 @@ pub(super) fn first_needed_extent(partitions: &Partitions, id: PartitionId) -> O
     partitions.get(&id).map_or(Offset::MAX, |log| log.first_needed_extent())
 }
 
-/// The sweeper thread.
+/// The body of the sweeper thread, which deletes extents that no partition needs any more.
 fn sweep_extents(shared: &LogContext, partitions: &Partitions) {
     let first_needed = |id| first_needed_extent(partitions, id).0;
     if let Some(extents) = &shared.config.extents

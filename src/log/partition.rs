@@ -18,15 +18,13 @@ use storage::ids::PartitionId;
 /// Number of read positions to remember: this many sequential consumers need no index search.
 const MAX_CURSORS: usize = 8;
 
-/// What clients wrote to a partition and read from it, while this node led it. The broker counts it. It is kept here,
-/// because appends and reads have the log at hand and need no look-up.
+/// Counts what clients wrote to a partition and read from it while this node led it. The broker updates the counters.
+/// They are kept in the log, because appends and reads already have the log and need no further lookup.
 #[derive(Debug, Default)]
 pub struct ClientTraffic {
-    /// Records appended.
     pub appended_records: AtomicU64,
     /// Bytes appended, in the size that the producer sent.
     pub appended_bytes: AtomicU64,
-    /// Bytes read.
     pub read_bytes: AtomicU64,
 }
 
@@ -50,7 +48,7 @@ pub struct PartitionLog {
     pub(super) state: Mutex<PartitionLogState>,
     /// Held while the partition's files are written.
     pub(super) io: Mutex<()>,
-    /// Starts at zero with each start of the node.
+    /// The counters start at zero with each start of the node.
     pub traffic: ClientTraffic,
 }
 
@@ -60,7 +58,7 @@ pub(super) struct PartitionLogState {
     pub log_end: Offset,
     /// The starts of the [holds](super::LogHold), in ascending order.
     pub holds: Vec<Offset>,
-    /// Set while trimmed records are stored for holds: the first offset that they can read.
+    /// Set while trimmed records are stored for holds: the first offset that the holds can read.
     pub held_start: Option<Offset>,
     /// The log end of the last durable checkpoint. Recovery keeps everything below it.
     pub checkpoint_end: Offset,
@@ -68,12 +66,12 @@ pub(super) struct PartitionLogState {
     pub rewrites: u32,
     /// Since the log was opened, no rewrite has removed a tombstone from this offset on.
     pub purged_end: Offset,
-    /// The records below it are from before the log was opened, or from another member.
+    /// Records below this offset were written before the log was opened, or were copied from another member.
     pub inherited_end: Offset,
     pub expiry: TombstoneExpiry,
     pub epochs: Epochs,
     pub clock: AppendClock,
-    /// Contiguous; all but the last are closed.
+    /// The segments in offset order, without gaps. All but the last are closed.
     pub segments: VecDeque<Segment>,
     /// Bytes of batches in all segments.
     pub size: u64,
@@ -86,7 +84,7 @@ pub(super) struct PartitionLogState {
     pub dropped: bool,
 }
 
-/// Position after a read: the batch with base offset `offset` begins there.
+/// Where a read ended: the batch with base offset `offset` begins at byte `position` of `segment`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor {
     pub offset: Offset,
@@ -100,7 +98,8 @@ impl PartitionLogState {
         self.held_start = Some(self.stored_start());
         self.log_start = to;
         self.epochs.trim(to);
-        // Later appends must not keep a held segment alive.
+        // If all records are trimmed, close the active segment, so that later appends do not keep it alive after its
+        // holds end.
         if to == self.log_end
             && let Some(last) = self.segments.back_mut()
         {
@@ -132,7 +131,8 @@ impl PartitionLogState {
             .map(|c| c.position)
     }
 
-    /// Remembers the end of a read. It replaces the cursor at which the read began, or the oldest one.
+    /// Remembers the end of a read. The new cursor replaces the cursor at which the read began, or else the oldest
+    /// cursor if the list is full.
     pub fn set_cursor(&mut self, began: Offset, cursor: Cursor) {
         if let Some(at) = self.cursors.iter().position(|c| c.offset == began) {
             self.cursors.remove(at);
@@ -214,7 +214,6 @@ impl PartitionLog {
         bytes <= self.shared.config.segment_bytes && (bytes <= COMPACTED_SEGMENT_BYTES || !is_compacted())
     }
 
-    /// The partition.
     pub fn id(&self) -> PartitionId {
         self.id
     }
@@ -240,9 +239,9 @@ impl PartitionLog {
         self.state.lock().size
     }
 
-    /// Raises the log start to `to`, at most to the log end, and never lowers it. Deletes segments below it in the
-    /// background; readers that hold pieces are not affected. The active segment is deleted too if all its records are
-    /// below. A [hold](super::LogHold) delays the deletion.
+    /// Raises the log start to `to`, at most to the log end, and never lowers it. Deletes the segments below the new
+    /// start in the background; readers that hold pieces are not affected. The active segment is deleted too if all its
+    /// records are trimmed. A [hold](super::LogHold) delays the deletion.
     pub fn trim(self: &Arc<Self>, to: Offset) {
         let mut state = self.state.lock();
         let to = to.min(state.log_end);
@@ -252,7 +251,8 @@ impl PartitionLog {
         }
     }
 
-    /// Deletes all records, and lets the next append begin at `offset`. Does nothing if the log reaches that far.
+    /// Deletes all records, and lets the next append begin at `offset`. Does nothing if the log end is already at or
+    /// beyond `offset`.
     pub fn skip_to(self: &Arc<Self>, offset: Offset) {
         if offset > self.log_end() {
             self.trim(Offset::MAX);
@@ -264,7 +264,7 @@ impl PartitionLog {
         }
     }
 
-    /// Deletes all records and ends the log.
+    /// Deletes all records, and marks the log as dropped.
     pub(super) fn drop_all(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.dropped = true;
@@ -308,7 +308,8 @@ impl PartitionLog {
         let state = &mut *self.state.lock();
         let log_end = state.log_end;
         let Some(last) = state.segments.back_mut() else { return };
-        // A leader's clock may have been ahead. Without the second check, such a segment would not be closed.
+        // Also close a segment whose time is far in the future, because a leader's clock may have been ahead. Such a
+        // segment would otherwise stay open.
         let far = |first, age| is_older(first, now_ms, age) || is_older(now_ms, first, age);
         let old = max_age_ms.is_some_and(|age| last.first_append_ms.is_some_and(|first| far(first, age)));
         let large = max_bytes.is_some_and(|bytes| last.data_len() >= bytes);

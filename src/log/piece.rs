@@ -9,26 +9,24 @@ use storage::fs::File;
 /// Maximal number of pieces per read, so that the log's lock is held only briefly.
 const MAX_PIECES: usize = 2048;
 
-/// A run of bytes to send. The pieces of a read together are whole batches, as their producers sent them.
+/// A run of bytes to send. Together, the pieces of a read form whole batches, as their producers sent them.
 #[derive(Clone)]
 pub enum Piece {
-    /// From memory.
+    /// Bytes in memory, for which the reader must reserve response memory.
     Memory(Bytes),
-    /// From memory that the logs pay for, within a limit of their own.
+    /// Bytes in a buffer that counts against a separate limit of the logs, so the reader reserves no memory for them.
     Buffered(Bytes),
-    /// From a file. The kernel can send it directly.
+    /// A part of a file. The kernel can send it directly.
     File {
-        /// The file. It stays readable while held, even after retention has deleted it.
+        /// The file stays readable while this handle is held, even after retention has deleted it.
         file: Arc<dyn File>,
-        /// Position in the file.
         position: u64,
-        /// Number of bytes.
         len: usize,
     },
 }
 
 impl Piece {
-    /// Number of bytes that readers get.
+    /// The size of the piece in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Memory(bytes) | Self::Buffered(bytes) => bytes.len(),
@@ -36,7 +34,7 @@ impl Piece {
         }
     }
 
-    /// Bytes of memory that its holder must reserve.
+    /// The bytes of memory that the holder of this piece must reserve.
     pub fn memory(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
@@ -44,7 +42,7 @@ impl Piece {
         }
     }
 
-    /// Appends its bytes to `out`. May block on the disk.
+    /// Appends the piece's bytes to `out`. May block on the disk.
     ///
     /// # Errors
     /// I/O errors.
@@ -64,14 +62,14 @@ impl Piece {
 /// How much a read may return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadLimit {
-    /// Maximal bytes of all batches.
+    /// Maximum total size of the returned batches, in bytes.
     pub max_bytes: usize,
-    /// The first batch is returned whatever its size.
+    /// Whether the first batch is returned even if it exceeds `max_bytes`.
     pub first_whole: bool,
 }
 
 impl ReadLimit {
-    /// Up to `max_bytes`, but at least one batch.
+    /// A limit of `max_bytes` that still allows one batch of any size.
     pub fn at_least_one(max_bytes: usize) -> Self {
         let first_whole = true;
         Self { max_bytes, first_whole }
@@ -81,28 +79,29 @@ impl ReadLimit {
 /// Whether a read may block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskAccess {
-    /// May block. Use it on a blocking thread, or right after [`PartitionLog::warm`](crate::PartitionLog::warm).
+    /// The read may block. Use this on a blocking thread, or right after
+    /// [`PartitionLog::warm`](crate::PartitionLog::warm).
     Wait,
-    /// Must not block. Use it on an async worker.
+    /// The read must not block. Use this on an async worker.
     Avoid,
 }
 
 /// The result of a read.
 #[derive(Clone, Default)]
 pub struct Slice {
-    /// Whole batches; empty when `from` is the high watermark.
+    /// Whole batches. Empty if the read began at the high watermark.
     pub pieces: Vec<Piece>,
     /// Total bytes of all pieces.
     pub bytes: usize,
-    /// Offset after the last batch returned, and after any removed offsets behind it.
+    /// Where the next read begins: after the last returned batch, and after any removed offsets that follow that batch.
     pub next: Offset,
     /// Whether the next reads need a prefetch: the next batch is on the disk, or the last prefetch is being used up.
     pub is_next_cold: bool,
 }
 
 impl Slice {
-    /// If a read from `from` on has found only a gap, adds an empty batch with its offsets. Clients advance by batches,
-    /// so they would never pass a gap at the end of a log.
+    /// If a read that began at `from` has found only removed offsets, adds a filler batch that covers them. Clients
+    /// advance by batches, so they would otherwise never pass a gap at the end of a log.
     pub fn cover_gap(&mut self, from: Offset, limit: ReadLimit) {
         if self.bytes == 0
             && let Some(filler) = StampedBatch::fillers(from..self.next, UNKNOWN_TIME).next()

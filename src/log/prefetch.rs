@@ -1,8 +1,8 @@
 //! Brings batches into the page cache before they are read.
 //!
-//! The system reads ahead in a segment file by itself. A partition's extents lie between those of other partitions, so
-//! only the references tell what comes next. The partitions of one fetch were often written together, so their extents are
-//! requested together, in the order of the files.
+//! The operating system reads ahead in a segment file by itself. It can't do so for a partition's extents, which lie
+//! between the extents of other partitions: only the references in the segment show which extent comes next. The
+//! partitions of one fetch were often written together, so their extents are requested together, in file order.
 
 use super::format::FileKind;
 use super::partition::PartitionLog;
@@ -15,52 +15,54 @@ use storage::fs::File;
 use storage::ids::PartitionId;
 use storage::wal::Extent;
 
-/// For a sequential reader, a prefetch covers this many of its reads.
+/// For a sequential reader, one prefetch covers the bytes of this many reads.
 const READS_AHEAD: usize = 16;
 
-/// Most bytes of batches in one prefetch, for one partition and for all.
+/// Maximum bytes of batches that one prefetch requests for one partition.
 const MAX_BYTES: usize = 16 << 20;
+/// Maximum bytes of batches that one prefetch requests for all partitions together.
 const MAX_TOTAL_BYTES: usize = 128 << 20;
 
-/// Most bytes of a segment file in which a prefetch looks for references. They hold 3,500.
+/// Maximum bytes of a segment file that a prefetch scans for references to extents. This is about 3,500 references.
 const MAX_SCAN: u64 = 256 << 10;
 
-/// Extents that are at most this far apart are requested as one. A sync leaves up to a page between them.
+/// Extents that are at most this many bytes apart are prefetched in one request. A sync of the write-ahead log leaves a
+/// gap of up to a page between extents.
 const MAX_GAP: u32 = 4608;
 
-/// A read that will follow.
+/// A read that the caller is about to make, and whose data can be loaded in advance.
 #[derive(Clone, Copy, Debug)]
 pub struct PlannedRead {
-    /// Its partition.
     pub partition: PartitionId,
-    /// Its first offset.
+    /// The offset at which the read begins.
     pub offset: Offset,
-    /// Its limit.
+    /// The maximum number of bytes that the read returns.
     pub max_bytes: usize,
 }
 
-/// The last prefetch for a sequential reader of a partition. The next one begins before this one is used up, so that
-/// the disk works while the reader does.
+/// The offsets of the last prefetch for a sequential reader of a partition. The next prefetch begins before the reader
+/// has consumed these offsets, so that the disk and the reader work in parallel.
 #[derive(Default)]
 pub(super) struct Prefetched(Range<Offset>);
 
 impl Prefetched {
-    /// Whether a read of these offsets completes the first quarter.
+    /// Whether the next prefetch should start: true if `read` passes the end of the first quarter of the prefetched
+    /// offsets.
     pub fn is_due(&self, read: Range<Offset>) -> bool {
         let Range { start, end } = self.0;
         start < end && read.contains(&(start + (end.0 - start.0) / 4))
     }
 
-    /// The first offset that a prefetch from `at` on must still request.
+    /// The first offset from `at` on that the last prefetch has not requested.
     fn first_missing(&self, at: Offset) -> Offset {
         if self.0.contains(&at) { self.0.end } else { at }
     }
 }
 
 impl Logs {
-    /// Requests the extents of these reads, all at once. For a read that continues an earlier one, it requests 16 times as
-    /// much. It stops at the end of a segment, and at damage, which the read then reports. Blocks on the disk, but does not
-    /// wait for the extents.
+    /// Asks the operating system to load the extents of all these reads at once. For a read that continues an earlier
+    /// read, 16 times its byte limit is requested. The prefetch stops at the end of a segment, and at damage, which the
+    /// read reports later. Blocks while it reads segment files, but does not wait for the extents.
     pub fn prefetch(&self, reads: &[PlannedRead]) {
         let spans = self.spans(reads, |log, view, max_bytes, extents| {
             let bytes = bytes_ahead(&view, max_bytes).min(MAX_TOTAL_BYTES / reads.len());
@@ -73,7 +75,8 @@ impl Logs {
         each_span(&self.shared, &spans, <dyn File>::prefetch);
     }
 
-    /// Loads what these reads then return with [`DiskAccess::Avoid`](crate::DiskAccess::Avoid). Blocks on the disk.
+    /// Loads the data of these reads into the page cache, so that the reads succeed with
+    /// [`DiskAccess::Avoid`](crate::DiskAccess::Avoid). Blocks on the disk.
     pub fn warm(&self, reads: &[PlannedRead]) {
         let spans = self.spans(reads, |log, view, max_bytes, extents| {
             log.find_extents(&view, log.seek(&view), max_bytes, view.at, extents);
@@ -87,7 +90,8 @@ impl Logs {
         }
     }
 
-    /// `find` adds the extents for one read, of which it gets the limit.
+    /// Collects the extents of all reads, and merges neighbouring extents into spans. `find` is called for each read
+    /// with the read's byte limit, and adds its extents to the vector.
     fn spans(
         &self,
         reads: &[PlannedRead],
@@ -111,9 +115,10 @@ fn bytes_ahead(view: &SegmentView, max_bytes: usize) -> usize {
 }
 
 impl PartitionLog {
-    /// Loads what a read with [`DiskAccess::Avoid`](crate::DiskAccess::Avoid) then returns. Blocks on the disk.
+    /// Loads the data of a read into the page cache, so that the read succeeds with
+    /// [`DiskAccess::Avoid`](crate::DiskAccess::Avoid). Blocks on the disk.
     pub fn warm(&self, from: Offset, max_bytes: usize) {
-        // On an error, the next read meets it again and reports it.
+        // An error is ignored here: the caller's next read hits the same error and reports it.
         let _ = self.read(from, max_bytes);
         let Some(view) = self.file_view(from) else { return };
         let load = |kind, (from, to): (u64, u64)| {
@@ -121,16 +126,16 @@ impl PartitionLog {
                 file.preload(from, to.saturating_sub(from));
             }
         };
-        // The read may have skipped bytes that `is_warm` needs: those behind references, which take less space than
-        // `max_bytes`.
+        // `is_warm` requires `max_bytes` of the segment file to be cached. The read above may have touched less of the
+        // file, because a reference is much smaller than its batch.
         if let Some(range) = view.index_range() {
             load(FileKind::Index, range);
         }
         load(FileKind::Segment, self.segment_range(&view, max_bytes));
     }
 
-    /// Prefetches for a read from the batch with this position and offset on. Returns the offset after the last batch that
-    /// it met.
+    /// Prefetches the extents of a read that begins at `start`, the file position and base offset of a batch. Returns
+    /// the offset after the last batch that was scanned.
     pub(super) fn prefetch_from(&self, view: &SegmentView, start: (u64, Offset), max_bytes: usize) -> Offset {
         let mut extents = Vec::new();
         let end = self.find_extents(view, start, bytes_ahead(view, max_bytes), view.at, &mut extents);
@@ -138,8 +143,8 @@ impl PartitionLog {
         end
     }
 
-    /// Adds the extents among the next `bytes` to `extents`, except those below the offset `first`. Returns the offset
-    /// after the last batch that it met.
+    /// Scans the next `bytes` of batches, and adds their extents to `extents`, except for batches below the offset
+    /// `first`. Returns the offset after the last batch that was scanned.
     fn find_extents(
         &self,
         view: &SegmentView,
@@ -170,7 +175,7 @@ impl PartitionLog {
         end
     }
 
-    /// The segment with `at`. `None` if that offset is in no file.
+    /// A view of the segment that contains the offset `at`. `None` if that offset is in no segment file.
     fn file_view(&self, at: Offset) -> Option<SegmentView> {
         let state = self.state.lock();
         let end = state.tail.first().unwrap_or(state.log_end);
@@ -178,7 +183,8 @@ impl PartitionLog {
     }
 }
 
-/// Calls `action` with the file, the position and the length of each span. A read reports a file that is missing.
+/// Calls `action` with the file, the position and the length of each span. Skips missing files, because the read
+/// reports them later.
 fn each_span(context: &LogContext, spans: &[Extent], action: fn(&(dyn File + 'static), u64, u64)) {
     for span in spans {
         if let Some(extents) = &context.config.extents
@@ -195,7 +201,8 @@ fn merged(mut extents: Vec<Extent>) -> Vec<Extent> {
     extents
 }
 
-/// Extends a span by an extent that begins later, if that follows closely.
+/// Extends `span` to cover the later extent `next`, if both are in one file and at most `MAX_GAP` bytes apart. Returns
+/// whether it did.
 fn try_merge(span: &mut Extent, next: Extent) -> bool {
     let distance = next.position.wrapping_sub(span.position);
     let is_close = span.segment == next.segment && distance.saturating_sub(span.len) <= MAX_GAP;

@@ -1,7 +1,7 @@
 //! Reads whole batches from segment files and the tail. No lock is held during file access.
 //!
-//! Each read of a file verifies the batches that it returns. An earlier check proves nothing: the system may have
-//! dropped the pages since, and read them again for another reader. Many clients check no checksum.
+//! Each read of a file verifies the checksums of the batches that it returns, because many clients do not. An earlier
+//! check is not enough: the operating system may since have evicted the pages and loaded them from the disk again.
 
 use super::epochs::Epochs;
 use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
@@ -20,15 +20,15 @@ pub(super) struct SegmentView {
     /// The requested offset.
     pub at: Offset,
     pub id: SegmentId,
-    /// Position of the batch that begins with `at`, if known.
+    /// File position of the batch that begins at the offset `at`, if known.
     start: Option<u64>,
-    /// Whether an earlier read has ended at `at`.
+    /// Whether an earlier read ended at `at`, which indicates a sequential reader.
     pub continues_read: bool,
-    /// The end of the written batches: position, and the offset after them.
+    /// The end of the batches in the file: the file position, and the offset after the last batch.
     pub end: (u64, Offset),
     /// Whether the segment takes no more batches.
     pub is_closed: bool,
-    /// Number of entries in the index file. `pending` has the rest.
+    /// Number of entries in the index file. The entries that are not written yet are in `pending`.
     pub indexed: u64,
     pending: Vec<IndexEntry>,
     epochs: Epochs,
@@ -36,9 +36,9 @@ pub(super) struct SegmentView {
 
 /// Why a read of a file ended.
 enum Stop {
-    /// At the end of the file.
+    /// The read reached the end of the file.
     End,
-    /// No more batches are admitted.
+    /// The read reached its limit of bytes or batches.
     Full,
     /// The next batch must be read from the disk first.
     Cold,
@@ -74,15 +74,15 @@ impl PartitionLogState {
 }
 
 impl SegmentView {
-    /// How far into the file a read of `bytes` from position `start` on may get.
+    /// The furthest file position that a read of `bytes` from the position `start` may touch.
     fn reach(&self, start: u64, bytes: usize) -> u64 {
-        // The index finds an earlier batch, and a read looks at the header of the next batch, too.
+        // Add two windows: the index may point to an earlier batch, and a read also looks at the next batch's header.
         let len = bytes.saturating_add(2 * WINDOW) as u64;
         start.saturating_add(len).min(self.end.0)
     }
 
-    /// The part of the index file that is needed to find the requested offset: (from, to). `None` if its position is
-    /// known.
+    /// The byte range (from, to) of the index file that is needed to find the requested offset. `None` if the offset's
+    /// file position is already known.
     pub fn index_range(&self) -> Option<(u64, u64)> {
         let end = FILE_HEADER + self.indexed * ENTRY_LEN as u64;
         (self.start.is_none() && self.indexed > 0).then_some((FILE_HEADER, end))
@@ -97,12 +97,14 @@ impl PartitionLog {
         Ok(slice.unwrap_or_default())
     }
 
-    /// Like [`Self::read`]. With [`DiskAccess::Avoid`] it returns what is in memory, or `None` if that is nothing.
+    /// Like [`Self::read`], but with a `ReadLimit`. With [`DiskAccess::Avoid`], returns only the batches that are in
+    /// memory, or `None` if the first batch needs the disk.
     pub fn read_within(&self, from: Offset, limit: ReadLimit, disk: DiskAccess) -> Result<Option<Slice>, ReadError> {
         self.read_for(None, from, limit, disk)
     }
 
-    /// `hold`: the start of the reader's [hold](super::LogHold).
+    /// Like [`Self::read_within`]. If the reader has a [hold](super::LogHold), `hold` is its first offset, and the read
+    /// may begin below the log start.
     pub(super) fn read_for(
         &self,
         hold: Option<Offset>,
@@ -112,7 +114,7 @@ impl PartitionLog {
     ) -> Result<Option<Slice>, ReadError> {
         let mut read = self.between_rewrites(|| self.read_segments(hold, from, limit, disk));
         {
-            // A trim may have come before the read held the files. Their extents may be holes by now.
+            // A trim may have run before the read opened the files, and the trimmed extents may be holes by now.
             let state = self.state.lock();
             let is_empty = matches!(&read, Ok(Some(slice)) if slice.bytes == 0);
             if from < state.start_for(hold) && !is_empty {
@@ -132,7 +134,8 @@ impl PartitionLog {
         })
     }
 
-    /// An error has the offset at which the read failed. That is behind `from` if fillers lie between.
+    /// Reads batches from consecutive segments and from the tail. An error includes the offset at which the read
+    /// failed, which is after `from` if the read skipped fillers.
     fn read_segments(
         &self,
         hold: Option<Offset>,
@@ -200,7 +203,7 @@ impl PartitionLog {
         let mut end = 0;
         let mut prefetched = start.1;
         let stop = loop {
-            // The next header may lie far behind the bytes that are known to be in memory.
+            // Stop before the next header, which may lie far beyond the bytes that are known to be in memory.
             if slice.bytes > 0 && slice.bytes >= limit.max_bytes {
                 break Stop::Full;
             }
@@ -241,8 +244,8 @@ impl PartitionLog {
         Ok(stop)
     }
 
-    /// Verifies a batch of the segment `file`, and adds it to `slice`. Returns `false` if its extent needs the
-    /// disk, and the caller must avoid that.
+    /// Verifies a batch of the segment `file`, and adds the batch to `slice`. Returns `false` if the batch's extent is
+    /// not in memory and `disk` is `DiskAccess::Avoid`.
     fn try_add_batch(
         &self,
         view: &SegmentView,
@@ -253,7 +256,7 @@ impl PartitionLog {
         disk: DiskAccess,
     ) -> Result<bool, ReadError> {
         let damaged = |damage| self.damaged(view.id, damage);
-        // The batch's checksum leaves this field out.
+        // The batch's checksum does not cover the leader epoch, so compare the epoch with the log's list of epochs.
         if let Some(epoch) = view.epochs.at(batch.base).filter(|epoch| *epoch != batch.leader_epoch) {
             let position = batch.position;
             let why = format!("leader epoch {}, expected {epoch}", batch.leader_epoch);
@@ -267,7 +270,8 @@ impl PartitionLog {
             return Ok(true);
         }
         scanner.verify(batch).map_err(damaged)?;
-        // Between fillers, each small batch would need a system call of its own.
+        // Copy the small batches of a rewritten segment. Fillers separate them, so as file ranges each would need its
+        // own system call.
         slice.push(if view.id.rewrite.is_some() && batch.size < WINDOW {
             Piece::Memory(scanner.load(batch).map_err(damaged)?)
         } else {
@@ -296,7 +300,7 @@ impl PartitionLog {
         (start, view.reach(start, bytes))
     }
 
-    /// Position and offset of a batch at or before the requested offset.
+    /// The file position and base offset of a batch at or before the requested offset.
     pub(super) fn seek(&self, view: &SegmentView) -> (u64, Offset) {
         if let Some(start) = view.start {
             return (start, view.at);
@@ -307,7 +311,8 @@ impl PartitionLog {
         }
     }
 
-    /// Searches the index of a segment, as [`index::search`] does. A damaged index costs time, but no data.
+    /// Searches the index of a segment, as [`index::search`] does. If the index is damaged, no entry is found in it,
+    /// and the caller scans the segment instead.
     pub(super) fn search(
         &self,
         view: &SegmentView,

@@ -1,11 +1,13 @@
 //! Recovery: truncates every log to its checkpoint. Costs one directory listing and a few calls per partition.
 //!
-//! A trim or the installation of a snapshot deletes files before the next checkpoint, and a replay repeats it. So the
-//! first segments of a log may be missing, or all of them. Until the replay has deleted their records, reads of these
-//! fail. If it never does, the files were lost. All damage is left to reads and repairs. If the active segment is
-//! damaged or missing, appends go to a new one.
+//! A trim or the installation of a snapshot deletes files before the next checkpoint, and the replay of the Raft log
+//! repeats that deletion. So the first segments of a log may be missing, or all of them. Reads of their records fail
+//! until the replay has deleted those records. If the replay never does, the files were lost. Recovery does not repair
+//! damage: reads report it, and repairs fix it. If the active segment is damaged or missing, appends go to a new
+//! segment.
 //!
-//! Compaction replaces only segments that a checkpoint covers. If a crash leaves both, the new segment counts.
+//! Compaction replaces only segments that a checkpoint covers. If a crash leaves both the old segments and their
+//! replacement, recovery keeps the replacement.
 
 use super::epochs::Epochs;
 use super::files::FileCache;
@@ -33,13 +35,13 @@ impl SegmentFiles {
     }
 }
 
-/// The files in the directory.
+/// The segment and index files that the log directory contains at the start, by partition.
 pub(super) struct Listing {
     partitions: HashMap<PartitionId, BTreeMap<SegmentId, SegmentFiles>>,
 }
 
 impl Listing {
-    /// Lists the directory.
+    /// Lists the log directory, and deletes the drafts of unfinished rewrites.
     pub fn read(files: &FileCache) -> io::Result<Self> {
         let mut partitions: HashMap<PartitionId, BTreeMap<SegmentId, SegmentFiles>> = HashMap::new();
         for entry in files.list()? {
@@ -63,7 +65,8 @@ impl Listing {
             .flat_map(BTreeMap::keys)
             .any(|id| id.rewrite.is_some())
         {
-            // A killed compaction may have left a name in memory only. It must be durable before what it replaces goes.
+            // A killed compaction may have renamed a segment without syncing the directory. The rename must be durable
+            // before the replaced segments are deleted.
             files.sync_dir()?;
         }
         Ok(Self { partitions })
@@ -104,7 +107,8 @@ impl Listing {
             let is_active = rewrite.is_none() && Some(base) == checkpoint.segment;
             let is_needed = match rewrite {
                 Some(rewrite) => rewrite.end > log_start,
-                // A checkpoint without a segment for its records: the files were lost, and are back now.
+                // The checkpoint names no segment for its records: the files were lost then, and have been restored
+                // since.
                 None if checkpoint.segment.is_none() => log_start < log_end && base < log_end && next > log_start,
                 None => is_active || Some(base) < checkpoint.segment && next > log_start,
             };
@@ -155,7 +159,8 @@ impl Listing {
             let file = SegmentId::appended(base).file(partition, FileKind::Segment);
             let error = damaged(files, file, "missing");
             tracing::error!(%partition, %error, "the newest segment is lost: appends go to a new one");
-            // If a rewrite has replaced it, the lost file is that one.
+            // If a rewrite has replaced the checkpoint's segment, the lost file is the segment that follows the
+            // rewrite.
             let base = newest.rewrite.map_or(base, |rewrite| rewrite.end);
             let lost = Segment::found(base, checkpoint.segment_len.max(FILE_HEADER), 0);
             state.size += lost.data_len();
@@ -179,7 +184,8 @@ impl Listing {
     }
 }
 
-/// Removes the segments that compaction has replaced, and what it left unfinished. Returns the others, in order.
+/// Removes the segments that compaction has replaced, and the files of unfinished rewrites. Returns the remaining
+/// segments in offset order.
 fn remove_replaced(
     files: &FileCache,
     partition: PartitionId,
@@ -189,7 +195,7 @@ fn remove_replaced(
     let present = found.iter().filter(|(_, lens)| lens.segment.is_some());
     let bases: HashSet<Offset> = present.map(|(id, _)| id.base).collect();
     let mut found = Vec::from_iter(found);
-    // A segment then comes before all that it replaces.
+    // In this order, a rewritten segment comes before all segments that it replaces.
     found.sort_by_key(|(id, _)| (id.base, Reverse(id.rewrite)));
     let mut kept = Vec::new();
     let mut replaced_to = Offset::MIN;
@@ -209,7 +215,8 @@ fn remove_replaced(
                 return Err(damaged(files, file, "it is newer than the checkpoint in meta.redb"));
             }
         }
-        // If nothing else has its records, a rewrite without its file was finished, and the file is lost.
+        // A rewrite without its segment file is unfinished only if an older segment still has the records. Otherwise
+        // the rewrite had finished, and its file is lost.
         let is_unfinished = id
             .rewrite
             .is_some_and(|rewrite| lens.segment.is_none() && bases.contains(&id.base) || rewrite.end > log_end);
@@ -225,7 +232,7 @@ fn remove_replaced(
     Ok(kept)
 }
 
-/// Whether a closed segment has its header, and the length that its index says.
+/// Whether a closed segment has its file header, and the length that the last entry of its index records.
 fn is_complete(files: &FileCache, id: FileId, lens: SegmentFiles) -> bool {
     let index_id = id.segment.file(id.partition, FileKind::Index);
     let last = index::entry(files, index_id, lens.entries().saturating_sub(1));
@@ -251,8 +258,8 @@ fn damaged(files: &FileCache, id: FileId, why: &str) -> io::Error {
     malformed(format!("{}: {why}", files.path(id).display()))
 }
 
-/// Opens the active segment, which ends at this position and offset. Truncates its index, and scans the batches after
-/// the last index entry. `InvalidData` if one of the two files is damaged.
+/// Opens the active segment, whose file position and offset at the checkpoint are `end`. Truncates its index, and scans
+/// the batches after the last index entry. Returns `InvalidData` if the segment file or the index is damaged.
 fn open_active(
     files: &FileCache,
     id: FileId,
@@ -310,7 +317,7 @@ fn truncate_index(files: &FileCache, id: FileId, segment: &mut Segment) -> io::R
                 return Ok(Some(entry));
             }
             Err(error) if !is_damage(&error) => return Err(error),
-            // Written after the checkpoint, or damaged.
+            // Skip the entry: it was written after the checkpoint, or is damaged.
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Care of the write-ahead log's files with extents, which needs to know the partitions' segments.
+//! Maintenance of the write-ahead log's extent files. It is in this crate because it needs the partitions' segments.
 //!
 //! * Relocation copies extents into segments, so that a few old batches don't keep many large files alive.
 //! * A damaged list of extents is rebuilt from the references in the segments.
@@ -14,14 +14,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::wal::Claim;
 
-/// A relocation must give up files this many times as long as what it copies.
+/// A relocation must free at least this many bytes of extent files for each byte that it copies.
 const MIN_GAIN_RATIO: u64 = 4;
 
-/// The result of an earlier relocation is merged with the next one while it is smaller than this.
+/// A segment of fewer bytes than this, such as the result of an earlier relocation, is merged into the relocation that
+/// follows it.
 const SMALL_SEGMENT: u64 = 4 << 20;
 
 impl Logs {
-    /// The offsets whose extents are worth copying now, by partition. Closes their segments. Blocks.
+    /// Returns, for each partition, the offsets whose extents are worth copying into segments now. Closes the segments
+    /// with these offsets. Blocks.
     pub fn plan_relocations(&self) -> Vec<(Arc<PartitionLog>, Range<Offset>)> {
         let Some(extents) = &self.shared.config.extents else {
             return Vec::new();
@@ -37,10 +39,12 @@ impl Logs {
         plan.collect()
     }
 
-    /// Rebuilds the lists of extents that are damaged, and returns their number. That reads all batch headers. Blocks.
+    /// Rebuilds the damaged lists of extents, and returns how many were rebuilt. A rebuild reads all batch headers.
+    /// Blocks.
     ///
     /// # Errors
-    /// A segment or one of these extents can't be read, so references are unknown. Nothing has changed then.
+    /// A segment, or an extent of a damaged list, can't be read, so not all references are known. No list is changed
+    /// then.
     pub fn rebuild_extent_lists(&self) -> RewriteResult<usize> {
         let Some(extents) = &self.shared.config.extents else {
             return Ok(0);
@@ -67,7 +71,7 @@ impl Logs {
         })
     }
 
-    /// Closes the files with extents that no reader holds, so that the scrubber finds them by their names.
+    /// Closes the extent files that no reader is using, so that the scrubber opens them again by name.
     pub fn close_extent_files(&self) {
         if let Some(extents) = &self.shared.config.extents {
             extents.close_files();
@@ -76,7 +80,8 @@ impl Logs {
 }
 
 impl PartitionLog {
-    /// The whole segments to copy so that no extent up to `last` is needed, unless they have more than `max_bytes`.
+    /// The offsets of the whole segments that must be copied to free all extents up to the offset `last`. `None` if
+    /// these segments have more than `max_bytes`, or are compacted.
     fn plan_relocation(&self, last: Offset, max_bytes: u64) -> Option<Range<Offset>> {
         let needed = self.first_needed_extent();
         let state = &mut *self.state.lock();
@@ -102,8 +107,8 @@ impl PartitionLog {
         Some(state.segments[first].base..end)
     }
 
-    /// Copies the batches with these offsets into new segments, as far as a checkpoint covers them. Of `rules`, only
-    /// those for merging count. Blocks, and must not overlap with a compaction or a repair.
+    /// Copies the batches with these offsets into new segments, as far as a checkpoint covers them. Only the settings
+    /// for merging segments are taken from `rules`. Blocks, and must not overlap with a compaction or a repair.
     ///
     /// # Errors
     /// As for [`Self::compact`].
@@ -120,7 +125,7 @@ impl PartitionLog {
         self.copy_segments(offsets.start, &rules, throttle)
     }
 
-    /// Adds the partition's references to the lists of their segments.
+    /// Adds a claim for each of the partition's references to the list of its extent file, if that list is in `lists`.
     fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> RewriteResult<()> {
         let mut at = self.first_needed_extent();
         loop {
@@ -144,7 +149,8 @@ impl PartitionLog {
                     let Some(extent) = batch.reference.map(|reference| reference.extent) else {
                         continue;
                     };
-                    // A reference has no checksum of its own. Only the batch that it leads to proves it right.
+                    // A reference has no checksum of its own. Only a successful read of its batch proves that it is
+                    // correct.
                     if lists.contains_key(&extent.segment) && !self.is_readable(batch.last) {
                         let why = format!("offset {} of partition {} must be repaired first", batch.base, self.id);
                         return Err(io::Error::other(why).into());

@@ -1,12 +1,13 @@
 //! Replaces a damaged segment by one with the same offsets.
 //!
 //! ```text
-//!   begin_repair --> copy_sound --> add_chunk --> copy_sound --> .. --> commit
-//!                    own batches    another member's                    one rename, as in compaction
+//!   begin_repair --> copy_intact --> add_chunk --> copy_intact --> .. --> commit
+//!                    own batches     another member's                     one rename, as in compaction
 //! ```
 //!
-//! Copies have different files but the same offsets, so the gaps are filled with batches. The damaged segment stays as
-//! it is until the new one is durable. Never run it together with a compaction of the partition.
+//! Replicas have different files but the same offsets, so a repair fetches the missing batches by offset. The damaged
+//! segment stays unchanged until the new segment is durable. A repair must never overlap with a compaction of the
+//! partition.
 
 use super::format::{CompactionMarks, FILE_HEADER, SegmentId};
 use super::partition::PartitionLog;
@@ -22,18 +23,18 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes per read of the own replica.
+/// Bytes per read from the local replica.
 const READ_BYTES: usize = 1 << 20;
 
 /// The result of [`PartitionLog::begin_repair`].
 pub enum RepairStart {
-    /// The segment was closed, and a checkpoint must cover it. Otherwise recovery would cut its replacement.
+    /// The segment is now closed, but a checkpoint must cover it before the repair can begin. Otherwise recovery would
+    /// truncate its replacement.
     NeedsCheckpoint,
-    /// The repair has begun.
     Begun(Box<Repair>),
 }
 
-/// The repair of one segment. Dropping it changes nothing. All methods block.
+/// The repair of one segment. Dropping an uncommitted repair leaves the log unchanged. All methods block.
 pub struct Repair {
     log: Arc<PartitionLog>,
     draft: SegmentDraft,
@@ -42,15 +43,17 @@ pub struct Repair {
     marks: CompactionMarks,
     /// The offsets that the draft still lacks.
     rest: Range<Offset>,
-    /// Whether intact batches of this replica are taken. That needs its index, which alone has their append times.
+    /// Whether the intact batches of the local replica are reused. This needs an intact index, because only the index
+    /// has their append times.
     takes_own: bool,
-    /// Set by [`Self::distrust_own`].
+    /// Whether the earlier segments were replaced from another replica, too. Set by [`Self::distrust_own`].
     replaces_earlier: bool,
     /// Append time of the last batch so far.
     append_ms: i64,
 }
 
-/// The name for missing first segments. Fillers stand for the offsets before the log start.
+/// The id of the segment that replaces the missing first segments of a log. It begins at offset 0, with fillers for the
+/// offsets before the log start.
 fn missing_first_segment() -> SegmentId {
     SegmentId::appended(Offset(0))
 }
@@ -71,7 +74,7 @@ impl PartitionLog {
                 segment.marks
             })
         };
-        // Only now, because the segment grows until it is closed.
+        // Look up the segment's end only now, because the segment grows until it is closed.
         let (now, end) = self.segment_around(offset);
         let id = old.unwrap_or_else(missing_first_segment);
         let rest = id.base.max(self.log_start())..end;
@@ -95,7 +98,8 @@ impl PartitionLog {
 }
 
 impl Repair {
-    /// Copies own batches as far as they are intact. Returns the offsets that the draft still lacks.
+    /// Copies batches from the local replica into the draft, up to the next damaged batch. Returns the offsets that the
+    /// draft still lacks.
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed meanwhile; otherwise I/O errors of the new files.
@@ -112,7 +116,7 @@ impl Repair {
             for batch in split_batches(slice.load()?) {
                 let (header, batch) = batch.map_err(malformed)?;
                 if header.base_offset < self.rest.end {
-                    // The bytes were read a second time since the log verified them.
+                    // Verify again: `load` has read the bytes from the file a second time since the log verified them.
                     check_crc(&batch).map_err(malformed)?;
                     self.push(&StampedBatch::stored(&header, &batch, times.at(header.base_offset)))?;
                 }
@@ -122,8 +126,8 @@ impl Repair {
         Ok(self.rest.clone())
     }
 
-    /// Whether the sender has compacted further than this replica. It may have dropped the tombstones of records that
-    /// this copy still holds. Mixing the two would then revive deleted keys.
+    /// Whether the sender of `chunk` has compacted further than this replica. The sender may then have dropped the
+    /// tombstones of records that this replica still holds, so mixing their batches would revive deleted keys.
     ///
     /// # Errors
     /// `InvalidData` if the chunk is malformed.
@@ -143,16 +147,17 @@ impl Repair {
         Ok(false)
     }
 
-    /// Takes no own batches from now on. The earlier segments must have been replaced like this. Returns the offset
-    /// after the segment.
+    /// Stops reusing batches of the local replica. All earlier segments must already have been replaced in this way.
+    /// Returns the offset after the segment.
     pub fn distrust_own(&mut self) -> Offset {
         self.takes_own = false;
         self.replaces_earlier = true;
         self.rest.end
     }
 
-    /// Adds another member's [`PartitionLog::read_chunk`] of the offsets that the draft lacks. That member may have
-    /// records that compaction had removed here, so the log counts as not compacted from these offsets on.
+    /// Adds batches that another member has read with [`PartitionLog::read_chunk`], for the offsets that the draft
+    /// lacks. That member may have records that compaction had removed here, so the log counts as not compacted from
+    /// these offsets on.
     ///
     /// # Errors
     /// `InvalidData` if the chunk adds nothing or does not fit; otherwise I/O errors of the new files.
@@ -173,7 +178,8 @@ impl Repair {
                 let rest = &self.rest;
                 return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")).into());
             }
-            // No checksum covers the epoch, and a directory that does not open has no checkpoint to compare it with.
+            // No checksum covers the leader epoch, and a sender whose data directory does not open has no checkpoint to
+            // check it against. So prefer the local epoch.
             if let Some(epoch) = self.log.state.lock().epochs.at(batch.base_offset) {
                 batch.set_leader_epoch(epoch);
             }
@@ -241,7 +247,7 @@ impl Repair {
                 .segments
                 .push_front(Segment::found(missing_first_segment().base, FILE_HEADER, 0));
         }
-        // The other replica may lack tombstones that this one had.
+        // The other replica may lack tombstones that the local replica had.
         log.note_purge(end);
         self.draft.commit(self.append_ms, self.marks)?;
         let repaired = self.old.unwrap_or_else(missing_first_segment).base..end;

@@ -4,7 +4,8 @@
 //!   write and sync <name>.index and <name>.draft --> rename to <name>.log --> sync the directory --> delete the old segments
 //! ```
 //!
-//! After a crash before the rename, recovery deletes the new files. After a later one, it deletes the old files.
+//! After a crash before the rename, recovery deletes the new files. After a crash after the rename, recovery deletes
+//! the old files.
 
 use super::format::{CompactionMarks, ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, Rewrite, SegmentId};
 use super::partition::PartitionLog;
@@ -38,13 +39,14 @@ impl From<tokio::task::JoinError> for RewriteError {
 /// The result of work that replaces segments.
 pub type RewriteResult<T> = Result<T, RewriteError>;
 
-/// Called with the size of each read, in bytes. It may wait, and its error ends the rewrite.
+/// A callback that throttles a rewrite. It gets the size of each read in bytes, and may wait. Its error ends the
+/// rewrite.
 pub type OnRead<'a> = &'a dyn Fn(usize) -> RewriteResult<()>;
 
-/// A new segment in the making. Its files are deleted unless it is committed.
+/// A replacement segment that is being written. Its files are deleted on drop, unless it was committed.
 pub(super) struct SegmentDraft {
     log: Arc<PartitionLog>,
-    /// The first of the segments that it replaces.
+    /// The first of the segments that the draft replaces.
     first: SegmentId,
     next: Offset,
     end: Offset,
@@ -54,7 +56,7 @@ pub(super) struct SegmentDraft {
 }
 
 impl SegmentDraft {
-    /// Begins the replacement of the segments `old`, at least one, which end before the offset `end`.
+    /// Begins a draft that replaces the segments `old`, which end before the offset `end`. `old` must not be empty.
     pub fn new(log: &Arc<PartitionLog>, old: &[SegmentId], end: Offset) -> RewriteResult<Self> {
         let generations = old.iter().filter_map(|id| id.rewrite).map(|old| old.generation);
         let generation = generations.max().unwrap_or(0) + 1;
@@ -123,7 +125,8 @@ impl SegmentDraft {
         Ok(())
     }
 
-    /// Makes the segment durable and puts it in place. `append_ms`: of the last offset. Returns the bytes saved.
+    /// Makes the new segment durable, and replaces the old segments with it. `append_ms` is the append time of the last
+    /// offset. Returns the bytes saved.
     ///
     /// # Errors
     /// `Interrupted` if a trim has removed one of the old segments. A failed sync ends all writing.
@@ -140,7 +143,8 @@ impl SegmentDraft {
             for kind in [FileKind::Index, FileKind::Draft] {
                 self.open(kind)?.sync_data().inspect_err(|error| shared.fail(error))?;
             }
-            // The remover waits for this lock. So no later segment is deleted while the new one is unknown to trims.
+            // The remover thread waits for this lock. So it deletes no later segment before trims can see the new
+            // segment.
             let _io = log.io.lock();
             if log.state.lock().segment(self.first).is_none() {
                 return Err(RewriteError::Interrupted);
@@ -157,7 +161,8 @@ impl SegmentDraft {
         })
     }
 
-    /// Puts the segment in place of the old ones. `None` if a trim has removed them all.
+    /// Replaces the old segments with the new segment in the log's state. Returns the bytes saved, or `None` if a trim
+    /// has removed all the old segments.
     fn replace(&mut self) -> Option<u64> {
         let mut state = self.log.state.lock();
         let [from, to] = [self.first.base, self.end].map(|at| state.segments.partition_point(|s| s.base < at));
@@ -174,7 +179,8 @@ impl SegmentDraft {
         if self.first.base < state.log_start && state.held_start.is_some() {
             state.held_start = Some(state.log_start);
         }
-        // Under the lock, so that the old files are deleted before a trim deletes the new one.
+        // Queue the removal under the state's lock, so that the old files are deleted before a trim deletes the new
+        // file.
         self.log.shared.remove(Removal {
             log: self.log.clone(),
             segments: old.iter().map(Segment::id).collect(),
@@ -193,7 +199,7 @@ impl Drop for SegmentDraft {
             .into_iter()
             .filter(|_| !self.committed)
         {
-            // The next start deletes what is left.
+            // If the removal fails, recovery deletes the file at the next start.
             let _ = log.shared.while_open(|| log.shared.files.remove(log.file(id, kind)));
         }
     }

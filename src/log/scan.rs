@@ -7,10 +7,10 @@ use record::{BatchHeader, HEADER_LEN};
 use storage::fs::File;
 use storage::planted::{self, Bug};
 
-/// Read size while batches are small.
+/// Bytes per read of the file while the scanned batches are small.
 pub(super) const WINDOW: usize = 4096;
 
-/// Read size while verifying checksums.
+/// Bytes per read of the file while checksums are verified.
 const CHECK_WINDOW: usize = 256 * 1024;
 
 /// A batch's location in a segment file.
@@ -26,7 +26,7 @@ pub(super) struct BatchLocation {
     pub is_filler: bool,
     /// Set if the records are in the write-ahead log.
     pub reference: Option<Reference>,
-    /// Bytes that readers get.
+    /// The batch's size for readers, in bytes. It differs from `len` if the file has only a reference.
     pub size: usize,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn check_crc(batch: &[u8]) -> Result<(), String> {
     compare_crc(batch, record::batch_crc(batch))
 }
 
-/// Compares a checksum with the one in a batch's header.
+/// Compares `crc` with the checksum in the batch header `head`.
 pub(super) fn compare_crc(head: &[u8], crc: u32) -> Result<(), String> {
     match (crc, (&head[17..]).get_u32()) {
         (crc, expected) if crc == expected || planted::has(Bug::TrustsDisk) => Ok(()),
@@ -64,9 +64,9 @@ pub(super) struct BatchScanner<'a> {
     end: (u64, Offset),
     window: Vec<u8>,
     window_at: u64,
-    /// Read size.
+    /// Bytes that the next read of the file requests.
     ahead: usize,
-    /// Bytes behind this position are read only when they are needed.
+    /// The scanner does not read ahead beyond this file position.
     ahead_to: u64,
 }
 
@@ -156,7 +156,7 @@ impl<'a> BatchScanner<'a> {
         Ok(Bytes::copy_from_slice(&self.read(position, len)?[..len]))
     }
 
-    /// At least `need` bytes at `position`.
+    /// Returns at least `need` bytes of the file from `position` on. Reads the file only if the window lacks them.
     fn read(&mut self, position: u64, need: usize) -> Result<&[u8], Damage> {
         let window = self.window_at..=self.window_at + self.window.len() as u64;
         if !window.contains(&position) || !window.contains(&(position + need as u64)) {

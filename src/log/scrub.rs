@@ -6,7 +6,7 @@ use super::{Offset, ReadError};
 use std::io;
 use std::sync::atomic::Ordering;
 
-/// Bytes of batches in one step.
+/// Bytes of batches that one call of `scrub` verifies.
 const STEP_BYTES: usize = 1 << 20;
 
 /// Index entries per read.
@@ -15,11 +15,11 @@ const ENTRIES_PER_READ: u64 = 4096;
 /// The result of [`PartitionLog::scrub`].
 #[derive(Debug)]
 pub struct Scrubbed {
-    /// Where the next step begins. After damaged batches, at the next intact one.
+    /// The offset at which the next step begins. After damaged batches, this is the next intact batch.
     pub next: Offset,
     /// Bytes of batches that were verified.
     pub bytes: usize,
-    /// What is wrong at the first offset, or with the files of its segment.
+    /// The damage at the step's first offset, or in the files of that offset's segment.
     pub damage: Option<ReadError>,
 }
 
@@ -39,7 +39,7 @@ impl PartitionLog {
                 )
             }
             Err(ReadError::OutOfRange { log_start, .. }) => (log_start, 0, None),
-            // The read has noted it.
+            // The failed read has already recorded the damage.
             Err(damage) => (self.next_readable(from, end), 0, Some(damage)),
         };
         // A segment may have been removed or replaced meanwhile.
@@ -47,8 +47,8 @@ impl PartitionLog {
         Scrubbed { next, bytes, damage }
     }
 
-    /// The end of the damage at `damaged`: the next offset that can be read, or `end`. It may miss intact batches
-    /// between two damaged places, if they are fewer than the damaged ones before them.
+    /// Finds the end of the damage at `damaged`: the next offset that can be read, or `end`. The search doubles its
+    /// step, so it may skip a run of intact batches that is shorter than the damage before it.
     fn next_readable(&self, mut damaged: Offset, end: Offset) -> Offset {
         let is_intact = |offset| offset >= end || self.is_readable(offset);
         let mut step = 1;
@@ -69,8 +69,8 @@ impl PartitionLog {
         !matches!(self.read(offset, 0), Err(ReadError::Storage { .. }))
     }
 
-    /// Looks at known damage again, and forgets it if it is gone: the error was temporary, or the file was restored.
-    /// Blocks.
+    /// Checks known damage at `offset` again. Forgets the damage if it is gone, because the error was transient or the
+    /// file was restored. Blocks.
     pub fn is_still_damaged(&self, offset: Offset) -> bool {
         let (segment, _) = self.segment_around(offset);
         let is_damaged = !self.is_readable(offset) || segment.is_some_and(|id| self.verify_files(id).is_err());
@@ -81,8 +81,8 @@ impl PartitionLog {
         is_damaged
     }
 
-    /// Reports that a reader needs the lost append time of `offset`. If the index is damaged, its repair then need not
-    /// wait for the scrubber. Blocks.
+    /// Reports that a reader needs the lost append time of `offset`. Verifies the segment's files once, so that the
+    /// repair of a damaged index need not wait for the scrubber. Blocks.
     pub fn note_lost_time(&self, offset: Offset) {
         let (Some(id), _) = self.segment_around(offset) else {
             return;
@@ -110,7 +110,8 @@ impl PartitionLog {
         });
     }
 
-    /// The segment with `offset`, and the offset after it. `None` if its file and all earlier ones are missing.
+    /// The segment that contains `offset`, and the offset after that segment. The segment is `None` if its file and all
+    /// earlier files are missing.
     pub(super) fn segment_around(&self, offset: Offset) -> (Option<SegmentId>, Offset) {
         let state = self.state.lock();
         match state.segment_of(offset) {
@@ -119,7 +120,7 @@ impl PartitionLog {
         }
     }
 
-    /// Verifies that a segment's files have their names and headers, and that its index is complete.
+    /// Verifies that a segment's files exist under their names and have valid headers, and that its index is complete.
     pub(super) fn verify_files(&self, id: SegmentId) -> Result<(), ReadError> {
         let (entries, closed_at) = match self.state.lock().segment(id) {
             Some(segment) if segment.is_settled() => (segment.indexed, Some(segment.len)),
@@ -141,7 +142,8 @@ impl PartitionLog {
         }
     }
 
-    /// `closed_at`: the length of a closed segment, which its last entry has as its position.
+    /// Verifies the first `entries` entries of a segment's index. `closed_at` is the length of the segment if it is
+    /// closed: the last entry must have that position.
     fn verify_index(&self, id: SegmentId, entries: u64, closed_at: Option<u64>) -> io::Result<()> {
         let file = self.shared.files.open_again(self.file(id, FileKind::Index))?;
         let mut position = 0;

@@ -14,7 +14,7 @@ pub(super) struct Segment {
     /// Set if compaction wrote the segment.
     pub rewrite: Option<Rewrite>,
     pub marks: CompactionMarks,
-    /// How many more bytes readers get than the file has, because they are in extents.
+    /// Bytes of the segment's batches that are in extents, and so are not included in `len`.
     pub extent_bytes: u64,
     /// Length with the file header, including batches that are still in the tail.
     pub len: u64,
@@ -24,15 +24,17 @@ pub(super) struct Segment {
     pub indexed: u64,
     /// Index entries that are not written yet.
     pub pending: Vec<IndexEntry>,
-    /// Append times and timestamps. `None`: a closed segment from before the restart, not yet read.
+    /// The newest append time and the largest timestamp. `None` for a segment that was found closed at the start, until
+    /// its index is read.
     pub times: Option<SegmentTimes>,
-    /// Append time of its first batch; `None` as for `times`.
+    /// Append time of the segment's first batch. `None` if the segment is empty, or was found closed at the start.
     pub first_append_ms: Option<i64>,
-    /// Position of the last index entry.
+    /// The position in the segment file to which the last index entry points.
     pub last_entry: u64,
     /// The index file can't be read; batches are found by their headers.
     pub index_damaged: bool,
-    /// Whether a reader has missed an append time. The index is then verified once.
+    /// Whether a reader has needed an append time that was lost. The index is verified the first time that this
+    /// happens.
     pub has_lost_time: bool,
     /// The segment takes no more batches.
     pub closed: bool,
@@ -40,7 +42,7 @@ pub(super) struct Segment {
     pub dirty: bool,
     /// Index entries were written since the last sync.
     pub index_dirty: bool,
-    /// Write-back was started up to here.
+    /// The file position up to which write-back has been started.
     pub write_back_to: u64,
 }
 
@@ -52,7 +54,6 @@ pub(super) struct SegmentTimes {
 }
 
 impl Segment {
-    /// An empty segment.
     pub fn new(base: Offset) -> Self {
         Self {
             base,
@@ -114,7 +115,7 @@ impl Segment {
         position
     }
 
-    /// Closes the segment. The next one begins at `next`.
+    /// Closes the segment, and adds the closing entry to its index. `next` is the base offset of the next segment.
     pub fn close(&mut self, next: Offset) {
         if let (false, Some(times)) = (self.closed, self.times) {
             self.pending.push(IndexEntry {
@@ -127,7 +128,7 @@ impl Segment {
         self.closed = true;
     }
 
-    /// Whether everything is written and nothing can follow.
+    /// Whether the segment is closed, and all its batches and index entries are written.
     pub fn is_settled(&self) -> bool {
         self.closed && self.written == self.len && self.pending.is_empty()
     }

@@ -18,7 +18,8 @@ use storage::ids::{PartitionId, TopicId};
 use storage::threads::WakeSignal;
 use tokio::sync::watch;
 
-/// Unwritten bytes that start a round of the writer thread. With many partitions, it takes more.
+/// Unwritten bytes that start a round of the writer thread. `PARTITION_BYTES` raises this threshold if many partitions
+/// have unwritten bytes.
 const ROUND_BYTES: usize = 4 << 20;
 
 /// Unwritten bytes per partition that start a round: per byte, writes of 4 KiB cost more than twice as much as writes
@@ -49,7 +50,7 @@ pub(super) struct LogContext {
     pub config: LogConfig,
     pub files: FileCache,
     pub health: watch::Sender<LogHealth>,
-    /// Known damage: for each partition and segment's base offset, the first offset that can't be read.
+    /// Known damage: the first unreadable offset of each damaged segment, by partition and the segment's base offset.
     pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
     /// How many damaged segments were found since the start.
     pub damage_found: AtomicU64,
@@ -59,11 +60,11 @@ pub(super) struct LogContext {
     pub buffers: Arc<tokio::sync::Semaphore>,
     /// The topics that are compacted.
     pub compacted: ArcSwap<HashSet<TopicId>>,
-    /// Measures the writer thread.
+    /// Measures how long the writes of the writer thread take.
     pub timer: Arc<WriteTimer>,
-    /// One sync job at a time.
+    /// Held by a sync job, so that only one runs at a time.
     pub syncing: Mutex<()>,
-    /// Read while compaction touches files, so that closing can wait for it.
+    /// Read-locked while a rewrite touches files. Closing the logs takes the write lock, and so waits for the rewrite.
     compacting: RwLock<()>,
     unwritten: AtomicUsize,
     /// Unwritten bytes that start the next round.
@@ -81,7 +82,7 @@ pub(super) struct LogContext {
 struct Queue {
     /// Partitions with unwritten batches, each once.
     logs: Vec<Arc<PartitionLog>>,
-    /// When the first one was queued.
+    /// When the first partition in `logs` was queued.
     since: Option<Instant>,
 }
 
@@ -89,7 +90,7 @@ struct Queue {
 pub(super) struct Removal {
     pub log: Arc<PartitionLog>,
     pub segments: Vec<SegmentId>,
-    /// The partition was dropped.
+    /// Whether this is the partition's last removal, because the partition was dropped.
     pub last: bool,
 }
 
@@ -101,7 +102,8 @@ struct Removals {
     closed: bool,
 }
 
-/// Unwritten bytes that start a round, given the number of partitions that have any.
+/// The number of unwritten bytes that starts a round of the writer thread, if `partitions` partitions have unwritten
+/// batches.
 fn round_bytes(partitions: usize, config: &LogConfig) -> usize {
     partitions
         .saturating_mul(PARTITION_BYTES)
@@ -169,7 +171,7 @@ impl LogContext {
         }
     }
 
-    /// Notifies the writer thread of an append. `log`: the partition, if it is not queued yet.
+    /// Notifies the writer thread of an append. `log` is the partition, or `None` if the partition is already queued.
     pub fn appended(&self, log: Option<Arc<PartitionLog>>) {
         let mut wake = self.is_much();
         if let Some(log) = log {
@@ -189,7 +191,8 @@ impl LogContext {
         self.unwritten.load(Ordering::Acquire) >= self.round_bytes.load(Ordering::Acquire)
     }
 
-    /// The partitions of the next round; `None` once closed and all are written.
+    /// Waits for the writer thread's next round, and returns the partitions to write. `None` once the logs are closing
+    /// and no partition is queued.
     pub fn next_round(&self) -> Option<Vec<Arc<PartitionLog>>> {
         let mut queue = self.queue.lock();
         loop {
@@ -209,7 +212,7 @@ impl LogContext {
         }
     }
 
-    /// Pauses before a full disk is retried. `false` when closing.
+    /// Pauses before a write to a full disk is retried. Returns `false` if the logs are closing.
     pub fn wait_for_space(&self) -> bool {
         if !self.closing.load(Ordering::Acquire) {
             let mut space = self.space.lock();
@@ -245,7 +248,7 @@ impl LogContext {
         });
     }
 
-    /// Returns the earlier failure, if any.
+    /// Returns an error if an earlier write or sync has failed.
     pub fn check(&self) -> io::Result<()> {
         match &*self.health.borrow() {
             LogHealth::Failed(why) => Err(io::Error::other(why.clone())),
@@ -290,7 +293,7 @@ impl LogContext {
         }
     }
 
-    /// The next removal; `None` once closed and all are done.
+    /// Waits for the next removal. `None` once the remover is closed and its queue is empty.
     pub fn next_removal(&self) -> Option<Removal> {
         let mut removals = self.removals.lock();
         loop {

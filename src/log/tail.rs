@@ -42,7 +42,7 @@ impl Tail {
         self.batches.front().map(|tail| tail.batch.base_offset)
     }
 
-    /// The batches from the one that contains `offset` on. Empty if that one is in a file.
+    /// The batches from the one that contains `offset` on. Empty if `offset` is before the tail.
     pub fn from(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> {
         let at = match self.first() {
             Some(first) if first <= offset => self.batches.partition_point(|tail| tail.batch.last_offset < offset),
@@ -51,12 +51,12 @@ impl Tail {
         self.batches.range(at..)
     }
 
-    /// All batches.
     pub fn iter(&self) -> impl Iterator<Item = &TailBatch> {
         self.batches.iter()
     }
 
-    /// Adds batches from `slice.next` on, within `limit`. Returns where the last one added ends.
+    /// Adds batches from `slice.next` on to `slice`, within `limit`. Returns the end of the last added batch, or `None`
+    /// if no batch was added.
     pub fn read(&self, slice: &mut Slice, limit: ReadLimit) -> Option<Cursor> {
         let mut end = None;
         for tail in self.from(slice.next) {
@@ -76,7 +76,8 @@ impl Tail {
         end
     }
 
-    /// Removes the first batches for which `gone` holds. Returns the bytes to uncharge.
+    /// Removes batches from the front while `gone` returns true. Returns their cost, which the caller releases from the
+    /// limit on unwritten bytes.
     pub fn drop_while(&mut self, gone: impl Fn(&TailBatch) -> bool) -> usize {
         let mut cost = 0;
         while let Some(batch) = self.batches.front().filter(|batch| gone(batch)) {

@@ -14,7 +14,7 @@ pub const UNKNOWN_TIME: i64 = i64::MAX;
 /// Finds the append times of batches in offset order, with one search for each index entry.
 pub(super) struct AppendTimes<'a> {
     log: &'a PartitionLog,
-    /// The last time found, and the offset up to which it holds.
+    /// The last append time that was found, and the offset before which all further batches have that time.
     known: (i64, Offset),
 }
 
@@ -24,7 +24,8 @@ impl<'a> AppendTimes<'a> {
         Self { log, known }
     }
 
-    /// The append time of the batch with `offset`. If that was deleted, of the first batch of the log.
+    /// The append time of the batch that contains `offset`. If that batch was deleted, returns the time of the log's
+    /// first batch.
     pub fn at(&mut self, offset: Offset) -> i64 {
         if offset >= self.known.1 {
             let first = self.log.state.lock().stored_start();
@@ -104,15 +105,15 @@ impl PartitionLog {
                 continue;
             }
             let view = self.state.lock().view(id.base);
-            // Each new append time has an entry.
+            // Each batch with a new append time has an index entry, so the index alone gives the result.
             let first = view.and_then(|view| self.search(&view, |entry| entry.append_ms < append_ms).1);
             return Ok(Some(first.map_or(id.base, |entry| entry.offset).max(self.log_start())));
         }
         Ok(None)
     }
 
-    /// Append time of the batch that contains `offset`; [`UNKNOWN_TIME`] if a damaged index lost it. `None` outside of the
-    /// log.
+    /// Append time of the batch that contains `offset`; [`UNKNOWN_TIME`] if a damaged index lost it. `None` outside of
+    /// the log.
     pub fn append_ms(&self, offset: Offset) -> Option<i64> {
         if offset < self.log_start() {
             return None;
@@ -120,13 +121,15 @@ impl PartitionLog {
         self.append_time(offset).map(|(append_ms, _)| append_ms)
     }
 
-    /// The same for held records, too, with an offset up to which all batches have this append time.
+    /// Like [`Self::append_ms`], but also for trimmed records that a hold keeps readable. Also returns an offset before
+    /// which all further batches have the same append time.
     fn append_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         self.between_rewrites(|| self.indexed_time(offset))
     }
 
-    /// An entry's time holds up to the next entry. The index of a closed segment ends with a closing entry, so a search
-    /// that finds no next one has met a cut. Recovery has compared the active segment's index with the checkpoint.
+    /// Looks up an append time in the index. An entry's time applies to all batches up to the next entry. The index of
+    /// a closed segment ends with a closing entry, so if a search finds no next entry, the index was truncated.
+    /// Recovery has already checked the active segment's index against the checkpoint.
     fn indexed_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         let unknown = (UNKNOWN_TIME, offset + 1);
         let view = {
@@ -137,7 +140,7 @@ impl PartitionLog {
             state.view(offset)
         };
         let Some(view) = view else { return Some(unknown) };
-        // A closing entry describes no batch. It is found if the next segment is lost.
+        // A closing entry describes no batch. The search returns such an entry if the next segment is lost.
         let describes_batch = |entry: IndexEntry| entry.offset == offset && entry.position < view.end.0;
         Some(match self.search(&view, |entry| entry.offset <= offset) {
             (Some(entry), Some(next)) => (entry.append_ms, next.offset),
@@ -146,8 +149,9 @@ impl PartitionLog {
         })
     }
 
-    /// Whether all records of a segment are surely older than `age_ms`. Its time may be unknown, or lie in the future
-    /// because a leader's clock was ahead. It then counts as old as the next segment with a valid time.
+    /// Whether all records of a segment are certainly older than `age_ms`. The segment's append time may be unknown, or
+    /// lie in the future because a leader's clock was ahead. The segment then takes the age of the next segment with a
+    /// valid time.
     pub(super) fn is_segment_older(&self, mut id: SegmentId, now_ms: i64, age_ms: u64) -> bool {
         while let Some(newest) = self.last_append_ms(id) {
             if newest <= now_ms {
@@ -179,7 +183,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The first stored batch between two offsets for which `wanted` holds, given its largest timestamp.
+    /// The base offset of the first batch in `at..to` whose largest timestamp satisfies `wanted`.
     fn find(
         &self,
         mut at: Offset,
@@ -229,8 +233,9 @@ impl PartitionLog {
         let index = self.file(id, FileKind::Index);
         let last = view.indexed.checked_sub(1);
         let last = last.and_then(|n| index::entry(&self.shared.files, index, n).ok());
-        // Without the index's closing entry, the last append time is unknown. The next segment's first one is an upper
-        // bound. That also holds if a segment between the two is lost, whose records must not expire with this one.
+        // Without the index's closing entry, the last append time is unknown. Use the first append time of the next
+        // segment as an upper bound. Do the same if the directly following segment is lost, because its records must
+        // not expire with this segment.
         let closing = last.filter(|last| (last.position, last.offset) == (view.end.0, end));
         let last_append_ms = closing.map(|last| last.append_ms).or_else(|| self.append_ms(end));
         let last_append_ms = last_append_ms.unwrap_or(UNKNOWN_TIME);

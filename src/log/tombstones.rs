@@ -1,7 +1,8 @@
-//! Finds how far the tombstones of a copy have expired.
+//! Finds the offset up to which the tombstones of a replica have expired.
 //!
-//! A consumer may read a value at one copy just before that is compacted, and continue at another one. It must still
-//! find the tombstone there. So no copy removes a tombstone before its delete horizon has passed in all copies.
+//! A consumer may read a value from one replica just before compaction removes the value, and then continue on another
+//! replica. The consumer must still find the tombstone there. So no replica removes a tombstone before its delete
+//! horizon has passed on all replicas.
 
 use super::Offset;
 use super::partition::{PartitionLog, PartitionLogState};
@@ -12,12 +13,13 @@ use std::io;
 /// Bytes per read.
 const READ_BYTES: usize = 256 << 10;
 
-/// How far the search has come. It begins again after a restart: the horizons are in the batches.
+/// The progress of the search for expired tombstones. It is not stored: after a restart, the search reads the delete
+/// horizons from the batches again.
 #[derive(Clone, Copy, Default)]
 pub(super) struct TombstoneExpiry {
     /// All tombstones below this offset have expired.
     end: Offset,
-    /// The horizon that has stopped the search, in milliseconds since the epoch.
+    /// The delete horizon at which the search stopped, in milliseconds since the epoch.
     due_ms: i64,
 }
 
@@ -51,7 +53,7 @@ impl PartitionLog {
     /// tombstones, and continues where the last call ended. Blocks; it must not overlap with a compaction.
     ///
     /// # Errors
-    /// Those of `throttle`, or the log can't be read.
+    /// `throttle` returned an error, or the log can't be read.
     pub fn find_expired(&self, now_ms: i64, throttle: OnRead<'_>) -> RewriteResult<()> {
         while self.may_have_expired(now_ms) {
             let from = self.expired_end();

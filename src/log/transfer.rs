@@ -19,7 +19,7 @@ mod proto {
     include!(concat!(env!("OUT_DIR"), "/tessaridb.log.v1.rs"));
 }
 
-/// How far a log was compacted when a replica of it began.
+/// How far a log was compacted when the transfer of its batches to another member began.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyMark {
     rewrites: u32,
@@ -27,7 +27,7 @@ pub struct CopyMark {
 }
 
 impl PartitionLog {
-    /// Call it before the first chunk of a replica is read.
+    /// Records how far the log is compacted. Call this before reading the first chunk of a transfer.
     pub fn copy_mark(&self) -> CopyMark {
         let state = self.state.lock();
         CopyMark {
@@ -36,7 +36,8 @@ impl PartitionLog {
         }
     }
 
-    /// Whether the chunks that were read since `mark` may have a deleted key, and lack its tombstone.
+    /// Whether compaction has overtaken the transfer that began at `mark`. The chunks read since then may contain a
+    /// deleted key, but lack its tombstone.
     pub fn has_overtaken(&self, mark: CopyMark) -> bool {
         let state = self.state.lock();
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
@@ -64,7 +65,8 @@ impl PartitionLog {
         self.read_chunk_for(None, from, to, max_bytes)
     }
 
-    /// `hold`: the start of the reader's [hold](super::LogHold).
+    /// Like [`Self::read_chunk`]. If the reader has a [hold](super::LogHold), `hold` is its first offset, and the chunk
+    /// may begin below the log start.
     pub(super) fn read_chunk_for(
         &self,
         hold: Option<Offset>,
@@ -97,7 +99,8 @@ impl PartitionLog {
         let mut at = from.max(log_start);
         for batch in split_batches(slice.load()?) {
             let (header, batch) = batch.map_err(malformed)?;
-            // The tail may have fillers. They may begin and end at offsets where no batch of the receiver does.
+            // Skip the fillers that the tail may contain, and create new ones: their boundaries may not match any batch
+            // boundary of the receiver.
             if header.base_offset < to && header.record_count > 0 {
                 let append_ms = times.at(header.base_offset);
                 batches.extend(fillers(at..header.base_offset, append_ms));
@@ -159,9 +162,9 @@ impl PartitionLog {
     }
 }
 
-/// The log start of a chunk's sender, and the chunk's batches. Each is verified, and has at least one offset.
+/// Decodes a chunk into its sender's log start and its batches. Each batch is verified, and has at least one offset.
 ///
-/// Chunks that follow each other can be decoded as one.
+/// The concatenation of consecutive chunks decodes as one chunk.
 ///
 /// # Errors
 /// `InvalidData` if the chunk or a batch is damaged.

@@ -18,7 +18,7 @@ const RUN_SLICES: usize = 1024;
 /// than twice as much as the rest of a produce. Smaller units stay allocated. Larger writes save nothing.
 const RUN_BYTES: usize = 256 << 10;
 
-/// Number of index entries that justify a write of their own.
+/// The number of pending index entries at which they are written without waiting for a sync.
 const INDEX_RUN: usize = 100;
 
 /// Start write-back after this many bytes, so that a checkpoint has little left to sync.
@@ -26,7 +26,7 @@ const WRITE_BACK: u64 = 4 << 20;
 
 enum WriteJob {
     Batches(BatchRun),
-    /// Index entries of a segment, and the number of the first one.
+    /// Index entries to write: the segment, the number of the first entry in the index file, and the entries.
     Entries(SegmentId, u64, Vec<IndexEntry>),
 }
 
@@ -131,7 +131,7 @@ impl PartitionLog {
         }
     }
 
-    /// Takes the files written since their last sync.
+    /// Returns the files that were written since their last sync, and clears their dirty flags.
     pub(super) fn take_dirty(&self) -> Vec<FileId> {
         let mut ids = Vec::new();
         for segment in &mut self.state.lock().segments {
@@ -158,7 +158,7 @@ impl PartitionLog {
 }
 
 impl PartitionLogState {
-    /// The next write, until everything before `end` is in files.
+    /// The next write that is needed to get all batches before `end` into files. `None` if no write is needed.
     fn next_job(&self, index: IndexFlush, end: Offset) -> Option<WriteJob> {
         let settled = self.segments.iter().rev().take_while(|s| !s.is_settled()).count();
         for segment in self.segments.range(self.segments.len() - settled..) {
@@ -247,7 +247,7 @@ pub(super) fn write_rounds(shared: &LogContext) {
 /// The remover thread: deletes the files of trimmed segments and dropped partitions, oldest first.
 pub(super) fn remove_files(shared: &LogContext) {
     while let Some(Removal { log, segments, last }) = shared.next_removal() {
-        // Wait for a writer of these files. No new one can begin.
+        // Wait until a running write to these files has ended. No new write to them can begin.
         drop(log.io.lock());
         for segment in segments {
             for kind in [FileKind::Segment, FileKind::Index] {

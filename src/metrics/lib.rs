@@ -1,8 +1,8 @@
 //! All metrics of a node. A field is a metric: its doc comment is the help text.
 //!
-//! Each module counts with a group of its own. `/metrics` calls the [`Collector`]s, which register the groups and read
-//! values that exist elsewhere. All names get the prefix `tessaridb_`, those of counters the suffix `_total`. Units are
-//! part of the name.
+//! Each module has its own group of metrics. `/metrics` calls the [`Collector`]s, which register the groups and read
+//! values that are kept in other modules. Every name gets the prefix `tessaridb_`, and counters also get the suffix
+//! `_total`. Units are part of the name.
 
 use kafka_protocol::messages::ApiKey;
 use prometheus_client::encoding::{EncodeLabelValue, EncodeMetric, LabelValueEncoder, MetricEncoder, NoLabelSet, text};
@@ -18,13 +18,13 @@ use std::time::Instant;
 use storage::histogram::DurationHistogram;
 use strum::{IntoStaticStr, VariantNames};
 
-/// Registers metrics with their present values.
+/// A callback that registers metrics with their current values.
 pub type Collector = Box<dyn Fn(&mut Registry) + Send + Sync>;
 
-/// Metrics by the value of one label.
+/// A family of metrics with one label.
 pub type ByLabel<M, V = &'static str> = Family<[(&'static str, V); 1], M>;
 
-/// Metrics by the names of a topic or a group.
+/// A family of metrics whose labels are the names of a topic or a group.
 pub type ByName<M> = Family<Names, M>;
 
 /// Labels with the names of a topic or a group. Text from clients must be [`escape`]d.
@@ -48,7 +48,7 @@ macro_rules! metrics {
         }
 
         impl $group {
-            /// Registers the group.
+            /// Registers every metric of the group, with its doc comment as the help text.
             pub fn register(&self, to: &mut Registry) {
                 $(to.register(stringify!($name), concat!($($help),+).trim().trim_end_matches('.'), self.$name.clone());)+
             }
@@ -65,7 +65,7 @@ metrics! {
         uptime_seconds: Gauge<f64, AtomicU64>,
         /// Free bytes on the disk of the data directory.
         disk_free_bytes: Gauge,
-        /// Records are refused while less than this is free.
+        /// Records are refused while the disk has fewer free bytes than this.
         disk_headroom_bytes: Gauge,
         /// 1 while records are refused because the disk is full.
         disk_full: Gauge,
@@ -101,7 +101,7 @@ metrics! {
         broken_links: Gauge,
         /// 1 while this member has lacked a change of the catalog for several seconds.
         catalog_lags: Gauge,
-        /// Ranges whose state on this member differs from that on the others.
+        /// Ranges whose state on this member differs from their state on the other members.
         diverged_ranges: Gauge,
         /// Ranges that this member leads, including the catalog.
         ranges_led: Gauge,
@@ -159,7 +159,8 @@ metrics! {
         appended_batches: Counter,
         /// Duplicate batches of idempotent producers, acknowledged but not stored again.
         duplicate_batches: Counter,
-        /// Attempts of workers to take records from the queues in led partitions, also those that found none.
+        /// Attempts of workers to take records from queues, in partitions that this member leads. Includes attempts
+        /// that found no record.
         queue_acquisitions: Counter,
         /// Bytes read for clients. A fetch that waits for more records reads the same bytes again.
         read_bytes: Counter,
@@ -169,7 +170,7 @@ metrics! {
         append_seconds: Durations,
     }
 
-    /// Metrics by topic. They are created for each request, so the series of a dropped topic disappear.
+    /// Metrics by topic. They are created anew for each scrape, so the series of a dropped topic disappear.
     TopicMetrics {
         /// Records appended to a topic, in partitions that this member leads.
         topic_appended_records: ByName<Counter>,
@@ -237,7 +238,7 @@ metrics! {
     RespMetrics {
         /// Time from a command's arrival to its response, including the time a blocking read waits.
         command_seconds: ByLabel<Durations>,
-        /// Commands answered with an error, by its first word.
+        /// Commands that got an error reply, by the first word of the error.
         errors: ByLabel<Counter> = counters("error", &[
             "ERR", "NOAUTH", "WRONGPASS", "NOPERM", "NOPROTO", "READONLY", "TRYAGAIN", "EXECABORT",
         ]),
@@ -245,7 +246,7 @@ metrics! {
 
     /// Scripts on the HTTP port. The prefix is `http`.
     HttpMetrics {
-        /// Scripts answered, by status.
+        /// Finished scripts, by the HTTP status of the response.
         scripts: ByLabel<Counter, u16>,
         /// Scripts in progress.
         scripts_running: Gauge,
@@ -254,7 +255,7 @@ metrics! {
     }
 }
 
-/// Counters that exist before their first event, so that a rate includes it.
+/// Creates a counter at zero for each label value, so that a rate includes the counter's first event.
 fn counters(label: &'static str, values: &[&'static str]) -> ByLabel<Counter> {
     let counters = ByLabel::default();
     for value in values {
@@ -263,7 +264,7 @@ fn counters(label: &'static str, values: &[&'static str]) -> ByLabel<Counter> {
     counters
 }
 
-/// Text as the value of a label. `prometheus_client` prints values as they are.
+/// Escapes text for use as a label value. `prometheus_client` does not escape values itself.
 pub fn escape(text: &str) -> Arc<str> {
     if text.contains(['\\', '"', '\n']) {
         text.replace('\\', r"\\")
@@ -286,7 +287,7 @@ impl TypedMetric for Durations {
 impl EncodeMetric for Durations {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
         let buckets = self.buckets();
-        // Not `count()`, which may be later.
+        // Sum the buckets, because `count()` may already include later measurements.
         let count = buckets.iter().map(|(_, count)| count).sum();
         encoder.encode_histogram::<NoLabelSet>(self.seconds(), count, &buckets, None)
     }
@@ -312,13 +313,13 @@ impl EncodeLabelValue for ApiName {
 pub enum CloseReason {
     /// Too many connections in total.
     Connections,
-    /// Too many from one address.
+    /// Too many connections from one address.
     Address,
-    /// Too many of one tenant.
+    /// Too many connections of one tenant.
     Share,
-    /// Too many that have not authenticated.
+    /// Too many connections that have not authenticated.
     Unauthenticated,
-    /// No authentication in time.
+    /// The client did not authenticate in time.
     AuthenticationTimeout,
     /// A listed load balancer sent no valid PROXY header.
     ProxyHeader,
@@ -329,7 +330,7 @@ pub enum CloseReason {
     UnexpectedTls,
     /// The TLS handshake failed.
     Handshake,
-    /// The first bytes are no request of this protocol, such as a TLS or HTTP client on a plain port.
+    /// The first bytes are not a request of this protocol, as when a TLS or HTTP client connects to a plain port.
     Frame,
     /// A request that is invalid or not supported.
     Request,
@@ -337,9 +338,9 @@ pub enum CloseReason {
     HalfFrame,
     /// The client does not read its responses.
     SlowReader,
-    /// The client keeps large requests waiting while others need their memory.
+    /// The client keeps large requests waiting, while other clients need the memory that these requests hold.
     HeldMemory,
-    /// No request for a long time.
+    /// The client sent no request for a long time.
     Idle,
 }
 
@@ -350,7 +351,7 @@ impl CloseReason {
     }
 }
 
-/// Adds an amount to a gauge until it is dropped.
+/// A guard that keeps an amount added to a gauge, and subtracts the amount when dropped.
 #[derive(Debug)]
 pub struct InProgress(Gauge, i64);
 
@@ -369,12 +370,12 @@ impl Drop for InProgress {
     }
 }
 
-/// Measures the time until it is dropped.
+/// A guard that records the time from its creation until it is dropped.
 #[derive(Debug)]
 pub struct Timer(Durations, Instant);
 
 impl Timer {
-    /// Adds the time from now on to `durations`.
+    /// Starts the timer. The elapsed time is recorded in `durations`.
     pub fn new(durations: Durations) -> Self {
         Self(durations, Instant::now())
     }
@@ -402,7 +403,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    /// Every metric, with a value.
+    /// Prints all metrics, each with at least one series.
     fn all() -> String {
         let node = NodeMetrics::default();
         let kafka = KafkaMetrics::default();

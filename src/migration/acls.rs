@@ -13,14 +13,15 @@ use migration_api::SourceAcl;
 use std::sync::Arc;
 use storage::ids::DatabaseId;
 
-/// Codes of Kafka's protocol.
+/// Kafka's code for the ACL permission type ALLOW.
 const ALLOW: i8 = 3;
+/// Kafka's code for the ACL pattern type PREFIXED.
 const PREFIXED: i8 = 4;
 const RESOURCE_TYPES: &str = "unknown any topic group cluster transactional-id delegation-token user";
 const OPERATIONS: &str = "Unknown Any All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
     AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
 
-/// Adds the grants to a review, and what it finds about permissions.
+/// Converts the source's ACLs into grants. Adds the grants, and all findings about permissions, to `review`.
 pub(crate) fn review(review: &mut Review, state: CatalogState, names: &TopicNames, database: DatabaseId) {
     let source = review.source.clone();
     let hidden = state.running_restores().flat_map(|restore| &restore.topics);
@@ -52,7 +53,7 @@ pub(crate) fn review(review: &mut Review, state: CatalogState, names: &TopicName
     }
 }
 
-/// A line for each user whose grants in the store allow more on a moving topic than its ACLs.
+/// Returns a finding for each user whose existing grants allow more on a migrating topic than the user's Kafka ACLs do.
 pub(crate) fn earlier_grants(review: &Review, state: &CatalogState) -> Vec<String> {
     let topics: Vec<String> = review.topics.iter().map(|topic| topic.path.join(".")).collect();
     let prefix = review.destination.prefix();
@@ -68,7 +69,7 @@ pub(crate) fn earlier_grants(review: &Review, state: &CatalogState) -> Vec<Strin
         });
         if let Some((operation, topic)) = wider {
             lines.push(format!(
-                "user {}: a grant in the store allows it {operation} on {topic}, and no moving ACL does; to prevent \
+                "user {}: a grant in the store allows it {operation} on {topic}, and no migrating ACL does; to prevent \
                  that, REVOKE or narrow the grant",
                 user.name
             ));
@@ -89,14 +90,14 @@ fn migrated_grants(review: &Review, name: &str) -> Grants {
     migrated.into()
 }
 
-/// Whether a grant allows more on a topic than the `others` do. `topic` is a full name.
+/// Whether `grant` allows an operation on `topic` that the grants in `others` do not allow. `topic` is a full name.
 fn opens(grant: &Grant, topic: &str, others: &Grants) -> bool {
     let resource = &grant.resource;
     let is_covered = topic == resource.name || (resource.is_prefix && topic.starts_with(&resource.name));
     resource.kind == ResourceKind::Topic && is_covered && !others.allow(grant.operation, ResourceKind::Topic, topic)
 }
 
-/// A line for each ACL whose user lacks its grant.
+/// Returns a finding for each Kafka ACL whose user lacks the matching grant in the store.
 pub(crate) fn missing_grants(state: &CatalogState, to: &Destination, acls: &[SourceAcl]) -> Vec<String> {
     let names = to.names();
     let has_grant = |acl: &SourceAcl| {
@@ -118,7 +119,8 @@ pub(crate) fn missing_grants(state: &CatalogState, to: &Destination, acls: &[Sou
         .collect()
 }
 
-/// False for transactions, tokens, and the administration of brokers.
+/// Whether the store has a permission that matches the ACL. False for transactions, delegation tokens, and the
+/// administration of brokers.
 fn has_counterpart(acl: &SourceAcl) -> bool {
     ResourceKind::from_repr(acl.resource_type).is_some_and(|kind| {
         let operation = Operation::from_repr(acl.operation);
@@ -152,11 +154,12 @@ fn creation(acl: &SourceAcl) -> AclCreation {
 
 struct AclTrial<'r> {
     review: &'r mut Review,
-    /// The catalog with the grants so far, and with a stand-in for each missing user.
+    /// A copy of the catalog with the grants converted so far, and with a stand-in for each missing user.
     state: CatalogState,
     names: &'r TopicNames,
     database: Scope,
-    /// The full names of the topics that are not from this cluster: those of the database, and all hidden ones.
+    /// The full names of the topics that do not come from the migrating Kafka cluster: the database's topics, and the
+    /// hidden topics of running restores.
     other_topics: Vec<String>,
 }
 
@@ -165,7 +168,7 @@ impl AclTrial<'_> {
         for user in self.state.users() {
             if user.role != Role::None && !user.owns_store() && self.state.is_within(self.database, user.scope) {
                 self.review.findings.differs.push(format!(
-                    "user {}: its role {} gives access to all moved topics without an ACL; the role none prevents that",
+                    "user {}: its role {} opens all migrated topics to it without an ACL; the role none prevents that",
                     user.name,
                     <&str>::from(user.role)
                 ));
@@ -173,7 +176,8 @@ impl AclTrial<'_> {
         }
     }
 
-    /// An error is the cause with its cure.
+    /// Converts an ACL into a grant, and adds the grant to the review. An error says why the ACL blocks the migration,
+    /// and how to fix that.
     fn add(&mut self, acl: &SourceAcl) -> Result<(), String> {
         let user = self.user(&acl.principal)?;
         let names = self.review.destination.names();
@@ -200,7 +204,7 @@ impl AclTrial<'_> {
         Ok(())
     }
 
-    /// A topic that Kafka does not know, and on which the grant would give a new right.
+    /// Finds a topic of the store that is not from Kafka, and on which `grant` would give the user a new permission.
     fn opened_topic(&self, user: &User, grant: &Grant) -> Option<&String> {
         if user.role >= Role::Editor {
             return None;
@@ -226,13 +230,14 @@ impl AclTrial<'_> {
         }
     }
 
-    /// Whether the users of a scope find the migrated topics and groups.
+    /// Whether the users of `scope` reach the migrated topics and groups under their Kafka names.
     fn reaches_migration(&self, scope: Scope) -> bool {
         self.state.is_within(self.database, scope)
             && self.names.group_scope_for(&self.state, scope) == self.review.group_scope
     }
 
-    /// Reports a missing user once. The stand-in lets the trial find the other faults of its ACLs.
+    /// Reports a missing user, and adds a stand-in user to the trial's catalog. The user is thus reported only once,
+    /// and the trial can find further problems of its ACLs.
     fn add_stand_in(&mut self, name: &str) -> Result<(), String> {
         let to = &self.review.destination;
         let (scope, on) = if self.reaches_migration(Scope::Store) {

@@ -1,5 +1,5 @@
-//! Gives the groups exactly Kafka's committed offsets in the hidden topics. Their committed offsets in other topics
-//! stay.
+//! Sets the groups' committed offsets in the hidden topics to exactly the offsets in Kafka. Their committed offsets in
+//! other topics are not changed.
 
 use crate::review::Review;
 use crate::{MigrationService, PARALLEL_STEPS, Result, ended, not_stored, unavailable};
@@ -21,7 +21,8 @@ impl MigrationService {
         let group_scope = review.group_scope.storage_id();
         let wanted = self.wanted_offsets(review, topics)?;
         let present = self.present_offsets(group_scope, topics).await?;
-        // If the topics are still hidden, no client has committed what was read. So a late change can't undo a commit.
+        // If the topics are still hidden, no client has committed any of the `present` offsets. The changes are
+        // conditional on these offsets, so a delayed change can't undo a client's commit.
         let state = self.current_catalog().await?;
         if topics.iter().any(|topic| state.migrating_topic(topic.id).is_none()) {
             return Err(ended());
@@ -43,7 +44,7 @@ impl MigrationService {
 
     fn wanted_offsets(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
         let by_name: BTreeMap<_, _> = topics.iter().map(|topic| (&topic.name, topic)).collect();
-        // The committed offsets count as committed now, so that they do not expire at once.
+        // Use the current time as the commit time, so that the migrated offsets do not expire at once.
         let commit_ms = self.broker.now_ms();
         let mut wanted = ReaderOffsets::new();
         for (group, committed_offsets) in &review.source.groups {
@@ -59,7 +60,7 @@ impl MigrationService {
                 }
                 let committed = CommittedOffset {
                     offset: found.offset,
-                    // A consumer would wait for a leader with Kafka's epoch.
+                    // Drop Kafka's leader epoch, or a consumer would wait for a leader with that epoch.
                     leader_epoch: -1,
                     metadata: found.metadata.clone(),
                     commit_ms,
@@ -74,7 +75,8 @@ impl MigrationService {
         Ok(wanted)
     }
 
-    /// The committed offsets in these topics. In hidden ones, an interrupted `Finish` has left them.
+    /// The store's committed offsets in these topics. A hidden topic has some only if an interrupted `Finish` stored
+    /// them.
     pub(crate) async fn present_offsets(
         &self,
         group_scope: DatabaseId,
@@ -101,7 +103,8 @@ impl MigrationService {
     }
 }
 
-/// The changes of each reader. They apply only while it has its `present` offsets.
+/// The changes that turn each reader's `present` offsets into the `wanted` offsets. They apply only while the reader
+/// still has its `present` offsets.
 fn changes(mut present: ReaderOffsets, wanted: ReaderOffsets) -> BTreeMap<String, Vec<ReaderChange>> {
     let mut changes = BTreeMap::<String, Vec<ReaderChange>>::new();
     for (key, committed) in wanted {
@@ -113,7 +116,7 @@ fn changes(mut present: ReaderOffsets, wanted: ReaderOffsets) -> BTreeMap<String
             .push(ReaderChange::SetIf(id, seen, committed));
     }
     for ((reader, id), seen) in present {
-        // A deletion has no condition of its own.
+        // A deletion can't be conditional, so a `SetIf` that changes nothing comes before it.
         let condition = ReaderChange::SetIf(id, Some(Offset(seen.offset)), seen);
         changes
             .entry(reader)

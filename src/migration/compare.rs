@@ -23,7 +23,7 @@ impl MigrationService {
         }
         let blocks = self.lagging_offsets(&state, &source, &topics).await?;
         let config = self.kafka.clone();
-        // Operators may change these after the cut-over, so they only differ.
+        // Operators may change grants and settings after the cut-over, so a mismatch is reported but does not block.
         blocking(move || {
             let mut differs = acls::missing_grants(&state, &to, &source.acls);
             for found in &source.topics {
@@ -42,7 +42,8 @@ impl MigrationService {
         .await
     }
 
-    /// Consumers go on in the store, so a committed offset there may be ahead of Kafka's. Lists the groups that lag.
+    /// Lists the groups whose committed offset in the store is missing or lower than in Kafka. A higher offset is
+    /// normal, because consumers continue in the store.
     async fn lagging_offsets(
         &self,
         state: &CatalogState,

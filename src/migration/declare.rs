@@ -1,4 +1,4 @@
-//! The requests that change the catalog.
+//! The migration requests that change the catalog.
 
 use crate::review::Review;
 use crate::{MigrationService, Result, ended, not_stored, unavailable};
@@ -26,12 +26,16 @@ impl Review {
 
     fn audit_lines(&self, step: &str) -> Vec<String> {
         let cluster = &self.source.scope.cluster;
-        let line =
-            |topic: &MigratingTopic| format!("{step} the move of {} from cluster {cluster}", topic.path.join("."));
+        let line = |topic: &MigratingTopic| {
+            format!(
+                "{step} the migration of {} from cluster {cluster}",
+                topic.path.join(".")
+            )
+        };
         self.topics.iter().map(line).collect()
     }
 
-    /// The rows of [`Self::topics`], which must still be hidden.
+    /// Looks up each of [`Self::topics`] in the catalog. Fails unless all of them are still hidden.
     fn hidden_topics(&self, state: &CatalogState) -> Result<Vec<Arc<Topic>>> {
         let find = |migrating: &MigratingTopic| {
             let [namespace, database, name] = &migrating.path;
@@ -61,7 +65,8 @@ impl MigrationService {
         Ok(review.findings)
     }
 
-    /// Returns the topics. Their partitions have the declared starts.
+    /// Declares the review's topics as hidden topics, raises their log starts to the declared offsets, and returns the
+    /// topics.
     async fn declare_topics(&self, caller: &Caller, review: &Review) -> Result<Vec<Arc<Topic>>> {
         self.propose(caller, review.declarations(), review.audit_lines("declare"))
             .await?;
@@ -84,7 +89,8 @@ impl MigrationService {
         if review.is_blocked() || review.topics.is_empty() {
             return Ok(review.findings);
         }
-        // Settings and starts may have changed since the last round. But only a round adds topics.
+        // Declare the topics again, because settings and log starts may have changed since the last round. Only a round
+        // may add topics, so they must already exist.
         review.hidden_topics(&state)?;
         let topics = self.declare_topics(caller, &review).await?;
         self.check_complete(&review, &topics).await?;
@@ -113,7 +119,8 @@ impl MigrationService {
         Ok(review.findings)
     }
 
-    /// Once a partition has its declared offsets, each write that is still on its way is a repeat.
+    /// Checks that each partition has exactly its declared offsets, and ends where Kafka's partition ends. Any write
+    /// that is still in flight is then a duplicate.
     async fn check_complete(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
         let stored = self.stored_offsets(topics).await?;
         for ((topic, migrating), stored) in topics.iter().zip(&review.topics).zip(stored) {
@@ -148,12 +155,12 @@ impl MigrationService {
         let mut lines = Vec::new();
         for (topic, _) in topics.iter().filter_map(|id| state.migrating_topic(TopicId(*id))) {
             commands.push(MigrationCommand::Discard(topic.id).into());
-            lines.push(format!("discard the move of {}", topic.full_name()));
+            lines.push(format!("discard the migration of {}", topic.full_name()));
         }
         self.propose(caller, commands, lines).await
     }
 
-    /// Applies all commands or none, and waits until the members know that.
+    /// Applies all commands or none to the catalog, and waits until the members have learned of the change.
     async fn propose(&self, caller: &Caller, commands: Vec<CatalogCommand>, audit_lines: Vec<String>) -> Result<()> {
         if commands.is_empty() {
             return Ok(());
@@ -168,7 +175,7 @@ impl MigrationService {
         match result {
             Ok(_) => Ok(()),
             Err(CatalogFailure::Range(error)) => Err(not_stored(error)),
-            // The catalog has changed since the review. That of the repeated request names the cause.
+            // The catalog has changed since the review. The caller retries, and the new review names the cause.
             Err(CatalogFailure::Refused(error)) => Err(unavailable(error)),
         }
     }

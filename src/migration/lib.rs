@@ -1,11 +1,11 @@
-//! The store's side of a migration from Kafka: a restore that the connector feeds. docs/internals/move-in.md has the
-//! design.
+//! The store's side of a migration from Kafka. It works like a restore, but the connector supplies the records.
+//! docs/internals/move-in.md has the design.
 //!
 //! ```text
-//!   Plan      review                                   changes nothing
-//!   Declare   review --> catalog --> starts            hidden topics, with the offsets of this round
-//!   Write     validate --> ranges                      up to those offsets
-//!   Finish    review --> committed offsets --> catalog         grants and topics appear at once
+//!   Plan      review                                     changes nothing
+//!   Declare   review --> catalog --> log starts          hidden topics, with the offsets of this round
+//!   Write     validate --> ranges                        up to those offsets
+//!   Finish    review --> committed offsets --> catalog   grants and topics appear at once
 //! ```
 //!
 //! No member keeps state between two requests.
@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time limit of a request. Its repeat skips what is done.
+/// The time limit of a request. A retry of the request skips the work that is already done.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many partitions, topics or groups one request works on at a time.
 const PARALLEL_STEPS: usize = 64;
@@ -45,16 +45,16 @@ type Result<T> = std::result::Result<T, MigrationError>;
 pub struct MigrationService {
     /// Stores records and committed offsets.
     pub broker: Arc<Broker>,
-    /// Knows whether records fit. It needs no bucket.
+    /// Checks whether the store has capacity for the records. This works without a bucket.
     pub backup: Arc<Backup>,
-    /// Has the audit log.
+    /// Provides the audit log and the caller's permissions.
     pub auth: Arc<Auth>,
-    /// The names and the default settings that Kafka clients get here.
+    /// The topic naming and the default topic settings that Kafka clients get on this member.
     pub kafka: Arc<KafkaConfig>,
 }
 
 impl MigrationService {
-    /// Turns the body of a request into that of its response. The caller must be an owner of the store.
+    /// Executes the request in `body`, and returns the body of the response. The caller must be an owner of the store.
     pub fn handle(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Vec<u8>>> {
         let service = self.clone();
         Box::pin(async move {
@@ -88,7 +88,8 @@ impl MigrationService {
         Ok(encode(&()))
     }
 
-    /// The migrator may have sent its last request to another member.
+    /// Returns the catalog after a read barrier, because the migrator may have sent its previous request to another
+    /// member.
     async fn current_catalog(&self) -> Result<Arc<CatalogState>> {
         let catalog = self.broker.catalog();
         catalog.read_barrier().boxed().await.map_err(unavailable)?;
@@ -100,9 +101,9 @@ fn unavailable(why: impl Display) -> MigrationError {
     MigrationError::Unavailable(why.to_string())
 }
 
-/// The error for a hidden topic that is gone.
+/// The error for a hidden topic that no longer exists.
 fn ended() -> MigrationError {
-    MigrationError::Stale("the move of a topic was cancelled, or another mover has finished or restarted it".to_owned())
+    MigrationError::Stale("a topic's migration was cancelled, or another migrator finished or restarted it".to_owned())
 }
 
 fn not_stored(error: ProposeError) -> MigrationError {
@@ -115,7 +116,7 @@ fn not_stored(error: ProposeError) -> MigrationError {
     }
 }
 
-/// Runs work that may take much CPU time.
+/// Runs CPU-heavy work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     storage::threads::blocking(work).await.map_err(unavailable)?
 }

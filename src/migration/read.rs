@@ -14,11 +14,12 @@ use std::time::Duration;
 use storage::ids::TopicId;
 use tokio::time::{Instant, sleep};
 
-/// Most partitions in one query.
+/// Maximum number of partitions in one query for offsets.
 const MAX_QUERIES: usize = 1000;
-/// The size of the batches in one response.
+/// The approximate bytes of batches in one response.
 const READ_BYTES: usize = 1 << 20;
-/// How long a query waits for leaders. The first topic of a store creates its ranges.
+/// How long a query waits for partitions to have leaders. The wait is needed because a store creates its ranges only
+/// with its first topic.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -67,7 +68,7 @@ impl MigrationService {
         Ok(migrated.collect())
     }
 
-    /// The offsets of each partition of each topic, as its leader confirms them.
+    /// The offsets from log start to log end of each partition of each topic, confirmed by the partition's leader.
     pub(crate) async fn stored_offsets(&self, topics: &[Arc<Topic>]) -> Result<Vec<Vec<Range<i64>>>> {
         let mut queries = Vec::new();
         for topic in topics {
@@ -117,7 +118,7 @@ impl MigrationService {
                 topic.name
             )));
         }
-        // The read may use this member's copy, whose end may lag.
+        // Ask the leader for the log end, because the read may use this member's replica, which may lag.
         let query = [PartitionQuery::new(topic, index, OffsetQuery::Offsets)];
         let Range { start, end } = self.query_offsets(&query).await?.remove(0);
         let query = BatchQuery {
@@ -142,7 +143,7 @@ impl MigrationService {
     }
 }
 
-/// A batch with only the last record of a run, unless that lies before `start`.
+/// A batch with only the last record of `run`. `None` if the run has no record, or its last record lies before `start`.
 fn last_record(run: &BatchRun, start: Offset) -> Result<Option<Bytes>> {
     for batch in run.batches.iter().rev() {
         let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;

@@ -1,4 +1,5 @@
-//! Tries a migration on a copy of the catalog. `Plan`, `Declare` and `Finish` share this, so they find the same causes.
+//! Tries a migration on a copy of the catalog. `Plan`, `Declare` and `Finish` all run this review, so they report the
+//! same problems.
 
 use crate::{MigrationService, Result, acls, blocking, ended};
 use auth::group_names::{full_name, is_full_name};
@@ -12,10 +13,10 @@ use std::sync::Arc;
 use storage::ids::{DatabaseId, TopicId};
 use uuid::Uuid;
 
-/// The highest offset. It bounds the number of fillers for one gap.
+/// The highest offset that a migrated partition may have. This bounds the number of fillers for one gap.
 const MAX_OFFSET: i64 = 1 << 46;
 
-/// The database that gets the topics.
+/// The database into which the topics are migrated.
 pub(crate) struct Destination {
     pub namespace: String,
     pub database: String,
@@ -43,24 +44,25 @@ impl Destination {
         Some(state.database(&self.namespace, &self.database)?.id)
     }
 
-    /// The names by which ACLs are read. With plain names, `*` and prefixes end at the database.
+    /// The topic naming by which the resource names in ACLs are interpreted. It uses plain names, so that `*` and
+    /// prefixes match only topics of this database.
     pub fn names(&self) -> TopicNames {
         TopicNames::plain(Some((self.namespace.clone(), self.database.clone())))
     }
 
-    /// How the full names of its topics begin.
+    /// The prefix of the full names of this database's topics: `<namespace>.<database>.`.
     pub fn prefix(&self) -> String {
         format!("{}.{}.", self.namespace, self.database)
     }
 }
 
-/// The result of the trial.
+/// The result of trying a migration on a copy of the catalog.
 pub(crate) struct Review {
     pub source: Arc<Source>,
     pub destination: Destination,
-    /// The group scope of the groups.
+    /// The scope to which the migrated consumer groups belong.
     pub group_scope: Scope,
-    /// The topics that are not finished.
+    /// The topics whose migration is not finished yet.
     pub topics: Vec<MigratingTopic>,
     /// The grants, each with a line for the audit log.
     pub grants: Vec<(String, CatalogCommand)>,
@@ -93,7 +95,7 @@ pub(crate) fn group_scope_for(state: &CatalogState, names: &TopicNames, database
     }
 }
 
-/// Whether a topic comes from this cluster.
+/// Whether `topic` was migrated, or is migrating, from the Kafka cluster with the id `cluster`.
 pub(crate) fn is_from(topic: &Topic, cluster: &str) -> bool {
     topic.migrated_from.as_ref().is_some_and(|from| from.cluster == cluster)
 }
@@ -121,7 +123,7 @@ impl Review {
         for topic in &source.topics {
             review.try_topic(&mut state, config, topic, now_ms)?;
         }
-        // A late repeat must not bring back a grant that was revoked since.
+        // Skip the ACLs if all topics are finished: a late retry must not restore a grant that was revoked since.
         if !review.topics.is_empty() || review.is_blocked() {
             review.check_names(&state, names);
             acls::review(&mut review, state, names, database);
@@ -185,7 +187,7 @@ impl Review {
         Ok(())
     }
 
-    /// Says where clients need other names than in Kafka.
+    /// Adds a finding for each case in which clients need other topic or group names than in Kafka.
     fn check_names(&mut self, state: &CatalogState, names: &TopicNames) {
         let Findings { blocks, differs } = &mut self.findings;
         let prefix = self.destination.prefix();
@@ -216,7 +218,7 @@ impl Review {
     }
 }
 
-/// Why a topic can't move, with the cure. `present`: the topic that has its name in the store.
+/// Why a topic can't be migrated, and how to fix that. `present` is the store's topic of the same name, if any.
 fn obstacle(topic: &SourceTopic, present: Option<&Arc<Topic>>, cluster: &str, names: &TopicNames) -> Option<String> {
     if let Some(present) = present {
         let name = present.full_name();
@@ -228,12 +230,12 @@ fn obstacle(topic: &SourceTopic, present: Option<&Arc<Topic>>, cluster: &str, na
                 .is_some_and(|from| from.uuid == topic.uuid);
         if present.is_restoring && !is_ours {
             return Some(format!(
-                "another restore or move has taken the name {name}; leave the topic out, or run CANCEL RESTORE"
+                "another restore or migration has taken the name {name}; leave the topic out, or run CANCEL RESTORE"
             ));
         }
         if !present.is_restoring && !is_same {
             return Some(format!(
-                "the name {name} is taken; drop the store's topic, leave this one out, or move into another database"
+                "the name {name} is taken; drop the store's topic, leave this one out, or migrate to another database"
             ));
         }
     }
@@ -250,7 +252,8 @@ fn obstacle(topic: &SourceTopic, present: Option<&Arc<Topic>>, cluster: &str, na
     ))
 }
 
-/// Whether the migrator has decided by a status that no longer holds.
+/// Whether the migrator based its request on an outdated status. `hidden` is the store's hidden topic of the same name,
+/// if any.
 fn is_stale(topic: &SourceTopic, hidden: Option<&Arc<Topic>>) -> bool {
     match topic.known {
         Some(known) if hidden.is_none_or(|hidden| hidden.id.0 != known) => true,

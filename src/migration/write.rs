@@ -14,9 +14,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
 
-/// Most parts in one request.
+/// Maximum number of parts in one `Write` request.
 const MAX_PARTS: usize = 10_000;
-/// An append time that the range raises to that of the batch before.
+/// The lowest append time. The range raises it to the append time of the preceding batch.
 const EARLIEST_MS: i64 = 1;
 
 /// A valid [`WritePart`].
@@ -57,7 +57,7 @@ impl MigrationService {
         Ok(ends.into_iter().map(|end| end.0).collect())
     }
 
-    /// Gives each partition its declared start.
+    /// Raises the log start of each partition to its declared start offset.
     pub(crate) async fn raise_starts(&self, topics: &[Arc<Topic>]) -> Result<()> {
         let stored = self.stored_offsets(topics).await?;
         let mut steps = Vec::new();
@@ -77,7 +77,8 @@ impl MigrationService {
         try_join_all(steps).await.map(drop)
     }
 
-    /// Only a trim may delete records, because recovery looks for trims. It can't pass the end, so fillers come first.
+    /// Raises a partition's log start to `start` with a trim. Only a trim may delete records, because recovery looks
+    /// for trims. A trim can't pass the log end, so fillers first extend the log from `end` to `start`.
     async fn raise_start(&self, topic: &Arc<Topic>, index: u32, mut end: Offset, start: Offset) -> Result<()> {
         // The fillers are skipped if another migrator has raised the end.
         while end < start {
@@ -115,7 +116,7 @@ fn validate(state: &CatalogState, parts: &[WritePart], mut batches: Bytes, now_m
     parts.iter().map(validate_part).collect()
 }
 
-/// The batches of a part with their append times, and fillers for its other offsets.
+/// Validates the batches of a part and gives them append times. Adds fillers for the part's offsets that have no batch.
 fn stamp(
     part: &WritePart,
     declared: &Range<i64>,
@@ -148,7 +149,8 @@ fn stamp(
         stamped.push(StampedBatch::stored(&header, &batch, append_ms));
         next = end;
     }
-    // A gap that follows no record would expire at once, and so move the start.
+    // Fillers without a record before them get the current time. Otherwise they would expire at once, and so raise the
+    // log start.
     let append_ms = if next.0 <= declared.start { now_ms } else { EARLIEST_MS };
     stamped.extend(StampedBatch::fillers(next..Offset(to), append_ms));
     Ok(stamped)

@@ -1,4 +1,4 @@
-//! The requests of `POST /move`, by which the connector moves topics from Kafka into a store.
+//! The requests of `POST /move`, by which the connector migrates topics from Kafka into a store.
 //!
 //! The body of a request or a response is one line of JSON, followed by record batches if it has any. Every request may
 //! be repeated, at any member. docs/internals/move-in.md has the design.
@@ -11,10 +11,11 @@ pub use uuid::Uuid;
 
 /// The route on the HTTP port.
 pub const PATH: &str = "/move";
-/// The largest request in bytes, as on the Kafka port.
+/// The maximum size of a request in bytes. The Kafka port has the same limit.
 pub const MAX_REQUEST_BYTES: usize = 100 << 20;
 
-/// A request. Numbers of topics are [`MigratedTopic::id`]. The response is `null`, unless the request names another.
+/// A request of the migrator. A `u64` that names a topic is its [`MigratedTopic::id`]. The response is `null`, unless
+/// the variant's documentation says otherwise.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum MigrationRequest {
@@ -22,61 +23,62 @@ pub enum MigrationRequest {
     Status(MigrationScope),
     /// Changes nothing. Responds with the [`Findings`] of `Declare` and `Finish`.
     Plan(Source),
-    /// Adds, changes or replaces hidden topics, and raises their starts. It ignores groups and ACLs. Responds with
+    /// Adds, changes or replaces hidden topics, and raises their log starts. Ignores groups and ACLs. Responds with
     /// [`Findings`].
     Declare(Source),
-    /// Stores the batches that follow. Responds with the end of the partition after each part.
+    /// Stores the batches that follow the JSON line. Responds with the partition's log end after each part.
     Write(Vec<WritePart>),
     /// Raises [`MigratedTopic::round_ms`] of hidden topics.
     NoteRound {
         /// The topics that the round has copied completely.
         topics: Vec<u64>,
-        /// When it began, in milliseconds since the epoch.
+        /// When the round began, in milliseconds since the epoch.
         started_ms: i64,
     },
-    /// Drops those of the topics that are hidden.
+    /// Drops the listed topics that are still hidden.
     Discard(Vec<u64>),
-    /// Stores the positions. Then adds the grants and serves the topics, in one step. The topics must be declared with
-    /// the same offsets, and stored up to their ends. Other hidden topics stay. Responds with [`Findings`].
+    /// Stores the committed offsets. Then adds the grants and makes the topics visible, in one step. The topics must be
+    /// declared with the offsets in this request, and stored up to their ends. Other hidden topics stay hidden.
+    /// Responds with [`Findings`].
     Finish(Source),
-    /// Changes nothing. Responds with [`Findings`] about finished topics: positions behind Kafka's block, and other
-    /// settings or missing grants differ.
+    /// Changes nothing. Responds with [`Findings`] about finished topics. Committed offsets that are behind Kafka's are
+    /// listed in `blocks`. Different settings and missing grants are listed in `differs`.
     Compare(Source),
     /// Reads a hidden or finished topic. Responds with the partition's [`Bounds`], and batches.
     Read {
-        /// The topic.
+        /// The topic's [`MigratedTopic::id`].
         topic: u64,
-        /// The number of the partition.
         partition: u32,
-        /// About 1 MiB of batches are read from here, or from the start if that is later. The first may begin earlier,
-        /// and a batch may have no records. `None`: one batch with only the last record, if there is any.
+        /// The offset from which about 1 MiB of batches is read, or from the log start if that is later. The first
+        /// batch may begin earlier, and a batch may have no records. `None` requests one batch with only the
+        /// partition's last record, if there is one.
         from: Option<i64>,
     },
 }
 
-/// From where to where topics move.
+/// The Kafka cluster that topics are migrated from, and the database that they are migrated to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MigrationScope {
     /// Kafka's cluster id.
     pub cluster: String,
-    /// `<namespace>.<database>`. `None`: that of the member's `--kafka-database`, or else `main.main`.
+    /// The destination, as `<namespace>.<database>`. `None` means the member's `--kafka-database`, or else `main.main`.
     pub database: Option<String>,
 }
 
-/// What Kafka has. Except in `Compare`, the store skips the topics that are finished, and the positions in them.
+/// The topics, committed offsets and ACLs that the migrator has read from Kafka. Except in `Compare`, the store ignores
+/// finished topics and their committed offsets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Source {
-    /// From where to where it moves.
     pub scope: MigrationScope,
-    /// When the migrator began to read this, in milliseconds since the epoch.
+    /// When the migrator began to read this state from Kafka, in milliseconds since the epoch.
     pub started_ms: i64,
-    /// The topics that move.
+    /// The topics to migrate.
     pub topics: Vec<SourceTopic>,
-    /// The positions in these topics, by the id of their group.
+    /// The committed offsets in `topics`, by group id.
     pub groups: BTreeMap<String, Vec<SourceOffset>>,
-    /// The ACLs that move.
+    /// The ACLs to migrate.
     pub acls: Vec<SourceAcl>,
 }
 
@@ -84,17 +86,17 @@ pub struct Source {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceTopic {
-    /// Its name.
     pub name: String,
-    /// Kafka's topic id, which the topic keeps if it is free. Nil if Kafka has none.
+    /// Kafka's topic id, or nil if Kafka has none. The migrated topic keeps this id unless the store already uses it.
     pub uuid: Uuid,
-    /// All its effective settings.
+    /// All effective settings of the topic in Kafka.
     pub settings: BTreeMap<String, String>,
-    /// The start and the last stable offset of each partition.
+    /// The log start and the last stable offset of each partition.
     pub partitions: Vec<Bounds>,
-    /// The hidden topic that the migrator has seen under this name. The request is stale if that is gone.
+    /// The id of the hidden topic that the migrator has seen under this name. The request is stale if that topic no
+    /// longer exists.
     pub known: Option<u64>,
-    /// Whether `Declare` replaces the `known` topic by an empty one with a new id.
+    /// Whether `Declare` replaces the `known` topic by an empty topic with a new id.
     pub starts_anew: bool,
 }
 
@@ -103,13 +105,12 @@ pub struct SourceTopic {
 pub struct Bounds {
     /// The first offset.
     pub start: i64,
-    /// The offset after the last.
+    /// The offset after the last record.
     pub end: i64,
 }
 
 /// A committed offset in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct SourceOffset {
     pub topic: String,
     pub partition: u32,
@@ -119,7 +120,6 @@ pub struct SourceOffset {
 
 /// An ACL, with the codes of Kafka's protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct SourceAcl {
     pub resource_type: i8,
     pub resource_name: String,
@@ -130,50 +130,50 @@ pub struct SourceAcl {
     pub permission: i8,
 }
 
-/// Consecutive offsets of a partition. Those without a record become gaps. The store skips what does not continue the
-/// partition, so the migrator goes on from the end in the response.
+/// One part of a `Write` request: consecutive offsets of one partition. Offsets without a record become gaps. The store
+/// skips batches that do not continue the partition, so the migrator continues from the log end in the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WritePart {
-    /// The hidden topic.
+    /// The [`MigratedTopic::id`] of the hidden topic.
     pub topic: u64,
-    /// The number of the partition.
     pub partition: u32,
-    /// The first offset: the end of the partition.
+    /// The part's first offset, which must be the partition's current log end.
     pub from: i64,
-    /// The offset after the last. It must not exceed the declared end.
+    /// The offset after the part's last offset. It must not exceed the partition's declared end.
     pub to: i64,
-    /// The size of its batches. They have Kafka's offsets, leader epoch 0 and no producer id.
+    /// The bytes of the part's batches. The batches have Kafka's offsets, leader epoch 0 and no producer id.
     pub bytes: usize,
 }
 
-/// A topic that the store has from Kafka.
+/// The status of a topic that the store has migrated, or is migrating, from Kafka.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigratedTopic {
-    /// The store's id of this copy. It is never used again.
+    /// The store's id of the topic. An id is never reused.
     pub id: u64,
-    /// Its name in Kafka.
+    /// The topic's name in Kafka.
     pub name: String,
     /// Kafka's topic id.
     pub uuid: Uuid,
-    /// Whether clients see it.
+    /// Whether the migration of the topic is finished, so that clients see the topic.
     pub is_finished: bool,
-    /// The start of its last complete round, or else of its first round, in milliseconds since the epoch.
+    /// When the topic's last complete round of copying began, or else its first round, in milliseconds since the epoch.
     pub round_ms: i64,
-    /// Its `delete.retention.ms` as of the last round, if it was compacted then.
+    /// The topic's `delete.retention.ms` as of the last round. `None` if the topic was not compacted then.
     pub tombstone_ms: Option<u64>,
-    /// The highest offsets that were declared. Once it is finished, they are Kafka's offsets at the cut-over.
+    /// The highest offsets that were declared for each partition. Once the topic is finished, they are Kafka's offsets
+    /// at the cut-over.
     pub declared: Vec<Bounds>,
-    /// The offsets of these partitions in the store.
+    /// The offsets that the store has in each declared partition.
     pub stored: Vec<Bounds>,
 }
 
-/// Lines for the operator. Each names its topic, group or ACL.
+/// Messages for the operator about a migration. Each message names its topic, group or ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// What prevents the migration, with the cure. If there is a line, the request has changed nothing.
+    /// The problems that prevent the migration, each with its fix. If there is any, the request has changed nothing.
     pub blocks: Vec<String>,
-    /// What will differ from Kafka.
+    /// The ways in which the store will differ from Kafka. They do not prevent the migration.
     pub differs: Vec<String>,
 }
 
@@ -191,7 +191,7 @@ pub enum MigrationError {
     Unavailable(String),
 }
 
-/// The first line of a body. Batches may be appended to it.
+/// Encodes `head` as the JSON line that begins a body. The caller may append batches.
 ///
 /// # Panics
 /// If the value has no JSON encoding. All types of this crate have one.
@@ -201,7 +201,7 @@ pub fn encode(head: &impl Serialize) -> Vec<u8> {
     body
 }
 
-/// Splits a body into its first line and its batches.
+/// Splits a body into its decoded JSON line and its batches.
 ///
 /// # Errors
 /// The line is not the expected JSON.

@@ -1,16 +1,16 @@
 //! The addresses that a member announces for its clients, and the warning if it has none for Kafka clients.
 //!
-//! A node that listens on a wildcard address can't announce one. While it is alone, clients get the address that they
-//! used. In a store with several members, the others would claim leadership of its partitions toward clients. If no
-//! member has an address, each one names itself the leader of everything.
+//! A node that listens on a wildcard address can't announce that address. While the node is alone, clients get the
+//! address that they connected to. In a store with several members, the other members would tell clients that they lead
+//! this node's partitions. If no member has an address, each member names itself the leader of all partitions.
 
 use crate::config::Config;
 use cluster::catalog::{Catalog, CatalogState, KafkaAddress, ReportedAddresses};
 use std::net::SocketAddr;
 use storage::ids::NodeId;
 
-/// The addresses that the node announces to other members. Wildcard addresses are left out. `kafka`: where each
-/// listener of `config` is bound.
+/// The addresses that the node announces to other members. Wildcard addresses are left out. `kafka` has the bound
+/// address of each Kafka listener in `config`.
 pub(super) fn announced(config: &Config, http: Option<SocketAddr>, kafka: &[SocketAddr]) -> ReportedAddresses {
     let reachable = |address: SocketAddr| {
         let ip = address.ip().to_canonical();
@@ -34,8 +34,8 @@ pub(super) fn announced(config: &Config, http: Option<SocketAddr>, kafka: &[Sock
     announced
 }
 
-/// Logs a warning once this node has other members, if it has not `announced` the address of a listener and none is
-/// declared. Run it in its own task.
+/// Waits until this node has other members, and logs a warning if the Kafka `listener` has neither an `announced` nor a
+/// declared address. Run it in its own task.
 pub(super) async fn warn(catalog: Catalog, node: NodeId, announced: ReportedAddresses, listener: Option<String>) {
     let (flag, clause) = match &listener {
         None if announced.kafka.is_none() => (String::new(), String::new()),

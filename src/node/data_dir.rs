@@ -24,9 +24,7 @@ use storage::wal::Wal;
 
 /// The data directory of a store, locked by this process.
 pub struct DataDir {
-    /// Its file system.
     pub files: Arc<dyn FileSystem>,
-    /// Its path.
     pub dir: PathBuf,
     /// Keeps other processes out.
     pub lock: fs::Lock,
@@ -84,7 +82,8 @@ impl DataDir {
 /// Whether a data directory contains a store; `false` if it is missing or empty.
 ///
 /// # Errors
-/// It contains other files but no store. Mixing them would endanger both when one is deleted.
+/// The directory contains other files but no store. If a store were created there, deleting the store or those files
+/// would endanger both.
 fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = match files.list(dir) {
         Ok(entries) => entries,
@@ -109,14 +108,14 @@ fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
 
 /// The file with the node's id.
 pub const NODE: &str = "node";
-/// Entries that a data directory may have before its first node: leftovers of an interrupted first start, and those of
-/// a new file system.
+/// Entries that a data directory may have before its first node: leftovers of an interrupted first start, and
+/// `lost+found` of a new file system.
 const BEFORE_NODE: [&str; 6] = ["lock", "wal", "wal.anchor", "wal.anchor.tmp", "node.tmp", "lost+found"];
 /// Files that a data directory has only if it had a node.
 const AFTER_NODE: [&str; 3] = ["cluster", META, META_ANCHOR];
 
-/// The id of the data directory's node. A new data directory gets an empty write-ahead log, and then `wanted` or a
-/// random id.
+/// Returns the id of the data directory's node. A new data directory first gets an empty write-ahead log, and then the
+/// id `wanted` or a random id.
 ///
 /// # Errors
 /// As [`existing_node_id`], or the id differs from `wanted`.
@@ -134,7 +133,7 @@ pub fn identify(files: &dyn FileSystem, dir: &Path, wanted: Option<NodeId>) -> a
     Ok(ids[0])
 }
 
-/// The id of the node that a data directory has.
+/// Reads the node's id from an existing data directory.
 ///
 /// # Errors
 /// Damage: the id can't be read, or the write-ahead log is missing. Without its log, the node would forget its data and
@@ -143,7 +142,7 @@ pub fn existing_node_id(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<No
     Ok(read_node(files, dir)?[0])
 }
 
-/// The node's id, and the one that `--node-id` may name in its place.
+/// Reads the node's id, and the second id that `--node-id` may name instead.
 fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
     let ids = NodeFile::read(files, dir)?.ids;
     Wal::check_exists(files, &dir.join("wal"))?;
@@ -157,18 +156,18 @@ pub fn former_node_id(files: &dyn FileSystem, dir: &Path, meta: Option<&MetaStor
     stored.or_else(|| Some(NodeFile::read(files, dir).ok()?.ids[0]))
 }
 
-/// Gives an empty data directory its id. `configured`: the value of `--node-id`, which stays valid for this data
-/// directory.
+/// Writes the node id of an empty data directory. `configured` is the value of `--node-id`, which stays valid for this
+/// data directory even if it differs from `id`.
 pub fn replace_node_id(files: &dyn FileSystem, dir: &Path, id: NodeId, configured: Option<NodeId>) -> io::Result<()> {
     NodeFile::new([id, configured.unwrap_or(id)]).write(files, dir)
 }
 
 /// The file with the metadata store.
 pub const META: &str = "meta.redb";
-/// The anchor of the metadata store.
+/// The file that records how far the metadata store was written, so that a truncated or outdated store is noticed.
 pub const META_ANCHOR: &str = "meta.anchor";
 
-/// Opens the metadata store. A new node gets a new one.
+/// Opens the metadata store, or creates it for a new node.
 ///
 /// # Errors
 /// Damage: the store fails its checks or belongs to another node. Or it is missing, but the write-ahead log no longer
@@ -200,14 +199,14 @@ pub fn metadata_store(
     Ok(Arc::new(meta))
 }
 
-/// Whether this is a line of [`with_checksum`].
+/// Whether `content` is a line with a valid checksum, as [`with_checksum`] writes it.
 pub fn has_checksum(content: &[u8]) -> bool {
     let line = String::from_utf8_lossy(content);
     line.rsplit_once(' ')
         .is_some_and(|(text, _)| with_checksum(text.to_owned()) == line)
 }
 
-/// A line of text with its CRC-32C.
+/// Appends the CRC-32C of `text` and a line break.
 pub fn with_checksum(text: String) -> String {
     let crc = crc_fast::crc32_iscsi(text.as_bytes());
     format!("{text} {crc:08x}\n")

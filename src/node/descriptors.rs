@@ -1,10 +1,10 @@
-//! The limit on file descriptors. Connections, segments and indexes need one each, more than the usual soft limit of
-//! 1,024.
+//! The limit on file descriptors. Each connection, segment and index needs a descriptor, so the usual soft limit of
+//! 1,024 is too low.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::io;
 
-/// Raises the soft limit on open files as far as the system allows, and returns it.
+/// Raises the soft limit on open files as far as the system allows, and returns the new limit.
 ///
 /// # Errors
 /// The kernel refuses. The limit is unchanged.

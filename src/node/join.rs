@@ -10,7 +10,7 @@ use storage::version::SUPPORTED_STORE_VERSION;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// How long a node waits for the catalog before it reports a reason.
+/// How long a node waits for the catalog before it reports why it is not ready.
 pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(10);
 /// Interval between requests to the catalog's leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) const NO_CATALOG: &str = "no catalog received yet. Its leader sends it, which needs a majority of the \
                                      store's members. A node that was dropped from the store gets none: start it \
                                      with an empty data directory";
-/// The reason of a node that reaches the catalog's leader, but gets nothing from it.
+/// Why a node is not ready if it reaches the catalog's leader, but receives no entries from that leader.
 const NO_ENTRIES: &str = "the catalog's leader can't reach this node, or its disk accepts no writes. If the member \
                           has moved, declare its address with ALTER REPLICA .. AT. If this data directory is a copy, \
                           run `tessaridb unsafe-recover` on it";
@@ -28,7 +28,8 @@ const NO_ENTRIES: &str = "the catalog's leader can't reach this node, or its dis
 pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyReason) -> anyhow::Result<()> {
     let mut wait = Instant::now() + CATALOG_WAIT;
     while catalog.view().members().nth(1).is_some() {
-        // Joining again changes nothing. Once this command is applied here, so is everything before it.
+        // A repeated `JoinNode` changes nothing. Once this node has applied the command, it has applied all earlier
+        // entries.
         match catalog.propose_at(CatalogCommand::JoinNode { node: id }).await {
             Ok((index, _)) => match timeout(RETRY_INTERVAL, catalog.wait_applied(index)).await {
                 Ok(()) => return Ok(()),
@@ -53,7 +54,8 @@ pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyRea
     Ok(())
 }
 
-/// Raises the version of a store whose only member is this node. Without a peer port, no control loop does that.
+/// Raises the store version if this node is the only member. Without a peer port, no controller runs that would raise
+/// it.
 pub(super) async fn raise_version_if_alone(catalog: &Catalog) {
     let view = catalog.view();
     if view.members().count() == 1
@@ -67,9 +69,10 @@ pub(super) async fn raise_version_if_alone(catalog: &Catalog) {
 
 /// The first producer id of a new store: the time in microseconds.
 ///
-/// Producers may outlive a deleted store and keep their ids: Java's client and librdkafka request a new one only after
-/// 32,767 errors. If a new store issued the same ids again, records of one producer would count as repeats of
-/// another's. The time is above all ids of an earlier store, and below 2^53, so that JavaScript can represent it.
+/// Producers may outlive a deleted store and keep their ids: Java's client and librdkafka request a new id only after
+/// 32,767 errors. If a new store issued the same ids again, the records of one producer would count as duplicates of
+/// another producer's records. The time is above all ids of an earlier store, and below 2^53, so that JavaScript can
+/// represent it.
 fn first_producer_id() -> i64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(now.as_micros()).unwrap_or(0)

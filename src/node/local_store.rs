@@ -38,29 +38,23 @@ use tokio::task::JoinSet;
 pub struct StoreSettings {
     /// The id that a new data directory gets, and that an existing one must have. `None`: any.
     pub node_id: Option<NodeId>,
-    /// Of the ranges and the write-ahead log.
+    /// Settings of the ranges and the write-ahead log.
     pub host: HostConfig,
-    /// Of the partition logs.
     pub log: LogConfig,
-    /// Of the broker and the scrubbers.
+    /// Settings of the broker and the scrubbers.
     pub broker: BrokerConfig,
-    /// Where the backup is.
+    /// The object storage that holds the backup, if one is configured.
     pub bucket: Option<Arc<dyn ObjectStorage>>,
 }
 
 /// This node's part of a running store.
 pub struct LocalStore {
-    /// The node's id.
     pub id: NodeId,
-    /// Kafka's semantics over the ranges.
     pub broker: Arc<Broker>,
-    /// This node's part in the backup.
     pub backup: Arc<Backup>,
-    /// The ranges.
     pub host: RangeHost,
-    /// The partition logs.
     pub logs: Arc<Logs>,
-    /// Why the node could not start from its files as they are now, if anything is known.
+    /// The known damage that would prevent the node from starting from its current files, if any.
     pub data_dir_damage: DataDirDamage,
     pub(super) broker_id: BrokerId,
     pub(super) clock: Arc<Clock>,
@@ -73,11 +67,12 @@ pub struct LocalStore {
 
 impl LocalStore {
     /// Opens the data directory, and connects to the other members if `port` is given. A node with an empty, damaged or
-    /// outdated data directory may first wait until its store adopts it. `reason` says what it waits for.
+    /// outdated data directory may first wait until its store adopts it. While the node waits, it reports why in
+    /// `reason`.
     ///
     /// # Errors
-    /// The data directory can't be opened, and no other member can replace it. Or the node must not run: it was
-    /// dropped, or it is a member without `port`.
+    /// The data directory can't be opened, and the other members can't restore its data. Or the node must not run: it
+    /// was dropped, or it is a member of a cluster and `port` is `None`.
     pub async fn open(
         data_dir: &DataDir,
         settings: &StoreSettings,
@@ -218,7 +213,8 @@ impl LocalStore {
         let Some(links) = &self.links else { return Ok(()) };
         tokio::select! {
             caught_up = while_writing(&self.host, catch_up(self.broker.catalog(), self.id, reason)) => caught_up,
-            // The catalog's leader does not answer a dropped node, but the other members report it.
+            // The catalog's leader does not respond to a dropped node, but the other members report that the node was
+            // dropped.
             () = links.dropped() => Err(dropped(self.id)),
         }
     }
@@ -243,7 +239,8 @@ impl LocalStore {
         self.broker.forward().stop();
         self.broker.stop();
         self.broker.catalog().close();
-        // A stop takes no checkpoint, but the previous build should refuse the directory before it opens any file.
+        // A stop takes no checkpoint, so record the store version here. An older build then refuses the directory
+        // before it opens any file.
         self.meta
             .version()
             .require(self.broker.catalog().view().store_version());

@@ -1,11 +1,13 @@
-//! Warns at the start about names in the settings that mean nothing yet: a host without an address, a missing database.
+//! Warns at the start about names in the settings that do not resolve yet: a host without an address, or a missing
+//! database.
 
 use crate::config::Kafka;
 use cluster::catalog::CatalogState;
 use std::sync::Arc;
 use tokio::net::lookup_host;
 
-/// Logs a warning for each such name. Run it in its own task, as a name server may be slow.
+/// Logs a warning for each host or database in `settings` that does not resolve. Run it in its own task, because a name
+/// server may be slow.
 pub(super) async fn warn(settings: Kafka, catalog: Arc<CatalogState>) {
     for problem in problems(&settings, &catalog).await {
         tracing::warn!("{problem}");
@@ -67,7 +69,7 @@ mod tests {
             state.apply(command).unwrap();
         }
         assert!(problems(&settings("127.0.0.1:9092"), &state).await.is_empty());
-        // No name server is asked for a name with an empty label.
+        // A name with an empty label fails without a query to a name server.
         let found = problems(&settings("a..b:9092"), &state).await;
         assert!(found.len() == 1 && found[0].contains("a..b:9092"), "{found:?}");
     }

@@ -20,10 +20,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-/// Grace period for a store's adoption request after its members' first calls.
+/// How long a node waits for a store's adoption request after the first calls from that store's members.
 const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 
-/// Time in which the other members learn that this node's data directory is damaged, so that no two leave together.
+/// How long a node announces that its data directory is damaged before it leaves, so that no two members leave at the
+/// same time.
 const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 
 /// Why a running node ends.
@@ -31,7 +32,7 @@ const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 pub enum StopReason {
     /// SIGTERM or SIGINT.
     Signal,
-    /// Another store requests the node.
+    /// Another store has requested to adopt the node.
     Wanted(Uuid),
     /// Members of another store treat the node as their own.
     Claimed(Uuid),
@@ -44,15 +45,15 @@ pub enum StopReason {
 /// The port for other members.
 #[derive(Clone)]
 pub struct PeerPort {
-    /// Starts a server on the port. A node runs several, one after the other.
+    /// Starts a server on the port. A node runs several servers in sequence while it starts and joins.
     pub listen: Arc<dyn Fn(PeerServer) -> io::Result<Serving> + Send + Sync>,
-    /// How this node calls others.
+    /// The transport for calls to other members.
     pub transport: Transport,
     /// The value of `--cluster-members`.
     pub seeds: Vec<String>,
     /// The node's addresses for clients.
     pub announcement: ReportedAddresses,
-    /// A store whose members have called this port, while the node had an empty store of its own.
+    /// The store whose members have called this port while the node had an empty store of its own, if any.
     pub claimed: Option<Uuid>,
     /// Tells the client ports when this node was out of contact with the other members.
     pub tenures: Tenures,
@@ -88,7 +89,7 @@ impl PeerPort {
         Ok(Some((port, certificate)))
     }
 
-    /// Answers peers for a node that takes part in no store. `more` adds further services.
+    /// Serves calls from peers for a node that is not part of a store. `more` adds further services to the server.
     pub(super) fn serve_unjoined(
         &self,
         node: NodeId,
@@ -140,7 +141,8 @@ pub(super) struct ClusterLinks {
 }
 
 impl Peering {
-    /// `adopted`: the store that adopted the node's data directory.
+    /// Prepares the connections to other members. `adopted` is the store that adopted the node's data directory, if
+    /// any.
     pub fn new(port: &PeerPort, node: NodeId, adopted: Option<Uuid>) -> Self {
         Self::of(port, node, Identity::new(node, adopted).with_seeds(&port.seeds))
     }
@@ -161,7 +163,7 @@ impl Peering {
         }
     }
 
-    /// Answers peers. The node may get its catalog only this way.
+    /// Starts to serve calls from peers. A joining node can get its catalog only through these calls.
     pub fn serve(self, host: &RangeHost, broker: &Broker) -> io::Result<ClusterLinks> {
         let catalog = broker.catalog();
         let server = PeerServer::new(self.peers.node(), self.identity.node_status(), host.feed());
@@ -228,10 +230,12 @@ impl ClusterLinks {
         std::future::pending().await
     }
 
-    /// Resolves when members of another store treat this node as their own, and it has no declarations.
+    /// Resolves when members of another store treat this node as their own, and this node's own store has no
+    /// declarations.
     async fn claimed(&self) -> Uuid {
         let store = wait_for_store(self.claimed.clone()).await;
-        // A node that is declared there also gets such calls while its adoption request is under way.
+        // Wait first: a node that is newly declared in that store also gets such calls, shortly before the adoption
+        // request.
         tokio::time::sleep(ADOPTION_GRACE).await;
         if has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
             std::future::pending().await
@@ -248,7 +252,7 @@ impl ClusterLinks {
         }
     }
 
-    /// Stops everything.
+    /// Stops the membership tasks and the server for peers.
     pub async fn stop(self) {
         drop(self.running);
         self.identity.abort();

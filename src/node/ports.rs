@@ -35,7 +35,7 @@ fn reserve_at(address: SocketAddr) -> io::Result<TcpSocket> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // Like a listener: recently closed connections must not block the port.
+    // Set `SO_REUSEADDR` as `TcpListener::bind` does, so that recently closed connections do not block the port.
     port.set_reuseaddr(true)?;
     port.bind(address)?;
     Ok(port)

@@ -1,5 +1,5 @@
-//! The data ranges of this node: starts those that the catalog assigns to it, and removes those that were moved to
-//! other members.
+//! The data ranges of this node: starts the ranges that the catalog assigns to the node, and removes the ranges that
+//! were reassigned to other members.
 
 mod splits;
 
@@ -16,7 +16,7 @@ use storage::ids::{NodeId, RangeId};
 use storage::meta::{MetaError, MetaStore};
 use tokio::time::Instant;
 
-/// Starts the data ranges that this node has or should have, except running ones and those in `leaving`.
+/// Starts the data ranges that this node has or should have. Skips ranges that already run, or are in `leaving`.
 pub async fn start_all(
     host: &RangeHost,
     broker: &Broker,
@@ -31,7 +31,7 @@ pub async fn start_all(
             continue;
         }
         let how = if known.contains(&row.id) {
-            // It continues from its state. The range may have moved away: its leader will say so.
+            // The range continues from its local state. If it was reassigned meanwhile, its leader reports that.
             Start::Join
         } else {
             start_mode(row, node, broker.hosting.was_given_up(row.id)?)
@@ -49,9 +49,9 @@ fn local_ranges(host: &RangeHost, broker: &Broker) -> Result<BTreeSet<RangeId>, 
     Ok(in_log.chain(broker.hosting.stored_ranges()?).collect())
 }
 
-/// How to start a range without local state. `left`: the node had the range before, and gave it up. After a crash the
-/// local catalog may be outdated: it may still list this node as a founder of a range that has moved. If the node
-/// founded the range again, there would be two, and members could follow the empty one.
+/// How to start a range without local state. `left` is true if the node had the range before, and gave it up. After a
+/// crash, the local catalog may be outdated and still list this node as a founder of a reassigned range. If the node
+/// founded the range again, two Raft groups would exist, and members could follow the empty group.
 fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
     if row.founders.contains(&node) && !left {
         Start::CreateWith(row.founders.iter().copied().collect())
@@ -68,13 +68,13 @@ async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) ->
     Ok(())
 }
 
-/// Interval between checks for ranges that were moved away.
+/// Interval between checks for ranges that were reassigned to other members.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(2);
-/// A moved range must have been stable without this node for this long before its local state is removed.
+/// A reassigned range must have been stable without this node for this long before its local state is removed.
 const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
-/// Starts the ranges that the catalog assigns to this node, splits those that it leads, and removes those that were
-/// moved to other members.
+/// Starts the ranges that the catalog assigns to this node, splits the ranges that the node leads, and removes the
+/// ranges that were reassigned to other members.
 pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, membership: Option<Membership>) {
     tokio::select! {
         () = splits::run(&host, &broker) => {}
@@ -87,7 +87,7 @@ async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, 
     let mut passed = broker.hosting.splits_passed();
     let mut leaving = MovedRanges::default();
     let mut removals = storage::clock::ticks(REMOVAL_INTERVAL);
-    // Both may have changed since the node's first start of its ranges.
+    // Run once immediately: the catalog and the splits may have changed since the node first started its ranges.
     changed.mark_changed();
     loop {
         tokio::select! {
@@ -100,7 +100,7 @@ async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, 
         {
             tracing::error!(
                 error = format!("{e:#}"),
-                "can't remove a range that was moved to other members"
+                "can't remove a range that was reassigned to other members"
             );
         }
         match start_all(host, broker, node, &leaving.stopped()).await {
@@ -114,18 +114,18 @@ async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, 
 /// Term and index of a range's last local entry.
 type LastEntry = Option<(u64, u64)>;
 
-/// Ranges that are moving from this node to other members.
+/// Ranges that are being reassigned from this node to other members.
 #[derive(Default)]
 struct MovedRanges {
-    /// Ranges that are stable without this node: since when, and their last local entry.
+    /// Ranges that are stable without this node, each with the time since when, and with its last local entry.
     settled: BTreeMap<RangeId, (Instant, LastEntry)>,
-    /// Those of them that were logged as still needed by the other replicas.
+    /// The settled ranges for which a warning was logged that the other replicas still need the local data.
     needed: BTreeSet<RangeId>,
     /// Stopped ranges whose local data is being removed. This process can't start them again, because their partition
     /// logs are ahead of their last checkpoint.
     removing: BTreeSet<RangeId>,
-    /// Ranges that received an entry while they were stopped, so a leader may still count on them. They stay as they
-    /// are until the node restarts.
+    /// Ranges that received an entry while they were being stopped, so a leader may still count on this replica. They
+    /// stay stopped and keep their data until the node restarts.
     kept: BTreeSet<RangeId>,
 }
 
@@ -146,7 +146,7 @@ impl MovedRanges {
             state.was_removed(*id) || term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
         };
         let given_up: BTreeSet<RangeId> = local_ranges(host, broker)?.into_iter().filter(given_up).collect();
-        // If the node becomes a replica again, it first receives an entry.
+        // Forget a range whose last entry has changed: a new entry may mean that this node is becoming a replica again.
         self.settled
             .retain(|id, (_, last)| given_up.contains(id) && host.last(*id) == *last);
         self.needed.retain(|id| given_up.contains(id));
@@ -162,7 +162,7 @@ impl MovedRanges {
             match membership.may_delete(&state, host, id) {
                 Ok(()) => due.push((id, last)),
                 Err(why) if self.needed.insert(id) => {
-                    tracing::warn!(range = %id, "keeping the local data of a range that was moved: {why}");
+                    tracing::warn!(range = %id, "keeping the local data of a reassigned range: {why}");
                 }
                 Err(_) => {}
             }
@@ -171,13 +171,13 @@ impl MovedRanges {
         self.remove(host, broker).await
     }
 
-    /// Stops ranges that are stable with these last entries.
+    /// Stops the `due` ranges. Marks a range for removal only if its last entry is still the one given in `due`.
     async fn stop(&mut self, host: &RangeHost, due: Vec<(RangeId, LastEntry)>) {
         let stops = join_all(due.iter().map(|(id, _)| host.stop(*id))).await;
         for ((id, last), stopped) in due.into_iter().zip(stops) {
             if let Err(error) = stopped {
-                // The range is writing a checkpoint. Don't let the others wait for it.
-                tracing::warn!(range = %id, %error, "can't stop a range that was moved to other members yet, will retry");
+                // The range is writing a checkpoint. Skip it, so that it does not delay the removal of other ranges.
+                tracing::warn!(range = %id, %error, "can't stop a reassigned range yet, will retry");
                 continue;
             }
             if host.last(id) == last {
@@ -191,7 +191,7 @@ impl MovedRanges {
 
     async fn remove(&mut self, host: &RangeHost, broker: &Arc<Broker>) -> anyhow::Result<()> {
         for id in self.removing.clone() {
-            tracing::info!(range = %id, "removing the local data of a range that was moved to other members");
+            tracing::info!(range = %id, "removing the local data of a range that was reassigned to other members");
             broker.hosting.give_up(id)?;
             host.forget(id).await?;
             let broker = broker.clone();
@@ -206,7 +206,8 @@ impl MovedRanges {
 pub async fn remove_rest(host: &RangeHost, meta: &MetaStore) -> anyhow::Result<()> {
     for id in given_up(meta)? {
         host.forget(id).await?;
-        // Opening the partition logs deletes files without a checkpoint.
+        // Only the checkpoint is removed here. Opening the partition logs then deletes the files that have no
+        // checkpoint.
         forget_range(meta, id)?;
     }
     Ok(())
@@ -239,7 +240,7 @@ mod tests {
             let begun = self.0.clone();
             Box::new(move || {
                 let (held, released) = std::sync::mpsc::channel();
-                // The receiver holds the sender. The checkpoint ends when it is dropped.
+                // The test receives this sender. The checkpoint ends when the test drops it.
                 let _ = begun.send(held);
                 let _ = released.recv();
                 Ok(())

@@ -56,7 +56,7 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Serves until the node is stopped or must join another store.
-/// `claimed`: a store that has the node as a member but has not adopted it yet.
+/// `claimed` is a store that has the node as a member, but has not adopted it yet.
 async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signal; 2]) -> anyhow::Result<StopReason> {
     let first = Config::initial_user()?;
     raise_descriptor_limit(config);
@@ -65,7 +65,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let mut ports = ClientPorts::bind(config, &reason).await?;
     let announced = advertise::announced(config, ports.http_address, &ports.kafka_addresses);
     let tenures = ports.shared.tenures.clone();
-    // The certificate is reloaded only as long as it exists.
+    // Keep `member_certificate` alive: changed certificate files are reloaded only while it exists.
     let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed, tenures)
         .await?
         .unzip();
@@ -73,7 +73,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let open = async {
         let node = Node::open(config, &data_dir, port.as_ref(), &reason).await?;
         if let Some(first) = &first {
-            // Before any port opens, so that no client can do it first.
+            // Declare the owner before any port opens, so that no client can declare the first user.
             node.require_owner(first, &reason).await?;
         }
         anyhow::Ok(node)
@@ -85,7 +85,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
             return Ok(StopReason::Signal);
         }
     };
-    // Peers see that this node has ended once its server closes the last listener.
+    // Leave the server with the last handle of the listener, so that peers see this node end when the server stops.
     drop(port);
     let expiries = [
         ports.tls.as_ref().map(|tls| ("clients", tls.expiry())),
@@ -148,7 +148,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     end
 }
 
-/// Tells the operator what a reload does. Each certificate has its own listener for the signal.
+/// Logs what SIGHUP does. The reload itself is not done here: each certificate has its own listener for the signal.
 async fn log_hangups(mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         tracing::info!("SIGHUP: reloading the certificates, if there are any; other settings need a restart");
@@ -162,13 +162,13 @@ async fn next_signal([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {
     }
 }
 
-/// The client ports of a node that starts. Only the HTTP port answers, with the reason why the node is not ready.
+/// The client ports of a starting node. Only the HTTP port responds, with the reason why the node is not ready.
 struct ClientPorts {
     tls: Option<NodeCertificate>,
-    /// What all ports have in common.
+    /// The limits that all client ports share.
     shared: PortLimits,
     http: Option<http_api::Server>,
-    /// One for each listener.
+    /// One socket for each Kafka listener.
     kafka: Vec<TcpSocket>,
     resp: Option<TcpSocket>,
     http_address: Option<SocketAddr>,
@@ -272,8 +272,9 @@ impl ClientPorts {
 }
 
 impl Node {
-    /// A node with a first owner in its settings never serves a store without users. A single node declares that owner.
-    /// A member would lock out the clients of the others, so it only replicates until an operator declares a user.
+    /// Ensures that a node with an initial owner in its settings never serves a store without users. A single node
+    /// declares that owner. A member of a cluster would thereby lock out the clients of the other members, so it only
+    /// replicates until an operator declares a user.
     async fn require_owner(&self, owner: &Credentials, reason: &NotReadyReason) -> anyhow::Result<()> {
         let catalog = self.broker.catalog();
         if catalog.view().members().nth(1).is_none() {
@@ -292,8 +293,9 @@ impl Node {
 }
 
 impl LocalStore {
-    /// The response of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
-    /// the other members can do without it: consumers can continue, and so can requests that free space.
+    /// Builds the check behind `/ready`. `serving` is true while all ports are open. A node with a full disk stays
+    /// ready, because it still serves consumers and requests that free space. It is not ready if the other members can
+    /// do without it.
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let broker = self.broker.clone();
         let host = self.host.clone();
@@ -330,7 +332,7 @@ impl LocalStore {
     }
 }
 
-/// Opens the sockets of the listeners of `config`.
+/// Starts to listen on the reserved `sockets`, one for each Kafka listener of `config`.
 fn kafka_listeners(
     config: &Config,
     sockets: Vec<TcpSocket>,

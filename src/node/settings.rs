@@ -32,7 +32,7 @@ fn host(config: &Config, dir: &Path) -> HostConfig {
         wal: WalConfig {
             extent_bytes: match config.storage.extent_bytes {
                 0 => usize::MAX,
-                // Space is freed in whole pages.
+                // Extents are at least one page long, because their space is freed in whole pages.
                 bytes => bytes.max(storage::fs::PAGE),
             },
             other_dirs: vec![dir.to_path_buf(), dir.join("topics")],
@@ -43,7 +43,7 @@ fn host(config: &Config, dir: &Path) -> HostConfig {
         checkpoint_interval: Duration::from_secs(config.storage.checkpoint_seconds),
         log_span: config.storage.checkpoint_bytes.saturating_mul(4),
         fetch_rate: Some(config.storage.catch_up_bytes_per_second).filter(|rate| *rate > 0),
-        // A stalled range must leave enough memory for the others.
+        // A stalled range must leave enough request memory for the other ranges.
         in_flight_bytes: defaults
             .in_flight_bytes
             .min(config.limits.max_inflight_bytes as usize / 2),
@@ -76,7 +76,7 @@ fn scrub(config: &Config) -> ScrubConfig {
     }
 }
 
-/// A limit in seconds. Zero means none.
+/// Converts a limit in seconds to a duration. Zero means no limit.
 fn unless_zero(seconds: u64) -> Option<Duration> {
     (seconds > 0).then(|| Duration::from_secs(seconds))
 }
@@ -90,7 +90,6 @@ pub fn groups(config: &Config) -> GroupConfig {
     }
 }
 
-/// The settings of the web console.
 pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
     let listen = &config.listen;
     let flags = &config.registry;
@@ -109,7 +108,7 @@ pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
     })
 }
 
-/// The topic names of Kafka clients.
+/// The rules by which Kafka clients name topics.
 pub fn names(config: &Config) -> TopicNames {
     let database = config.kafka.kafka_database.clone();
     if config.kafka.kafka_plain_names {
@@ -191,7 +190,7 @@ fn port(shared: &PortLimits, connections: usize) -> PortLimits {
     }
 }
 
-/// What all client ports have in common, including their memory and their tenures.
+/// The limits that all client ports share, including their memory budget and the node's tenures.
 pub fn ports(config: &Config) -> PortLimits {
     let limits = &config.limits;
     PortLimits {

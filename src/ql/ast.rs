@@ -15,18 +15,17 @@ use zeroize::Zeroizing;
 /// A statement and its position in the script.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LocatedStatement {
-    /// Its bytes in the script, without the semicolon.
+    /// The statement's byte range in the script, without the semicolon.
     pub span: Span,
-    /// The statement.
     pub statement: Statement,
 }
 
 /// A topic name in a statement. `Display` prints it as source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicName {
-    /// Namespace and database, if the statement names them; otherwise the selected ones apply.
+    /// Namespace and database, if the statement names them. Otherwise the selection of `USE` applies.
     pub database: Option<(String, String)>,
-    /// The topic's own name.
+    /// The topic's name within its database.
     pub name: String,
 }
 
@@ -45,16 +44,14 @@ impl TopicName {
 pub enum Statement {
     /// `USE`: selects a namespace or a database for the rest of the script, or both.
     Use {
-        /// The namespace; selecting it clears the database.
+        /// The namespace to select. Selecting a namespace clears the selected database.
         namespace: Option<String>,
-        /// The database.
         database: Option<String>,
     },
     /// `CREATE` and `INSERT INTO`.
     Append {
-        /// The topic.
         topic: TopicName,
-        /// At least one, all with the same fields.
+        /// The messages to append. There is at least one, and all have the same fields.
         messages: Vec<Object>,
     },
     /// `PRODUCE INTO`.
@@ -71,7 +68,7 @@ pub enum Statement {
     Declare(Declaration),
     /// Changes members, users or grants.
     Administer(Administration),
-    /// Saves, checks or restores.
+    /// Configures, saves, checks or restores the backup.
     Backup(BackupStatement),
     /// `BEGIN`: the declarations until COMMIT are applied atomically.
     Begin,
@@ -84,19 +81,15 @@ pub enum Statement {
 /// A statement about a message group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueStatement {
-    /// The group's name.
     pub group: String,
-    /// Its topic.
     pub topic: TopicName,
-    /// `PARTITION`. Only `ALTER`, `ACK` and `NACK` have it.
+    /// The `PARTITION` clause. Only `ALTER`, `ACK` and `NACK` accept it.
     pub partition: Option<u32>,
-    /// What it does.
     pub action: QueueAction,
 }
 
 /// What a [`QueueStatement`] does. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum QueueAction {
     /// `DEFINE GROUP`.
     Define(QueueClauses),
@@ -115,9 +108,8 @@ pub enum QueueAction {
     },
 }
 
-/// The clauses of `DEFINE GROUP`, which needs the deadline, and of `ALTER GROUP`.
+/// The clauses of `DEFINE GROUP` and `ALTER GROUP`. `DEFINE GROUP` requires the deadline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct QueueClauses {
     pub deadline_ms: Option<u64>,
     pub deliveries: Option<u32>,
@@ -128,7 +120,7 @@ pub struct QueueClauses {
 /// A statement about the backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupStatement {
-    /// `ALTER STORE BACKUP`. What is left out stays as it is, or gets its default.
+    /// `ALTER STORE BACKUP`. An omitted clause keeps its previous value, or else gets its default.
     Start {
         /// `EVERY`, in milliseconds.
         every_ms: Option<u64>,
@@ -139,7 +131,7 @@ pub enum BackupStatement {
     Stop,
     /// `BACKUP STORE`.
     Save {
-        /// With `FORCE`.
+        /// Whether the statement has `FORCE`, which overwrites a backup that has diverged from this store.
         is_forced: bool,
     },
     /// `CHECK BACKUP`.
@@ -153,47 +145,45 @@ pub enum BackupStatement {
 /// `RESTORE TOPIC` and `RESTORE STORE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreStatement {
-    /// `None`: the store.
+    /// The topic to restore. `None` restores the whole store.
     pub topic: Option<TopicName>,
-    /// `AS`, only for a topic.
+    /// The `AS` clause: the name under which the topic is restored. Not allowed for `RESTORE STORE`.
     pub new_name: Option<TopicName>,
-    /// `AT`.
+    /// The `AT` clause: the time whose state is restored.
     pub at: Option<PointInTime>,
-    /// With `RETAIN NONE`.
+    /// Whether the statement has `RETAIN NONE`.
     pub lifts_retention: bool,
-    /// With `SKIP DAMAGED`.
+    /// Whether the statement has `SKIP DAMAGED`.
     pub skips_damaged: bool,
 }
 
 /// `PRODUCE INTO`: a record as Kafka clients send it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Produce {
-    /// The topic.
     pub topic: TopicName,
-    /// `NONE` or `NULL`: the record has no key.
+    /// The record's key. With `NONE` or `NULL`, the record has no key.
     pub key: Value,
-    /// The same for its value.
+    /// The record's value. With `NONE` or `NULL`, the record has no value.
     pub value: Value,
     /// Headers by name.
     pub headers: Object,
-    /// Its partition; `None`: by the key.
+    /// The partition to append to. With `None`, the key determines the partition.
     pub partition: Option<u32>,
 }
 
 /// `READ FROM`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Read {
-    /// The topic.
     pub topic: TopicName,
     /// Read only this partition, counted from 0.
     pub partition: Option<u32>,
-    /// Name of the reader whose position is used and advanced.
+    /// The name of the reader whose committed offsets are used and advanced.
     pub consumer: Option<String>,
-    /// Where to begin. `None`: at the reader's position, or at the oldest message.
+    /// Where the read begins. With `None`, it begins at the reader's committed offset, or else at the oldest message.
     pub start: Option<ReadStart>,
-    /// Read only the newest messages, this many.
+    /// The `LAST` clause: read only this many of the newest messages.
     pub last: Option<u64>,
-    /// Conditions for messages.
+    /// The `WHERE` clause: the conditions that messages must meet.
     pub filter: Option<Filter>,
     /// How long to wait for the first message.
     pub wait: Option<Duration>,
@@ -206,16 +196,16 @@ pub struct Read {
 pub enum ReadStart {
     /// `AFTER 3`: after this position of a single partition.
     After(MessagePosition),
-    /// `AFTER [3, 7]`: after a position in each partition. Missing ones are 0.
+    /// `AFTER [3, 7]`: after one position for each partition. Partitions without a position in the list use 0.
     AfterEach(Vec<MessagePosition>),
     /// `SINCE`: at the first message that was appended at this time or later.
     Since(PointInTime),
 }
 
-/// A point in time.
+/// A time in a statement, absolute or relative to now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PointInTime {
-    /// A datetime.
+    /// An absolute time.
     At(Timestamp),
     /// This long before the statement runs.
     Ago(Duration),
@@ -224,28 +214,26 @@ pub enum PointInTime {
 /// `WHERE`: conditions that a message must meet.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Filter {
-    /// Its key.
+    /// The key that a message must have.
     pub key: Option<Value>,
-    /// A text in its value.
+    /// A text that the message's value must contain.
     pub contains: Option<String>,
 }
 
-/// `RESET GROUP`: sets the positions of a Kafka consumer group in a topic.
+/// `RESET GROUP`: sets the committed offsets of a Kafka consumer group in a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResetGroup {
-    /// The group, with or without `kafka:`.
+    /// The group's name, with or without the prefix `kafka:`.
     pub group: String,
-    /// The topic.
     pub topic: TopicName,
-    /// Only this partition.
+    /// The only partition to reset. `None` resets all partitions.
     pub partition: Option<u32>,
-    /// The new position.
     pub to: ResetTarget,
     /// Show the result, but change nothing.
     pub preview: bool,
 }
 
-/// The new position of a consumer group.
+/// Where `RESET GROUP` sets a consumer group's committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetTarget {
     /// Before the oldest message.
@@ -260,7 +248,6 @@ pub enum ResetTarget {
 
 /// `INFO FOR`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Info {
     Store,
     Namespace,
@@ -270,31 +257,30 @@ pub enum Info {
     Node,
     Health,
     Quotas,
-    /// With `AT`.
+    /// `INFO FOR BACKUP`, with the time of its optional `AT` clause.
     Backup(Option<PointInTime>),
     Users,
     User(String),
     Groups,
     Queues,
-    /// The group, with or without `kafka:`.
+    /// `INFO FOR GROUP`, with the group's name. The prefix `kafka:` is optional.
     Group(String),
 }
 
 /// A declaration of a namespace, a database or a topic.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)]
 pub enum Declaration {
     DefineNamespace {
         if_not_exists: bool,
         name: String,
         settings: NamespaceSettings,
     },
-    /// Changes one setting.
+    /// `ALTER NAMESPACE`, which changes one setting.
     AlterNamespace {
         name: String,
         settings: NamespaceSettings,
     },
-    /// Of a namespace, or else of the store. In milliseconds.
+    /// Sets the default retention of a namespace, or of the store if `namespace` is `None`. `ms` is in milliseconds.
     DefaultRetention {
         namespace: Option<String>,
         ms: Option<u64>,
@@ -328,7 +314,6 @@ pub struct NamespaceSettings {
 
 /// A change of members, users, quotas or grants.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)]
 pub enum Administration {
     DefineReplica {
         if_not_exists: bool,
@@ -341,7 +326,7 @@ pub enum Administration {
     DropReplica(String),
     /// `DEFINE NODE ROLES`: the roles of this node.
     NodeRoles(Roles),
-    /// `ALTER STORE`.
+    /// `ALTER STORE` with a setting for the reassignment of replicas, such as `PAUSE MOVES`.
     AlterReassignments(ReassignmentChange),
     HoldVersion {
         is_held: bool,
@@ -358,7 +343,7 @@ pub enum Administration {
         change: AlterUserClause,
     },
     DropUser(String),
-    /// `None` removes a quota.
+    /// `ALTER QUOTA`. A value of `None` in `changes` removes that quota.
     AlterQuota {
         entity: QuotaEntity,
         changes: Vec<(QuotaKind, Option<u64>)>,
@@ -378,11 +363,10 @@ pub enum Credential {
 
 /// One change of a user.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)]
 pub enum AlterUserClause {
     Role(Role),
     Password(SecretText),
-    /// With `RETAIN CURRENT PASSWORD`.
+    /// Sets a new password with `RETAIN CURRENT PASSWORD`, so that the old password stays valid, too.
     AddPassword(SecretText),
     DiscardOldPassword,
 }
@@ -390,11 +374,10 @@ pub enum AlterUserClause {
 /// `GRANT` and `REVOKE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// At least one.
+    /// The operations to grant or revoke. There is at least one.
     pub operations: BTreeSet<Operation>,
-    /// What they are on.
+    /// The resource to which the operations apply.
     pub on: GrantTarget,
-    /// The user.
     pub user: String,
 }
 
@@ -403,15 +386,15 @@ pub struct Grant {
 pub enum GrantTarget {
     /// A topic, which need not exist.
     Topic(TopicName),
-    /// `PREFIX 'app-' [IN shop.orders]`: the topics of a database whose names begin like this.
+    /// `PREFIX 'app-' [IN shop.orders]`: the topics of a database whose names begin with the prefix.
     TopicPrefix(TopicName),
-    /// `PREFIX 'shop.' IN STORE`: the topics whose full names begin like this.
+    /// `PREFIX 'shop.' IN STORE`: the topics whose full names begin with the prefix.
     FullPrefix(String),
     /// `GROUP 'billing'`.
     Group(String),
     /// `GROUP PREFIX 'app-'`.
     GroupPrefix(String),
-    /// `STORE`: Kafka's cluster.
+    /// `STORE`: the whole store, which Kafka's ACLs call the cluster resource.
     Store,
 }
 
@@ -424,12 +407,11 @@ impl SecretText {
     /// Printed in place of a secret.
     pub const REDACTED: &'static str = "********";
 
-    /// Wraps a secret.
     pub fn new(text: String) -> Self {
         Self(Zeroizing::new(text))
     }
 
-    /// The secret itself.
+    /// Returns the secret in plain text.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -20,13 +20,14 @@ pub enum Code {
     Invalid,
     /// The client is not authenticated.
     Unauthenticated,
-    /// The user lacks the right.
+    /// The user lacks the permission.
     Forbidden,
-    /// Temporary. The message says if the statement was surely not applied or if that is unknown.
+    /// The failure is transient. The message says whether the statement was certainly not applied, or its outcome is
+    /// unknown.
     Retry,
     /// The statement conflicts with the current state.
     Conflict,
-    /// The store can't answer at present.
+    /// The store can't execute the statement at present.
     Unavailable,
     /// An internal error.
     Internal,
@@ -34,7 +35,6 @@ pub enum Code {
 
 /// The kind of an error, with the names of the objects concerned. The message of each kind says what it means.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum ErrorKind {
     #[error("expected {expected}, found {found}")]
     UnexpectedToken { expected: String, found: String },
@@ -67,7 +67,7 @@ pub enum ErrorKind {
     AlreadyExists { kind: ObjectKind, name: String },
     #[error("the {kind} {name} does not exist")]
     Unknown { kind: ObjectKind, name: String },
-    /// DROP of an object that still contains others.
+    /// DROP of a namespace or database that is not empty.
     #[error("{0}; drop its contents first")]
     NotEmpty(String),
     #[error("no namespace is selected; USE NAMESPACE selects one")]
@@ -103,13 +103,13 @@ pub enum ErrorKind {
         action: auth::Action,
         table: String,
     },
-    /// Moving the position of a group needs more than the role viewer.
+    /// The user may not change a group's committed offsets. The role viewer is not enough for that.
     #[error(
-        "moving the position of {0} needs the role editor or owner, or a read grant on the group; READ without \
+        "moving the offsets of {0} needs the role editor or owner, or a read grant on the group; READ without \
          FOR CONSUMER and RESET with PREVIEW move nothing"
     )]
     MovesGroup(String),
-    #[error("{0} has members, which would not notice a new position; stop its consumers first")]
+    #[error("{0} has members, which would not notice new offsets; stop its consumers first")]
     GroupHasMembers(String),
     #[error("the role {role} does not allow this")]
     RoleForbids { role: &'static str },
@@ -132,7 +132,8 @@ pub enum ErrorKind {
     Backup(String),
     #[error("{0} is the last owner of the store; declare another one first")]
     LastOwner(String),
-    /// The first user closes the store for everybody else.
+    /// The first user is not an owner of the store. Declaring that user ends anonymous access, so no user could
+    /// administer the store.
     #[error(
         "the first user must own the whole store, or no user could administer it; declare an owner first: \
          DEFINE USER root ROLE owner PASSWORD '..'"
@@ -148,7 +149,7 @@ pub enum ErrorKind {
     /// The statement may or may not have been applied.
     #[error("it is not known whether this was done: {0}")]
     OutcomeUnknown(String),
-    /// The store can't answer at present.
+    /// The store can't execute the statement at present.
     #[error("{0}")]
     Unavailable(String),
     #[error("{0}")]
@@ -175,12 +176,12 @@ impl ErrorKind {
             Self::NoLeader(_) | Self::Retry(_) | Self::OutcomeUnknown(_) => Code::Retry,
             Self::NotWritable | Self::Unavailable(_) => Code::Unavailable,
             Self::Internal(_) => Code::Internal,
-            // Everything else is wrong in the script.
+            // All other kinds are mistakes in the script.
             _ => Code::Invalid,
         }
     }
 
-    /// Adds the position in the script.
+    /// Creates an error of this kind at the byte range `span` of the script.
     pub fn at(self, span: Span) -> Error {
         Error {
             kind: self,
@@ -193,11 +194,10 @@ impl ErrorKind {
 /// An error and its position in the script. `Display` prints one sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// The kind of error.
     pub kind: ErrorKind,
-    /// Its position, if it has one.
+    /// The error's byte range in the script, if it has one.
     pub span: Option<Span>,
-    /// What was probably meant.
+    /// The name or keyword that was probably meant.
     pub suggestion: Option<String>,
 }
 

@@ -77,17 +77,18 @@ use tokio_util::sync::CancellationToken;
 /// Maximum size of the messages and information in the response to a script.
 pub const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Approximate memory of an object in a response, with what it takes to build it.
+/// Approximate memory of one object in a response, including the temporary memory to build it.
 const OBJECT_BYTES: usize = 1024;
-/// A script that needs more memory than this for its statements is refused if the memory is not free.
+/// A script whose statements need at most this many bytes waits for free memory. A larger script is refused if the
+/// memory is not free.
 const MAX_AWAITED_SCRIPT_MEMORY: usize = 4 << 20;
-/// Maximum number of partitions for which all READs with WAIT wait. Each takes some 200 bytes, here and on its leader.
+/// Maximum number of partitions that all READs with WAIT may watch together. Each takes about 200 bytes on this node
+/// and on the partition's leader.
 const MAX_WAITING_PARTITIONS: usize = 500_000;
 
-/// Settings of the node.
+/// The settings of the node that the [`Engine`] needs.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node.
     pub node: NodeId,
     /// Default for the maximum size of a message in bytes.
     pub max_message_bytes: u32,
@@ -95,7 +96,7 @@ pub struct Settings {
     pub kafka_names: TopicNames,
 }
 
-/// A script that is running. It gives one outcome per statement.
+/// The future of a running script. It resolves to one outcome per statement.
 pub type Execution<'a> = BoxFuture<'a, Result<Vec<Outcome>, Error>>;
 
 /// Runs scripts for the ports and the shell.
@@ -108,8 +109,8 @@ pub trait Scripts: Send + Sync + 'static {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_>;
 }
 
-/// Parses a script, and reserves the memory of its statements. It waits until other answers are sent or their slow
-/// readers are closed.
+/// Parses a script, and reserves the memory of its statements. If memory is short, waits until other responses are
+/// sent, or the connections of their slow clients are closed.
 async fn parse_within(
     reservation: &ResponseReservation,
     script: &Bytes,
@@ -119,7 +120,7 @@ async fn parse_within(
     match reservation.try_reserve(memory) {
         Ok(()) => Ok(statements),
         Err(NoMemory::Busy) if memory <= MAX_AWAITED_SCRIPT_MEMORY => {
-            // Nothing would account for the statements during the wait.
+            // Drop the statements and parse again later, because no reservation covers their memory during the wait.
             drop(statements);
             reservation.reserve(memory).await.map_err(ErrorKind::from)?;
             Ok(parse_measured(script, parameters)?.0)
@@ -151,7 +152,8 @@ impl Scripts for Engine {
             let mut outcomes = Vec::with_capacity(statements.len());
             for LocatedStatement { span, statement } in statements {
                 if caller.reservation.shared_bytes() > 0 {
-                    // Others may need this memory, so READ no longer waits for messages.
+                    // Other requests may need the shared memory that this script holds, so READ no longer waits for
+                    // messages.
                     run.waits_until = Instant::now();
                 }
                 match run.confirmed_statement(statement).boxed().await {
@@ -173,23 +175,23 @@ impl Scripts for Engine {
     }
 }
 
-/// Runs scripts. It hands each statement to one of its parts, and has no state of its own per script.
+/// Runs scripts. The engine passes each statement to one of its parts, and keeps no state per script.
 pub struct Engine {
     broker: Arc<Broker>,
     auth: Arc<Auth>,
     settings: Settings,
-    /// Appends messages, and encodes those of other ports.
+    /// Appends messages. The other client ports also use it to encode their messages.
     pub writer: Arc<MessageWriter>,
     reader: MessageReader,
     groups: GroupDirectory,
     members: MemberDirectory,
     backup: Option<Arc<Backup>>,
     response_bytes: usize,
-    /// The number of partitions for which further READs can wait.
+    /// Limits the number of partitions that waiting READs watch.
     waits: SharedLimit,
-    /// The number of further READs that can wait.
+    /// Limits the number of READs that wait at the same time.
     waiting_reads: SharedLimit,
-    /// Ends the wait of READ with WAIT.
+    /// Cancelled when the node stops, which ends the wait of every READ with WAIT.
     stopping: CancellationToken,
 }
 
@@ -200,7 +202,7 @@ struct ScriptSession {
     database: Option<String>,
 }
 
-/// The remaining size of a script's response.
+/// The size limit of a script's response, and the bytes that are left of it.
 #[derive(Clone, Copy, Debug)]
 struct ResultBudget {
     size: usize,
@@ -208,7 +210,8 @@ struct ResultBudget {
 }
 
 impl ResultBudget {
-    /// Reserves `bytes`, if they are left. The first message always succeeds.
+    /// Takes `bytes` from the budget, or fails if fewer are left. The first call always succeeds, so that one large
+    /// message can be returned.
     fn take(&mut self, bytes: usize) -> Result<(), ErrorKind> {
         if self.left != self.size && bytes > self.left {
             return Err(ErrorKind::ResponseTooLarge(self.size));
@@ -242,27 +245,28 @@ impl Engine {
         }
     }
 
-    /// Adds the load of this node, and access to the other members of the store if it can have some.
+    /// Adds the source of this node's load, and access to the other members. `members` is `None` if the node has no
+    /// peer port.
     pub fn with_members(mut self, members: Option<Membership>, load: LoadSource) -> Self {
         self.members.membership = members;
         self.members.load = Some(load);
         self
     }
 
-    /// Limits the READs that wait for messages. Each of them occupies a connection.
+    /// Limits how many READs may wait for messages at the same time. Each waiting READ occupies a connection.
     pub fn with_max_waiting_reads(mut self, most: usize) -> Self {
         self.waiting_reads = SharedLimit::new(most);
         self
     }
 
-    /// Adds the statements about the backup.
+    /// Enables the statements about the backup.
     pub fn with_backup(mut self, backup: Arc<Backup>) -> Self {
         self.backup = Some(backup);
         self
     }
 
-    /// Answers statements that wait for messages. Call this when the node stops, before its ports wait for their
-    /// requests.
+    /// Makes statements that wait for messages return at once. Call this when the node stops, before the ports wait for
+    /// their running requests.
     pub fn stop_waiting(&self) {
         self.stopping.cancel();
     }
@@ -287,12 +291,12 @@ struct ScriptRun<'e> {
     engine: &'e Engine,
     caller: &'e Caller,
     session: ScriptSession,
-    /// The declarations since BEGIN. Until it ends, the parser allows only USE and further declarations.
+    /// The declarations since BEGIN. Until COMMIT or CANCEL, the parser allows only USE and further declarations.
     group: Option<DeclarationGroup>,
     budget: ResultBudget,
-    /// The result of the read barrier on the catalog. One covers the whole script.
+    /// The result of the read barrier on the catalog, if one has run. One barrier covers the whole script.
     barrier: Option<Result<(), Unconfirmed>>,
-    /// The end of the time that READ with WAIT may take.
+    /// The deadline for all READs with WAIT in this script.
     waits_until: Instant,
 }
 
@@ -308,7 +312,8 @@ impl ScriptRun<'_> {
         };
         let by = Requester::from(permissions.access.user());
         match statement {
-            // The response goes nowhere. A reader whose position moved would miss the messages in it.
+            // The client has disconnected, so skip reads. A read could commit offsets past messages that no client
+            // receives.
             Statement::Read(_) | Statement::Info(_) if self.caller.disconnected.is_cancelled() => {}
             Statement::Use { namespace, database } => {
                 self.session = permissions.select(namespace.as_deref(), database)?
@@ -325,7 +330,7 @@ impl ScriptRun<'_> {
             }
             Statement::Read(read) => {
                 permissions.topic(&read.topic, Action::Read)?;
-                // Check this before a reader's position moves.
+                // Check the budget before the read advances a reader's committed offsets.
                 if self.budget.left == 0 {
                     return Err(ErrorKind::ResponseTooLarge(engine.response_bytes));
                 }
@@ -341,7 +346,7 @@ impl ScriptRun<'_> {
                 let outcome = audited(entry, self.read(read).boxed()).await?;
                 quotas::charge_read(engine, &self.caller.subject, before - self.budget.left);
                 if let Outcome::Records { next, .. } = &outcome {
-                    // A topic may have many partitions, and a script many statements.
+                    // Count the `next` positions, too: a topic may have many partitions, and a script many statements.
                     self.budget.left = self.budget.left.saturating_sub(size_of_val(&next[..]));
                 }
                 return Ok(outcome);
@@ -416,7 +421,7 @@ impl ScriptRun<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Adds a command to the declarations since BEGIN, or else proposes it.
+    /// Inside BEGIN, adds a command to the pending declarations. Outside of BEGIN, proposes the command at once.
     async fn apply(
         &mut self,
         by: Requester,
@@ -433,8 +438,9 @@ impl ScriptRun<'_> {
         }
     }
 
-    /// Proposes a command on behalf of `by`. The catalog refuses it if the user has changed since its
-    /// permissions were checked: hashing a password takes long. Writes `audit_lines` unless nothing was changed.
+    /// Proposes a command on behalf of `by`. The catalog refuses the command if the user has changed since the
+    /// permissions were checked, as can happen while a password is hashed. Writes `audit_lines` unless nothing was
+    /// changed.
     async fn propose(&self, by: Requester, command: CatalogCommand, audit_lines: Vec<String>) -> Result<(), ErrorKind> {
         let broker = &self.engine.broker;
         let dropped = match &command {
@@ -449,7 +455,7 @@ impl ScriptRun<'_> {
         let entries: Vec<_> = audit_lines.into_iter().map(|line| self.begin_audit(line)).collect();
         let proposed = retry_without_leader(broker, || async {
             let done = match &dropped {
-                // This also deletes the data.
+                // Dropping a topic through the deleter also deletes its records.
                 Some(topic) => with_commit_timeout(broker.deleter.drop_topic(topic.clone(), by)).await?,
                 None => with_commit_timeout(broker.declarations.declare(command.clone()))
                     .await?
@@ -489,7 +495,7 @@ impl ScriptSession {
     }
 }
 
-/// Makes a change, and ends its entries in the audit log.
+/// Awaits a change, and finishes its audit log entries with the result.
 async fn audited<T>(
     entries: impl IntoIterator<Item = AuditEntry>,
     change: BoxFuture<'_, Result<T, ErrorKind>>,

@@ -37,7 +37,8 @@ pub(super) fn serialize_object<S: Serializer>(fields: &Object, serializer: S) ->
 /// The name of the record header that carries [`Document::types`].
 pub const TYPES_HEADER: &str = "tessari.types";
 
-/// Maximum size of the types relative to the JSON. A path is rarely longer than twice its value.
+/// A message's type paths may take at most this many times the size limit of its JSON. A path is rarely longer than
+/// twice its value.
 const TYPES_TO_JSON: usize = 8;
 
 /// The stored form of a message.
@@ -52,8 +53,9 @@ pub struct Document {
 }
 
 impl Document {
-    /// Encodes an object whose fields `byte_names` are named by [`byte_name`]. `None` if its JSON exceeds `limit`
-    /// bytes, or if the types are many times larger, as with one long name in front of many paths.
+    /// Encodes an object. `byte_names` lists the fields whose names come from [`byte_name`]. Returns `None` if the JSON
+    /// exceeds `limit` bytes, or if the type paths exceed a multiple of `limit`, as with one long name in front of many
+    /// paths.
     pub fn encode(value: &Object, byte_names: &[String], limit: usize) -> Option<Self> {
         let mut json = Vec::new().limit(limit).writer();
         // Strings, numbers and maps with string keys always serialize, so the only error is the limit.
@@ -75,13 +77,13 @@ impl Document {
         })
     }
 
-    /// Decodes a message; `None` if it is not JSON. Types that don't fit are ignored.
+    /// Decodes a message; `None` if it is not JSON. A type that does not match its value is ignored.
     pub fn decode(json: &[u8], types: Option<&[u8]>) -> Option<Value> {
         let mut value = from_json(json_tree::parse(json).ok()?);
         if let Some(kinds) = types.and_then(|types| serde_json::from_slice::<Kinds>(types).ok()) {
-            for (kind, places) in &kinds {
-                for place in places {
-                    if let Some(found) = find(&mut value, place) {
+            for (kind, paths) in &kinds {
+                for path in paths {
+                    if let Some(found) = find(&mut value, path) {
                         restore(found, kind);
                     }
                 }
@@ -113,8 +115,8 @@ impl ByteFields {
     pub fn new(types: &[u8]) -> Self {
         let mut kinds = serde_json::from_slice::<Kinds>(types).unwrap_or_default();
         let mut fields = |kind: &str| {
-            let places = kinds.remove(kind).unwrap_or_default();
-            let names = places.iter().filter_map(|place| place.strip_prefix('/'));
+            let paths = kinds.remove(kind).unwrap_or_default();
+            let names = paths.iter().filter_map(|path| path.strip_prefix('/'));
             // Deeper paths belong to a field's JSON value.
             let names = names.filter(|name| !name.contains('/'));
             names.map(unescape).collect()
@@ -125,12 +127,13 @@ impl ByteFields {
         }
     }
 
-    /// The byte string behind a field's JSON text; `None` if the value is text.
+    /// Decodes `text`, the JSON text of the field `name`, into its byte string. `None` if the field's value is ordinary
+    /// text.
     pub fn value(&self, name: &str, text: &str) -> Option<Vec<u8>> {
         self.values.contains(name).then(|| decode_hex(text)).flatten()
     }
 
-    /// The byte string behind a field's name; `None` if the name is text.
+    /// Decodes a field's name into its byte string. `None` if the name is ordinary text.
     pub fn name(&self, name: &str) -> Option<Vec<u8>> {
         let digits = name.strip_prefix("0x").filter(|_| self.names.contains(name))?;
         decode_hex(digits)
@@ -142,7 +145,7 @@ struct TypePaths {
     kinds: Kinds,
     /// The path of the current value.
     path: String,
-    /// The remaining size for paths. Every method returns `None` once it is used up.
+    /// The bytes that further paths may take. Every method returns `None` once they are used up.
     left: usize,
 }
 
@@ -158,7 +161,7 @@ impl TypePaths {
         present.try_for_each(|(name, value)| self.collect(&name.replace('~', "~0").replace('/', "~1"), value))
     }
 
-    /// Collects from the value at `step` of the current path.
+    /// Collects the type paths within `value`, whose path is the current path followed by `step`.
     fn collect(&mut self, step: &str, value: &Value) -> Option<()> {
         let length = self.path.len();
         self.path.push('/');
@@ -199,7 +202,7 @@ fn from_json(json: serde_json::Value) -> Value {
     }
 }
 
-/// The name in a step of a JSON Pointer.
+/// Unescapes one step of a JSON Pointer into a field name.
 fn unescape(step: &str) -> String {
     step.replace("~1", "/").replace("~0", "~")
 }
@@ -258,7 +261,7 @@ mod tests {
         assert!(serde_json::to_writer(&mut within, &nuls).is_err());
         let out = within.into_inner().into_inner();
         assert!(out.len() <= 10_000 && out.capacity() < 20_000);
-        // A long name in front of many paths.
+        // The type paths are too large if one long name is the prefix of many paths.
         let places = (0..1000)
             .map(|n| (n.to_string(), Value::Bytes(vec![].into())))
             .collect();

@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(super) enum Token<'s> {
     /// A keyword or a name without backticks.
     Word(&'s str),
-    /// A name in backticks, without these.
+    /// A name in backticks, without the backticks.
     Name(&'s str),
     /// A number without fraction and exponent.
     Int(&'s str),
@@ -42,7 +42,7 @@ impl<'s> Lexer<'s> {
         self.source.get(span.start..span.end).unwrap_or_default()
     }
 
-    /// The longest valid name of this kind that begins at `start`. A comment ends it.
+    /// The longest valid name of this kind that begins at `start`. A comment (`--`) ends the name.
     pub(super) fn name_at(&self, start: usize, kind: ObjectKind) -> &'s str {
         let text = &self.source[start..];
         // Outside of backticks, a dot separates the parts of a topic's full name.
@@ -52,7 +52,7 @@ impl<'s> Lexer<'s> {
         text[..end].split("--").next().unwrap_or_default()
     }
 
-    /// The next token. At the end, always `End`.
+    /// Returns the next token. At the end of the source, every call returns `End`.
     pub(super) fn next(&mut self) -> Result<(Token<'s>, Span), Error> {
         self.skip_blanks();
         let start = self.at;
@@ -117,7 +117,7 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// A keyword or a name. A hyphen belongs to it if a letter, a digit or `_` stands on both sides.
+    /// Reads a keyword or a name. A hyphen is part of the word if it has a letter, a digit or `_` on both sides.
     fn word(&mut self) -> &'s str {
         let start = self.at;
         self.take_while(is_word_byte);
@@ -232,7 +232,7 @@ pub(super) fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     bytes.collect::<Option<_>>().filter(|_| rest.is_empty())
 }
 
-/// Cuts the text to at most `limit` bytes, for messages.
+/// Truncates the text to at most `limit` bytes, for use in error messages.
 pub(super) fn shorten(text: &str, limit: usize) -> &str {
     let end = (0..=limit.min(text.len())).rfind(|end| text.is_char_boundary(*end));
     &text[..end.unwrap_or(0)]

@@ -1,14 +1,14 @@
 //! Finds what a misspelt name was probably meant to be.
 
-/// Longer names, in bytes, are not compared: that would take too long.
+/// Names of more bytes than this are not compared, because that would take too long.
 const MAX_LENGTH: usize = 64;
-/// Maximum number of typos.
+/// Maximum edit distance between a name and its suggestion.
 const MAX_TYPOS: usize = 3;
 /// Maximum number of names to compare.
 pub(super) const MAX_CANDIDATES: usize = 10_000;
 
-/// The candidate that differs least from `name`, if that is at most every third letter, and few in all. Case does not
-/// count.
+/// The candidate with the smallest edit distance to `name`, ignoring case. The distance may be at most a third of the
+/// name's letters, and at most `MAX_TYPOS`.
 pub(super) fn nearest<C: AsRef<str>>(name: &str, candidates: impl IntoIterator<Item = C>) -> Option<C> {
     if name.len() > MAX_LENGTH {
         return None;

@@ -27,13 +27,14 @@ pub const MAX_SCRIPT: usize = 16 * 1024 * 1024;
 pub const MAX_DEPTH: usize = 64;
 
 /// Maximum number of values in a script and its parameters, so that 16 MiB of `0,0,0,..` don't take many times that in
-/// memory. A parameter counts once, and again at each use. An object with fields and a row of INSERT count as 16.
+/// memory. A parameter counts once, and again at each use. A non-empty object and a row of INSERT each count as 16
+/// values.
 pub const MAX_VALUES: usize = 1_000_000;
 
 /// Maximum number of statements in a script.
 pub const MAX_STATEMENTS: usize = 100_000;
 
-/// Maximum of WAIT, also for all statements of a script together.
+/// The longest time that a WAIT clause may give. It also limits the total wait of all statements in a script.
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The first words of all statements.
@@ -50,8 +51,8 @@ pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStateme
     parse_measured(script.as_bytes(), parameters).map(|(statements, _)| statements)
 }
 
-/// Parses a script from bytes. Also returns about how much memory its statements take, with the results that repeat
-/// them.
+/// Parses a script from bytes. Also returns the approximate memory of its statements, including results that echo their
+/// values.
 pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(Vec<LocatedStatement>, usize), Error> {
     let script = text(script)?;
     if script.len() > MAX_SCRIPT {
@@ -59,7 +60,8 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
     }
     let mut parser = Parser::new(script, parameters);
     for value in parameters.values() {
-        // The parameters take memory besides their copies. Their bytes were limited when they were parsed.
+        // Count the parameters themselves, besides their copies in statements. Their bytes were already limited when
+        // they were parsed.
         let values = ScriptSize::of(value).values;
         let script_size = ScriptSize { values, copied: 0 };
         parser
@@ -138,7 +140,7 @@ pub fn is_complete(script: &str) -> bool {
                 };
             }
             Ok(_) => at_start = false,
-            // Only an open string can still be completed.
+            // The only lexer error that more input can fix is an unclosed string.
             Err(error) => {
                 let is_open = |span: Span| span.end == script.len() && lexer.text(span).starts_with(['\'', '"']);
                 return !error.span.is_some_and(is_open);
@@ -147,7 +149,7 @@ pub fn is_complete(script: &str) -> bool {
     }
 }
 
-/// About the bytes that a value takes in memory, and once more as text.
+/// The approximate bytes that a value takes in memory, plus its printed text.
 pub(crate) fn value_memory(value: &Value) -> usize {
     ScriptSize::of(value).memory()
 }
@@ -160,7 +162,7 @@ pub fn parse_literal(source: &str) -> Result<Value, Error> {
 /// Parses the parameters of a script, each a literal. Together they have the same limits as a script.
 ///
 /// # Errors
-/// A parameter is not a literal, or exceeds a limit. The message names it.
+/// A parameter is not a literal, or exceeds a limit. The error message names the parameter.
 pub fn parse_parameters(sources: impl IntoIterator<Item = (String, String)>) -> Result<Parameters, Error> {
     let mut parameters = Parameters::new();
     let mut script_size = ScriptSize::default();
@@ -203,7 +205,7 @@ struct Parser<'s> {
     /// The size of the script so far.
     script_size: ScriptSize,
     parameters: &'s Parameters,
-    /// The keywords that could stand in place of the next token.
+    /// The keywords that were tried at the next token. They are the candidates for a suggestion.
     tried: Vec<&'static str>,
 }
 

@@ -3,7 +3,8 @@
 use crate::value::Value;
 use partition_log::Offset;
 
-/// The number of a message in its partition. A reader's position is that of the last message it has read, or 0.
+/// The number of a message in its partition, from 1. A reader's position is the number of the last message that it has
+/// read, or 0 if it has read none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 pub struct MessagePosition(pub u64);
 

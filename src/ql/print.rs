@@ -11,7 +11,7 @@ impl Display for Value {
             Self::Null => f.write_str("NULL"),
             Self::Bool(truth) => write!(f, "{truth}"),
             Self::Int(number) => write!(f, "{number}"),
-            // `Debug` keeps the dot or the exponent, so that it stays a float.
+            // `Debug` keeps the dot or the exponent, so the text parses as a float again.
             Self::Float(number) => write!(f, "{number:?}"),
             Self::Decimal(number) => write!(f, "dec {number}"),
             Self::String(text) => write!(f, "{}", Quoted(text)),
@@ -29,7 +29,7 @@ impl Display for Value {
     }
 }
 
-/// The fields of an object, in braces.
+/// Prints the fields of an object, in braces.
 pub(super) fn object(f: &mut Formatter<'_>, fields: &Object) -> fmt::Result {
     if fields.is_empty() {
         return f.write_str("{}");
@@ -41,7 +41,7 @@ pub(super) fn object(f: &mut Formatter<'_>, fields: &Object) -> fmt::Result {
     f.write_str(" }")
 }
 
-/// Items separated by commas.
+/// Prints items separated by commas.
 pub(super) fn list(f: &mut Formatter<'_>, items: impl IntoIterator<Item = impl Display>) -> fmt::Result {
     for (at, item) in items.into_iter().enumerate() {
         write!(f, "{}{item}", if at > 0 { ", " } else { "" })?;
@@ -69,7 +69,7 @@ impl Display for Quoted<'_> {
     }
 }
 
-/// A field name: a word without quotes, anything else as a string.
+/// Prints a field name: without quotes if it is a word, otherwise as a string literal.
 pub(super) struct FieldName<'a>(pub &'a str);
 
 impl Display for FieldName<'_> {

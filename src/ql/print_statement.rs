@@ -176,7 +176,7 @@ impl Display for PointInTime {
     }
 }
 
-/// The conditions, without WHERE.
+/// Prints the conditions, without the keyword `WHERE`.
 impl Display for Filter {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let key = self.key.as_ref().map(|key| format!("key = {key}"));
@@ -240,7 +240,7 @@ impl Display for Declaration {
                     TopicChange::RetainBytes(to) => clause_or_none(f, "RETAIN BYTES", *to),
                     TopicChange::MaxBytes(to) => clause_or_none(f, "MAX BYTES", *to),
                     TopicChange::Cleanup(change) => cleanup_clause(f, *change),
-                    // Only Kafka clients make these changes.
+                    // These changes have no TessariQL syntax, because only Kafka clients make them.
                     TopicChange::LogAppendTime(_)
                     | TopicChange::MaxAheadMs(_)
                     | TopicChange::MaxBehindMs(_)
@@ -253,7 +253,7 @@ impl Display for Declaration {
     }
 }
 
-/// Each setting has a space before it.
+/// Prints each setting with a leading space.
 impl Display for NamespaceSettings {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let replication = self.replication.map(|count| match count {
@@ -427,12 +427,12 @@ fn time(ms: u64) -> String {
     duration_text(Duration::from_millis(ms))
 }
 
-/// ` KEYWORD value`, if there is a value.
+/// Prints ` KEYWORD value`, or nothing if `value` is `None`.
 fn clause(f: &mut Formatter<'_>, keyword: &str, value: Option<impl Display>) -> fmt::Result {
     value.map_or(Ok(()), |value| write!(f, " {keyword} {value}"))
 }
 
-/// An entity as it stands after `ALTER QUOTA FOR`.
+/// Formats a quota entity as it is written after `ALTER QUOTA FOR`.
 pub(crate) fn quota_entity(entity: &QuotaEntity) -> String {
     let user = entity.user.iter().map(|user| match user {
         QuotaName::Default => "DEFAULT USER".to_owned(),
@@ -450,7 +450,7 @@ pub(crate) fn quota_entity(entity: &QuotaEntity) -> String {
     scope.chain(user).chain(client).collect::<Vec<_>>().join(" ")
 }
 
-/// ` KEYWORD value` or ` KEYWORD NONE`.
+/// Prints ` KEYWORD value`, or ` KEYWORD NONE` if `value` is `None`.
 fn clause_or_none(f: &mut Formatter<'_>, keyword: &str, value: Option<impl Display>) -> fmt::Result {
     match value {
         Some(value) => write!(f, " {keyword} {value}"),

@@ -1,4 +1,5 @@
-//! The words of a script, for editors and the shell. Unlike the parser, this accepts unfinished and wrong scripts.
+//! Splits a script into words for editors and the shell. Unlike the parser, this module accepts unfinished and invalid
+//! scripts.
 
 use super::error::Span;
 use super::lexer::{Lexer, Token};
@@ -6,20 +7,17 @@ use super::lexer::{Lexer, Token};
 /// A word of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceWord {
-    /// Its kind.
     pub kind: SourceWordKind,
-    /// Its bytes in the script.
+    /// The word's byte range in the script.
     pub span: Span,
 }
 
-/// The kind of a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceWordKind {
     /// A keyword, or a name without backticks.
     Plain,
     /// A name in backticks.
     Name,
-    /// A string.
     String,
     /// A string without its closing quote.
     OpenString,
@@ -30,7 +28,7 @@ pub enum SourceWordKind {
 }
 
 impl SourceWord {
-    /// Its text in the script.
+    /// Returns the word's text. `script` must be the script that the word came from.
     pub fn text<'s>(&self, script: &'s str) -> &'s str {
         script.get(self.span.start..self.span.end).unwrap_or_default()
     }
@@ -44,7 +42,7 @@ pub fn source_words(script: &str) -> Vec<SourceWord> {
         let (kind, span) = match lexer.next() {
             Ok((Token::End, _)) => return words,
             Ok((token, span)) => (kind_of(&token), span),
-            // The lexer is behind the error now.
+            // The lexer has skipped the invalid text, so the loop can continue.
             Err(error) => {
                 let span = error.span.unwrap_or_default();
                 let kind = match script.as_bytes().get(span.start) {

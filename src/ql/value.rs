@@ -10,7 +10,7 @@ use uuid::Uuid;
 /// The fields of an object, sorted by name.
 pub type Object = BTreeMap<String, Value>;
 
-/// A value. `Display` prints source that parses to the same value.
+/// A TessariQL value. `Display` prints source text that parses back to an equal value.
 #[derive(Clone, Debug, Default, PartialEq, derive_more::From)]
 pub enum Value {
     /// Absent: a field that is `NONE` does not exist.
@@ -18,34 +18,27 @@ pub enum Value {
     None,
     /// Present but empty.
     Null,
-    /// `true` or `false`.
     Bool(bool),
-    /// An integer.
     #[from(i64, u32)]
     Int(i64),
-    /// A binary floating-point number; never NaN or infinite if it comes from source.
+    /// A binary floating-point number. The parser never produces NaN or infinity.
     Float(f64),
     /// An exact decimal of up to 28 digits.
     Decimal(Decimal),
-    /// A text.
     #[from(String, &str)]
     String(String),
-    /// A byte string.
     Bytes(Bytes),
     /// A duration, never negative, at most `u64::MAX` nanoseconds (584 years).
     Duration(Duration),
     /// A point in time, with nanosecond precision.
     Datetime(Timestamp),
-    /// A UUID.
     Uuid(Uuid),
-    /// A list of values.
     Array(Vec<Value>),
-    /// Named values.
     Object(Object),
 }
 
 impl Value {
-    /// The type's name, as used in messages.
+    /// The name of the value's type, for error messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::None => "NONE",
@@ -87,7 +80,7 @@ impl Value {
         )
     }
 
-    /// The field of an object; `NONE` if it has none, or is no object.
+    /// Returns the field `name` of an object. Returns `NONE` if the field is missing or the value is not an object.
     pub fn field(&self, name: &str) -> &Self {
         match self {
             Self::Object(fields) => fields.get(name).unwrap_or(&Self::None),
@@ -95,7 +88,7 @@ impl Value {
         }
     }
 
-    /// The items of an array; none for other values.
+    /// Returns the items of an array, or an empty slice for any other value.
     pub fn items(&self) -> &[Self] {
         if let Self::Array(items) = self { items } else { &[] }
     }
@@ -153,7 +146,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
 
 /// True if the time can be written in RFC 3339 (years 0 to 9999).
 fn printable(instant: Timestamp) -> bool {
-    // From 0000-01-01T00:00:00Z. The calendar library ends with the year 9999.
+    // This is 0000-01-01T00:00:00Z. No upper bound is needed, because `Timestamp` ends with the year 9999.
     instant.as_second() >= -62_167_219_200
 }
 

@@ -23,9 +23,9 @@ pub enum BuildError {
 pub struct NewRecord<'a> {
     /// Milliseconds since the epoch.
     pub timestamp: i64,
-    /// `None`: null.
+    /// `None` means a null key.
     pub key: Option<&'a [u8]>,
-    /// `None`: null.
+    /// `None` means a null value.
     pub value: Option<&'a [u8]>,
     /// Pairs of key and value, in order. Keys may repeat.
     pub headers: &'a [(&'a str, Option<&'a [u8]>)],
@@ -36,7 +36,7 @@ pub struct NewRecord<'a> {
 pub struct BatchBuilder {
     /// Space for the header, then the records.
     batch: Vec<u8>,
-    /// The header of the records so far.
+    /// The batch header, updated with each record that is added.
     header: BatchHeader,
     append_time: Option<i64>,
 }
@@ -118,7 +118,7 @@ impl BatchBuilder {
     /// Builds the batch.
     ///
     /// # Errors
-    /// There is no record.
+    /// The batch has no records.
     pub fn build(mut self) -> Result<Bytes, BuildError> {
         if self.count() == 0 {
             return Err(BuildError::Empty);
@@ -150,7 +150,7 @@ pub(super) fn put_record<'h>(
         put_nullable(out, Some(key));
         put_nullable(out, value);
     }
-    // The length comes first.
+    // The record's length is known only now. Append it, and rotate it to the front of the record.
     let len = out.len() - begin;
     varint::put(out, len as i64);
     out[begin..].rotate_left(len);

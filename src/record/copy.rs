@@ -6,29 +6,30 @@ use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::{HeaderView, Offset, RecordView};
 use bytes::Bytes;
 
-/// Attribute bits.
+/// The attribute bits of a batch that is compressed with lz4.
 const LZ4: i16 = 0x03;
+/// The attribute bit of a batch whose timestamp type is LogAppendTime.
 const LOG_APPEND_TIME: i16 = 0x08;
 
-/// All that a consumer sees of a record.
+/// A record from another cluster, with every part that a consumer can see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopiedRecord<'a> {
     /// The record's offset in its partition.
     pub offset: Offset,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
-    /// The clock of the timestamp.
+    /// Whether the producer or the broker set the timestamp.
     pub timestamp_type: TimestampType,
-    /// `None`: null.
+    /// `None` means a null key.
     pub key: Option<&'a [u8]>,
-    /// `None`: null.
+    /// `None` means a null value.
     pub value: Option<&'a [u8]>,
-    /// In the order sent.
+    /// The headers, in the order in which the producer sent them.
     pub headers: Vec<HeaderView<'a>>,
 }
 
 impl<'a> CopiedRecord<'a> {
-    /// A record of the batch with this header.
+    /// Converts a decoded record. `batch` is the header of the batch that contains the record.
     pub fn of(record: RecordView<'a>, batch: &BatchHeader) -> Self {
         Self {
             offset: record.offset,
@@ -40,7 +41,7 @@ impl<'a> CopiedRecord<'a> {
         }
     }
 
-    /// Its approximate size in an uncompressed batch, in bytes.
+    /// The record's approximate size in an uncompressed batch, in bytes.
     pub fn size(&self) -> usize {
         let field = |bytes: Option<&[u8]>| 4 + bytes.map_or(0, <[u8]>::len);
         let headers = self.headers.iter().map(|header| header.key.len() + field(header.value));

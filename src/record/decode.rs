@@ -7,7 +7,8 @@ use super::header::{BatchHeader, HEADER_LEN, HeaderError, TimestampType};
 use super::varint;
 use crate::Offset;
 
-/// Why a stored batch can't be read. Class `Fatal` if it was validated when produced: the bytes have changed since.
+/// Why a stored batch can't be read. The class is `Fatal` if the batch passed validation when it was produced, because
+/// its bytes must have changed since.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchDecodeError {
     /// The header is invalid.
@@ -18,23 +19,22 @@ pub enum BatchDecodeError {
     Record {
         /// The record's offset.
         offset: Offset,
-        /// What is wrong.
         fault: RecordFault,
     },
 }
 
-/// One record.
+/// A decoded record, which borrows its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
     /// The record's offset in its partition.
     pub offset: Offset,
-    /// Milliseconds since the epoch. The batch's timestamp type says by whose clock.
+    /// Milliseconds since the epoch. The batch's timestamp type says whether the producer or the broker set this time.
     pub timestamp: i64,
-    /// `None`: null.
+    /// `None` means a null key.
     pub key: Option<&'a [u8]>,
-    /// `None`: null.
+    /// `None` means a null value.
     pub value: Option<&'a [u8]>,
-    /// In the order sent. Keys may repeat.
+    /// The headers, in the order in which the producer sent them. Keys may repeat.
     pub headers: Headers<'a>,
 }
 
@@ -48,9 +48,9 @@ pub struct Headers<'a> {
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderView<'a> {
-    /// UTF-8 by the protocol. Not checked with `--kafka-validate header`, or in a migration from Kafka.
+    /// The protocol requires UTF-8. That is not checked with `--kafka-validate header`, or in a migration from Kafka.
     pub key: &'a [u8],
-    /// `None`: null.
+    /// `None` means a null value.
     pub value: Option<&'a [u8]>,
 }
 
@@ -103,7 +103,6 @@ impl<'a> RecordReader<'a> {
         })
     }
 
-    /// The batch's header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
@@ -155,7 +154,8 @@ pub fn find_by_timestamp(
     Ok(None)
 }
 
-/// The next of several uncompressed records. `index`: its index in the batch.
+/// Decodes the uncompressed record at the start of `rest`, and advances `rest`. `index` is the record's index in the
+/// batch.
 pub(super) fn next_record<'a>(
     rest: &mut &'a [u8],
     header: &BatchHeader,

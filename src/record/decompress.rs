@@ -1,8 +1,8 @@
 //! Bounded decompression in chunks. The total output is limited, and memory is allocated only for real output, never
 //! for a claimed length.
 //!
-//! Accepts what every known client can read (docs/reference/compatibility.md): one gzip member, one lz4 frame with independent
-//! blocks, raw or xerial snappy, or any number of zstd frames. Nothing may follow.
+//! Accepts what every known client can read (docs/reference/compatibility.md): one gzip member, one lz4 frame with
+//! independent blocks, raw or xerial snappy, or any number of zstd frames. Nothing may follow.
 
 use super::fault::RecordFault;
 use super::header::{BatchHeader, Compression};
@@ -13,7 +13,8 @@ use std::io::Read;
 
 /// Chunk size of streaming codecs.
 const CHUNK_BYTES: usize = 64 << 10;
-/// zstd's default limit, and what its highest level needs: 128 MiB. The window uses memory only as output fills it.
+/// Limits the zstd window to 128 MiB, which is zstd's default limit and what its highest level needs. The window uses
+/// memory only as output fills it.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 enum Codec<'a> {
@@ -34,7 +35,8 @@ pub(super) struct Decompressor<'a> {
 }
 
 impl<'a> Decompressor<'a> {
-    /// `bytes` follow `header`; `cap` limits the output in bytes. `None` if they are not compressed.
+    /// `bytes` are the part of the batch after `header`, and `cap` limits the output in bytes. Returns `None` if the
+    /// batch is not compressed.
     pub(super) fn new(header: &BatchHeader, bytes: &'a [u8], cap: u64) -> Result<Option<Self>, RecordFault> {
         let unknown = || RecordFault::payload("unknown codec");
         let codec = match header.compression().ok_or_else(unknown)? {
@@ -60,7 +62,8 @@ impl<'a> Decompressor<'a> {
         }))
     }
 
-    /// The unread part of the current chunk. If it is used up, decompresses the next one. Empty at the end.
+    /// Returns the unread part of the current chunk, and decompresses the next chunk if nothing is left. Returns an
+    /// empty slice at the end of the input.
     #[inline]
     pub(super) fn chunk(&mut self) -> Result<&[u8], RecordFault> {
         if self.at == self.end {

@@ -12,7 +12,7 @@ use std::io;
 /// Attribute bit 6: the base timestamp is the time from which the batch's tombstones may be removed (KIP-534).
 const DELETE_HORIZON: i16 = 0x40;
 
-/// Readers refuse a batch with more bytes of records.
+/// The limit on a batch's uncompressed records, in bytes. Decoding fails for a larger batch.
 const MAX_RECORDS_BYTES: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
 
 impl BatchHeader {
@@ -72,7 +72,8 @@ pub fn empty_batch(base_offset: Offset, last_offset_delta: i32) -> Bytes {
     batch.into()
 }
 
-/// The same batch without its delete horizon, so that [`filter_batch`] gives it a new one. `header` is its own.
+/// Returns a copy of `batch` without its delete horizon, so that [`filter_batch`] sets a new horizon. `header` must be
+/// the header of `batch`.
 pub fn without_delete_horizon(mut header: BatchHeader, batch: &Bytes) -> Bytes {
     if header.delete_horizon().is_none() {
         return batch.clone();
@@ -83,11 +84,13 @@ pub fn without_delete_horizon(mut header: BatchHeader, batch: &Bytes) -> Bytes {
     batch.into()
 }
 
-/// The batch with only the records for which `keep` holds; `None` if there are none. Offsets, timestamps, producer and
-/// codec stay. If a tombstone stays and the batch has no delete horizon yet, it gets `horizon_ms`, unless
-/// the records would be unreadable with their timestamps relative to that.
+/// Returns the batch with only the records for which `keep` is true, or `None` if no record is left. Offsets,
+/// timestamps, producer and codec do not change.
 ///
-/// `keep` is called several times for each record, and must answer the same.
+/// If a tombstone remains and the batch has no delete horizon yet, the horizon becomes `horizon_ms`. Timestamps are
+/// encoded relative to the horizon, so no horizon is set if that encoding would make the records unreadable.
+///
+/// `keep` is called several times for each record, and must return the same result each time.
 ///
 /// # Errors
 /// The records can't be decoded.
@@ -147,7 +150,7 @@ pub fn filter_batch(
 fn copy_record(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
     let time_delta = match batch.timestamp_type() {
         TimestampType::CreateTime => record.timestamp - batch.base_timestamp,
-        // Readers take the time from the header.
+        // With LogAppendTime, consumers take the timestamp from the batch header.
         TimestampType::LogAppendTime => 0,
     };
     let offset_delta = record.offset - batch.base_offset;

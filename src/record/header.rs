@@ -14,9 +14,8 @@ use bytes::{Buf, Bytes};
 /// Size of the header; records follow.
 pub const HEADER_LEN: usize = 61;
 
-/// Attribute bits 0..3.
+/// The compression codec, from attribute bits 0 to 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Compression {
     None,
     Gzip,
@@ -25,7 +24,7 @@ pub enum Compression {
     Zstd,
 }
 
-/// Attribute bit 3: the clock of the timestamps.
+/// Whether the producer or the broker set a batch's timestamps (attribute bit 3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     /// The producer's clock.
@@ -36,7 +35,6 @@ pub enum TimestampType {
 
 /// The header's fields, parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct BatchHeader {
     pub base_offset: Offset,
     /// Bytes after the length field; the batch is `length + 12` bytes long.
@@ -57,20 +55,20 @@ pub struct BatchHeader {
     pub record_count: i32,
 }
 
-/// Fewer than [`HEADER_LEN`] bytes, or a magic that is not 2.
+/// Why a batch header can't be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// Shorter than a header.
+    /// The input has fewer than [`HEADER_LEN`] bytes.
     #[error("{0} bytes are too short for a record batch")]
     Short(usize),
-    /// Message sets v0 and v1, or garbage.
+    /// The magic byte is not 2: the input is a message set of v0 or v1, or garbage.
     #[error("unsupported magic {0}, expected 2")]
     Magic(i8),
 }
 
 impl BatchHeader {
-    /// Attribute bit 14: the batch contains TessariQL documents (JSON values). Internal: refused from clients, and
-    /// ignored by them.
+    /// Attribute bit 14: the batch contains TessariQL documents (JSON values). Only the store sets this bit. Validation
+    /// refuses it in produced batches, and Kafka consumers ignore it.
     pub const DOCUMENTS: i16 = 0x4000;
 
     /// Parses the header at the start of `bytes`.
@@ -117,7 +115,7 @@ impl BatchHeader {
         })
     }
 
-    /// The clock of the timestamps.
+    /// Whether the producer or the broker set the timestamps.
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & 0x08 != 0 {
             TimestampType::LogAppendTime
@@ -126,12 +124,12 @@ impl BatchHeader {
         }
     }
 
-    /// Attribute bit 4.
+    /// Whether the batch is part of a transaction (attribute bit 4).
     pub fn is_transactional(&self) -> bool {
         self.attributes & 0x10 != 0
     }
 
-    /// Attribute bit 5. Only brokers write control batches.
+    /// Whether this is a control batch (attribute bit 5). Only brokers write control batches.
     pub fn is_control(&self) -> bool {
         self.attributes & 0x20 != 0
     }

@@ -5,8 +5,8 @@
 //!   block: size u32 LE (top bit: stored) | bytes | [block checksum u32 LE]
 //! ```
 //!
-//! It is stricter than the format. The Java client reads only a single frame with independent blocks and no dictionary.
-//! Other clients verify the content size and checksum, which Java ignores, so these must be correct.
+//! The decoder is stricter than the lz4 format. The Java client reads only a single frame with independent blocks and
+//! no dictionary. Other clients verify the content size and checksum, which Java ignores, so both must be correct.
 
 use super::fault::RecordFault;
 use std::hash::Hasher;

@@ -2,7 +2,7 @@
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
-/// A Kafka offset: a record's number in its partition, from 0. The difference of two is a count of offsets.
+/// A Kafka offset: a record's number in its partition, from 0. Subtracting two offsets gives a count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct Offset(pub i64);
 
@@ -12,12 +12,12 @@ impl Offset {
     /// Above all offsets.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// The offset `count` later; `None` on overflow. For counts that were not verified.
+    /// Adds `count`, or returns `None` on overflow. Use this for counts that were not validated.
     pub fn checked_add(self, count: i64) -> Option<Self> {
         self.0.checked_add(count).map(Self)
     }
 
-    /// The same, but at most [`Self::MAX`].
+    /// Adds `count`, and stops at [`Self::MAX`] instead of overflowing.
     pub fn saturating_add(self, count: i64) -> Self {
         Self(self.0.saturating_add(count))
     }

@@ -15,7 +15,7 @@ use super::fault::RecordFault;
 use super::lz4::reserve;
 
 pub(super) const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
-/// A copy element has 3 bytes and produces at most 64.
+/// An upper bound on how much a snappy block expands: a copy element of 3 bytes produces at most 64 bytes.
 const MAX_RATIO: u64 = 22;
 
 pub(super) struct Snappy<'a> {
@@ -80,7 +80,7 @@ impl<'a> Snappy<'a> {
     }
 }
 
-/// The bytes after a version field of 1, in either byte order.
+/// Skips a version field that is 1 in either byte order. Returns `None` if the field is missing or has another value.
 fn version_1(bytes: &[u8]) -> Option<&[u8]> {
     let (version, rest) = bytes.split_first_chunk::<4>()?;
     (u32::from_be_bytes(*version) == 1 || u32::from_le_bytes(*version) == 1).then_some(rest)

@@ -7,7 +7,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 /// A batch in two consecutive parts, with a new header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restamped {
-    /// The header.
+    /// The new batch header.
     pub head: [u8; HEADER_LEN],
     /// The records, unchanged.
     pub rest: Bytes,

@@ -25,7 +25,7 @@ pub(super) enum SnappyForm {
     Xerial,
 }
 
-/// The same batch with compressed records.
+/// Returns a copy of `batch` with compressed records.
 pub(super) fn compressed(batch: &[u8], codec: Compression, form: SnappyForm) -> Bytes {
     let codec = match codec {
         Compression::None => Codec::None,
@@ -38,12 +38,13 @@ pub(super) fn compressed(batch: &[u8], codec: Compression, form: SnappyForm) -> 
     codec.compress_batch(batch).unwrap()
 }
 
-/// [`three`], compressed.
+/// Returns the batch of [`three`], compressed with `codec`.
 pub(super) fn packed(codec: Compression) -> Bytes {
     compressed(&three(BatchBuilder::new()), codec, SnappyForm::Raw)
 }
 
-/// Three records: key and value, null value with two headers of one key, null key with a null header value.
+/// Builds a batch of three records. The first has a key and a value. The second has a null value and two headers with
+/// the same key. The third has a null key and a null header value.
 pub(super) fn three(builder: BatchBuilder) -> Bytes {
     let mut builder = builder;
     let doubled: [(&str, Option<&[u8]>); 2] = [("h\u{e9}", Some(b"1")), ("h\u{e9}", Some(b"2"))];
@@ -72,7 +73,7 @@ pub(super) fn three(builder: BatchBuilder) -> Bytes {
     builder.build().unwrap()
 }
 
-/// `batch` with other records, and correct length and CRC.
+/// Returns `batch` with its records replaced, and with a correct length and CRC.
 pub(super) fn with_records(batch: &[u8], records: &[u8]) -> Vec<u8> {
     let mut out = batch[..HEADER_LEN].to_vec();
     out.extend_from_slice(records);

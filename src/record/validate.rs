@@ -4,7 +4,7 @@
 //!   request bytes -> one batch? -> header and CRC -> records -> stored as sent
 //! ```
 //!
-//! A batch that some consumer can't read would block that consumer for good, so it is refused here.
+//! A batch that some consumer can't read would block that consumer permanently, so it is refused here.
 
 use super::fault::RecordFault;
 use super::header::{BatchHeader, Compression, HeaderError};
@@ -13,7 +13,7 @@ use crate::Offset;
 
 /// End of the length field.
 const LENGTH_END: usize = 12;
-/// End of the magic byte. Fewer trailing bytes can't be distinguished from padding.
+/// End of the magic byte. If fewer bytes than this follow a batch, they count as padding and not as a second batch.
 const MAGIC_END: usize = 17;
 /// Smallest valid value of the length field, over all batch versions.
 const MIN_LENGTH: i32 = 14;
@@ -38,7 +38,7 @@ pub struct BatchLimits {
 impl BatchLimits {
     /// Kafka's default `max.message.bytes`: 1 MiB of records plus the log overhead.
     pub const DEFAULT_MAX_BATCH_BYTES: usize = (1 << 20) + LENGTH_END;
-    /// 128 MiB.
+    /// The default limit on a batch's decompressed records: 128 MiB.
     pub const DEFAULT_MAX_DECOMPRESSED_BYTES: u64 = 128 << 20;
 }
 
@@ -59,16 +59,18 @@ impl Default for BatchLimits {
 pub struct Validated {
     /// The header as sent.
     pub header: BatchHeader,
-    /// The batch's codec.
     pub compression: Compression,
     /// Length of the batch in bytes. As in Kafka, up to 16 more bytes may follow it in the request; they are not
     /// stored.
     pub len: usize,
-    /// Largest timestamp of a record (LogAppendTime: the header's), in ms since the epoch. Time lookups trust the
-    /// header. If it differs, re-stamp the batch before storing it ([`super::restamp_time`]), as Kafka does. If records
-    /// are not validated: the header's.
+    /// The largest timestamp of a record, in ms since the epoch. With LogAppendTime, or if the records are not
+    /// validated, this is the header's `max_timestamp`.
+    ///
+    /// Time lookups trust the header. If the header has another value, correct it before storing the batch
+    /// ([`super::restamp_time`]), as Kafka does.
     pub max_timestamp: i64,
-    /// Smallest timestamp of a record that has one; `i64::MAX` if none has. If records are not validated: the first.
+    /// The smallest timestamp of the records that have a timestamp, or `i64::MAX` if there are no such records. If the
+    /// records are not validated, this is the header's `base_timestamp`.
     pub min_timestamp: i64,
 }
 
@@ -76,27 +78,27 @@ pub struct Validated {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordBatchError {
-    /// No bytes, or fewer than the header's length field says.
+    /// The input is empty, or shorter than the header's length field says.
     #[error("incomplete record batch of {sent} bytes")]
     NoBatch {
         /// Number of bytes sent.
         sent: usize,
     },
-    /// An impossible length.
+    /// The length field is too small for any batch.
     #[error("invalid record batch length {0}")]
     Length(i32),
-    /// Message sets v0 and v1 (0, 1), or garbage.
+    /// The magic byte is not 2: the input is a message set of v0 or v1, or garbage.
     #[error("unsupported magic {0}, expected 2")]
     Magic(i8),
     /// More data follows the first batch.
     #[error("more than one record batch for a partition")]
     SeveralBatches,
-    /// Larger than the topic's limit.
+    /// The batch is larger than the topic's limit.
     #[error("a record batch of {bytes} bytes exceeds the topic's limit of {limit}")]
     TooLarge {
-        /// Size of the batch.
+        /// Size of the batch in bytes.
         bytes: usize,
-        /// The limit.
+        /// The topic's limit in bytes.
         limit: usize,
     },
     /// The batch was damaged in transit.
@@ -110,12 +112,11 @@ pub enum RecordBatchError {
     /// Producers must send base offset 0.
     #[error("base offset {0}, expected 0")]
     BaseOffset(i64),
-    /// No records, or a count that differs from the number of offsets.
+    /// The batch has no records, or its record count differs from its number of offsets.
     #[error("{count} records don't match last offset delta {last_offset_delta}")]
     Count {
-        /// `record_count`.
+        /// The header's `record_count`.
         count: i32,
-        /// `last_offset_delta`.
         last_offset_delta: i32,
     },
     /// Only brokers may write control batches.
@@ -124,7 +125,7 @@ pub enum RecordBatchError {
     /// Only the store may set this attribute bit.
     #[error("attribute bit {0} is reserved")]
     Reserved(u8),
-    /// Codec bits 5 to 7.
+    /// The attributes name one of the undefined codecs 5 to 7.
     #[error("unknown compression codec {0}")]
     Codec(i16),
     /// A producer id without a valid sequence.
@@ -135,14 +136,14 @@ pub enum RecordBatchError {
     Record {
         /// The record's index in the batch.
         index: i32,
-        /// What is wrong.
         fault: RecordFault,
     },
     /// Records without a key, by their indexes in the batch.
     #[error("the topic is compacted: give each record a key")]
     NoKey(Vec<i32>),
-    /// A batch from another cluster has kept state of that cluster, or would mislead searches by time.
-    #[error("a moved batch needs leader epoch 0, no producer, and the largest timestamp of its records")]
+    /// A migrated batch still has a leader epoch or producer of its source cluster, or has a wrong `max_timestamp`,
+    /// which would mislead time lookups.
+    #[error("a migrated batch needs leader epoch 0, no producer, and the largest timestamp of its records")]
     Foreign,
 }
 
@@ -150,7 +151,7 @@ impl RecordBatchError {
     /// Kafka's error code: CORRUPT_MESSAGE (2), MESSAGE_TOO_LARGE (10) or INVALID_RECORD (87).
     pub fn error_code(&self) -> i16 {
         match self {
-            // Old formats are a client's choice. Other values are damage.
+            // Magic 0 or 1 means that the client chose an old format. Any other wrong magic means corruption.
             Self::Magic(0 | 1) => 87,
             Self::Length(_) | Self::Crc { .. } | Self::Magic(_) => 2,
             Self::TooLarge { .. } => 10,
@@ -176,7 +177,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         });
     }
     check_crc(batch, &header)?;
-    // Check this after the CRC: a wrong length also leaves extra bytes, but is damage.
+    // Check for extra bytes after the CRC. A corrupt length field also leaves extra bytes, and must be reported as
+    // corruption.
     if sent.len() - batch.len() >= MAGIC_END {
         return Err(RecordBatchError::SeveralBatches);
     }
@@ -212,8 +214,9 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
     })
 }
 
-/// Validates one batch that was copied from another cluster. It may have any base offset, size, times and header
-/// keys, gaps, and records without keys: the other cluster has accepted them, maybe under other settings.
+/// Validates one batch that was copied from another cluster. The batch may have any base offset, size, timestamps and
+/// header keys. It may also have gaps and records without keys. The source cluster has accepted these records, possibly
+/// under other settings.
 ///
 /// # Errors
 /// As for [`validate`], and [`RecordBatchError::Foreign`].

@@ -24,11 +24,11 @@ pub(super) enum HeaderKeys {
     Any,
 }
 
-/// Checks that offset deltas rise, and stay within the batch. Without unused offsets, they must count up from 0.
+/// Checks that offset deltas rise and stay within the batch. In a batch without gaps, they must count up from 0.
 struct OffsetDeltas {
     /// The number of offsets without a record so far.
     skipped: i64,
-    /// Their number in the whole batch.
+    /// The number of offsets without a record in the whole batch.
     unused: i64,
 }
 
@@ -44,8 +44,8 @@ impl OffsetDeltas {
     }
 }
 
-/// Validates the records of `batch`. The header gives their number and codec. Returns their largest timestamp; an error
-/// includes the index of the invalid record. `each` gets each record with its index.
+/// Validates the records of `batch`, whose number and codec are in `header`. Calls `each` with every record and its
+/// index. Returns the largest timestamp, or the index of the invalid record with its fault.
 pub(super) fn walk(
     batch: &[u8],
     header: &BatchHeader,
@@ -141,7 +141,7 @@ fn walk_record(
     Ok(RecordSummary { timestamp, has_key })
 }
 
-/// False if the field is null.
+/// Skips a nullable key or value. Returns false if the field is null.
 #[inline]
 fn skip_nullable(input: &mut Decompressor<'_>, end: u64) -> Result<bool, RecordFault> {
     let len = varint::read_i32(|| input.byte())?;

@@ -1,4 +1,5 @@
-//! Keeps replies from resting on an outdated catalog. Redis clients retry no missing key or group.
+//! Prevents replies that are based on an outdated catalog. Redis clients do not retry if a key or group is reported as
+//! missing.
 
 use crate::call::RespCall;
 use crate::decode::Command;
@@ -10,8 +11,8 @@ use crate::xread::XreadArguments;
 use auth::Action;
 use futures::FutureExt;
 
-/// Takes a read barrier on the catalog if the command needs one. The commands of producers and workers need it only if
-/// the local view would refuse them.
+/// Takes a read barrier on the catalog if the command needs one. Frequent commands, such as XREAD and XACK, need the
+/// barrier only if the local catalog would refuse them.
 pub(crate) async fn before(call: &RespCall<'_>, command: &Command) -> Result<(), RespError> {
     use CommandKind::*;
     let needs_barrier = match call.row.kind {
@@ -23,7 +24,7 @@ pub(crate) async fn before(call: &RespCall<'_>, command: &Command) -> Result<(),
                 None => !knows_stream(call, key),
             })
         }),
-        // `xadd` repeats its checks behind a barrier.
+        // If `xadd` would refuse the command, it takes a read barrier itself and repeats its checks.
         Xadd => false,
         Auth | Client | Command | Discard | Echo | Evalsha | Exec | Hello | Info | Multi | Ping | Quit | Reset
         | Script | Select | Set | Refused(_) => false,

@@ -64,13 +64,14 @@ impl RespContext {
 pub(crate) struct RespPeer {
     pub shared: Arc<RespContext>,
     pub remote: SocketAddr,
-    /// The denials and the trims of XADD that are in the audit log already.
+    /// Remembers which denials and XADD trims are already in the audit log, so that each is logged only once.
     pub logged: RepeatFilter,
-    /// The memory of the response that is being built or written.
+    /// The memory reserved for the reply that is being built or written.
     reservation: Mutex<Arc<ResponseReservation>>,
-    /// Memory for its requests.
+    /// The memory budget for the connection's requests.
     budget: Mutex<Arc<MemoryBudget>>,
-    /// The client has sent its last byte and may have disconnected. Reads that can end early then do.
+    /// Set once the client has closed its sending side, and so may have disconnected. A running XREAD then returns
+    /// early.
     pub has_ended: AtomicBool,
     subject: Mutex<Subject>,
 }
@@ -92,7 +93,7 @@ impl RespPeer {
         self.subject.lock().clone()
     }
 
-    /// True if the client has authenticated, or needs not.
+    /// True if the client has authenticated, or if the store requires no authentication.
     pub fn is_authenticated(&self) -> bool {
         matches!(self.subject(), Subject::User(_)) || self.shared.is_open()
     }
@@ -121,12 +122,12 @@ impl RespPeer {
         self.reservation.lock().clone()
     }
 
-    /// Charges further responses to the current user. This returns the reserved memory, so write large responses first.
+    /// Charges further replies to the current user. This releases the reserved memory, so write large replies first.
     pub fn renew_reservation(&self) {
         *self.reservation.lock() = self.shared.new_reservation(&self.subject(), self.remote);
     }
 
-    /// Begins the entry of a change in the audit log.
+    /// Begins an audit log entry for a change.
     pub fn begin_audit(&self, what: String) -> AuditEntry {
         self.shared.auth.audit().begin(&self.subject(), self.origin(), what)
     }
@@ -191,7 +192,8 @@ impl RespCall<'_> {
         self.peer.reservation().grow_to(total, limit).await;
     }
 
-    /// Returns the reserved memory before a command blocks. Within EXEC, nothing blocks, and earlier replies need it.
+    /// Releases the reserved memory before a command blocks. Does nothing within EXEC, where no command blocks and the
+    /// earlier replies still need the memory.
     pub fn release_memory(&self) {
         if self.exec_bytes.is_none() {
             self.peer.reservation().shrink_to(0);
@@ -203,8 +205,8 @@ impl RespCall<'_> {
         self.shared.config.reply_bytes.saturating_sub(self.bytes_before())
     }
 
-    /// The topic of a key, if the caller has the permission to `action`; `None` if it does not exist and the caller may
-    /// know that.
+    /// Resolves a key to its topic, and checks the caller's permission for `action`. Returns `None` if the topic does
+    /// not exist and the caller is allowed to know that.
     pub fn topic(&self, action: Action, key: &[u8]) -> Result<Option<Arc<Topic>>, RespError> {
         let view = self.shared.view();
         let subject = self.peer.subject();

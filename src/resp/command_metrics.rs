@@ -5,10 +5,10 @@ use super::table::TABLE;
 use metrics::RespMetrics;
 use std::time::Instant;
 
-/// Index of unknown commands, behind the table's.
+/// The index that stands for unknown commands: one past the end of the command table.
 pub(crate) const UNKNOWN: usize = TABLE.len();
 
-/// Counts an answered command by its index in the table.
+/// Records the duration and any error of a completed command. `command` is its index in the command table.
 pub(crate) fn count_done(metrics: &RespMetrics, command: usize, since: Instant, refused: Option<ErrorWord>) {
     let name = TABLE.get(command).map_or("unknown", |row| row.name);
     let durations = metrics.command_seconds.get_or_create(&[("command", name)]);

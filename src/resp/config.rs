@@ -9,17 +9,18 @@ use connections::PortLimits;
 pub struct RespConfig {
     /// Resolves keys to topics.
     pub names: TopicNames,
-    /// XADD creates a missing topic, unless its database has so many. Default `None`: it creates none.
+    /// If set, XADD creates a missing topic, unless the database already has this many topics. With the default `None`,
+    /// XADD creates no topics.
     pub auto_create_limit: Option<u32>,
     /// Size limits of a command. Default 100 MiB and 65,536 arguments.
     pub limits: CommandLimits,
     /// Limits of the port's connections and of their memory.
     pub port: PortLimits,
-    /// Maximum size of the entries in a response. XREAD returns the first entry whatever its size. Default 16 MiB.
+    /// Maximum size of the entries in a reply. XREAD returns the first entry whatever its size. Default 16 MiB.
     pub reply_bytes: usize,
     /// Maximum size of the commands between MULTI and EXEC. Default 16 MiB.
     pub transaction_bytes: usize,
-    /// Maximum number of unanswered XADDs per connection. Default 64, minimum 1.
+    /// Maximum number of XADDs in flight per connection. Default 64, minimum 1.
     pub pipeline: usize,
 }
 

@@ -1,11 +1,12 @@
-//! One client connection: reads commands and answers them in order.
+//! One client connection: reads commands and replies to them in order.
 //!
 //! ```text
 //!   socket -> buffer -> decoder -> command --XADD--> submitted: its order is fixed --+--> pending (front first) -> out -> socket
 //!                                      \--other--> run once nothing is pending -------+
 //! ```
 //!
-//! XADDs are pipelined. Any other command runs when all before it are answered, so that it sees their effects.
+//! XADDs are pipelined. Any other command runs only when all earlier commands have completed, so that it sees their
+//! effects.
 
 use super::call::{RespContext, RespPeer, RespSession};
 use super::command_metrics::count_done;
@@ -34,7 +35,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 /// Size up to which buffered input needs no memory permits.
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 10;
-/// Completed responses are written together up to this size.
+/// Completed replies are written together, up to this many bytes.
 const WRITE_BATCH_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -52,11 +53,11 @@ pub(crate) enum RespEnd {
     TooManyConnections(TooManyConnections),
     #[error("the node is stopping")]
     Stopping,
-    #[error("its commands may be stale")]
+    #[error("the connection's commands may be stale")]
     Late,
 }
 
-/// An unanswered XADD.
+/// An XADD that is in flight.
 struct PendingAppend {
     response: BoxFuture<'static, Reply>,
     start: CommandStart,
@@ -111,13 +112,13 @@ struct RespConnection<'s> {
     buffer: BytesMut,
     /// Maximum size of the buffer.
     buffer_size: usize,
-    /// Permits for the part beyond [`READ_AHEAD_BYTES`].
+    /// Memory permits for the part of `buffer` beyond [`READ_AHEAD_BYTES`].
     part: BytePermit,
     pending: VecDeque<PendingAppend>,
     out: Vec<u8>,
-    /// How long the next command must wait, because the last one has exceeded a quota.
+    /// How long the next command must wait, because the previous command exceeded a quota.
     throttle: Duration,
-    /// Set if the connection closes because its user has no room for it.
+    /// Set if the connection closes because its newly authenticated user already has too many connections.
     refusal: Option<TooManyConnections>,
 }
 
@@ -160,7 +161,7 @@ impl RespConnection<'_> {
             let mut pending = std::mem::take(&mut self.pending);
             let activity = self.activity.clone();
             let may_read = pending.len() < max_pending;
-            // Wait for both: input may arrive before the next response is ready.
+            // Wait for input and for the next pending reply at the same time, because either may come first.
             let mut got = Ok(1);
             let reply = tokio::select! {
                 biased;
@@ -178,7 +179,7 @@ impl RespConnection<'_> {
             }
             if got? == 0 {
                 self.activity.input_ended();
-                // Answer what was sent before the client disconnected.
+                // Reply to the commands that the client sent before it disconnected.
                 self.reply_to_all().await?;
                 self.flush().await?;
                 return Ok(RespEnd::Closed);
@@ -195,7 +196,7 @@ impl RespConnection<'_> {
         }
     }
 
-    /// Reads more input; 0 at its end. Cancel safe.
+    /// Reads more input. Returns the number of bytes, or 0 at the end of the input. Cancel safe.
     async fn read(&mut self) -> io::Result<usize> {
         // A transaction that holds memory counts as an incomplete request, so the stall timeout applies.
         let is_incomplete = self.session.transaction.as_ref().is_some_and(Transaction::holds_memory);
@@ -205,7 +206,7 @@ impl RespConnection<'_> {
             } else {
                 self.activity.frame_paused();
             }
-            // A silent connection has no buffer.
+            // Allocate the buffer only once the first byte arrives, so that a silent connection uses no memory for it.
             if self.buffer.capacity() == 0 {
                 let mut first = [0];
                 let got = self.stream.read(&mut first).await?;
@@ -233,7 +234,8 @@ impl RespConnection<'_> {
         Ok(got)
     }
 
-    /// A command was taken off the buffer and has its own memory now.
+    /// Shrinks an enlarged input buffer after `command` was taken from it, and releases the buffer's permits if
+    /// possible.
     fn free_buffer(&mut self, command: &Command) {
         if command.weight() > READ_AHEAD_BYTES || self.buffer_size > READ_AHEAD_BYTES {
             self.buffer = BytesMut::from(&self.buffer[..]);
@@ -245,7 +247,7 @@ impl RespConnection<'_> {
         }
     }
 
-    /// Starts a command, and completes it if the next one must wait for it.
+    /// Starts a command. An XADD is left pending, and any other command is queued for EXEC or run to completion.
     async fn handle(&mut self, request: Request) -> io::Result<()> {
         let shared = self.shared;
         let peer = self.peer;
@@ -254,12 +256,12 @@ impl RespConnection<'_> {
             since: Instant::now(),
         };
         self.activity.request_arrived();
-        if let Err(above) = self.admit(&request) {
+        if let Err(above_quota) = self.admit(&request) {
             self.reply_to_all().await?;
             if let Some(transaction) = &mut self.session.transaction {
                 transaction.refuse();
             }
-            self.done(&start, RespError::try_again(above).into());
+            self.done(&start, RespError::try_again(above_quota).into());
             return Ok(());
         }
         let mut weight = request.command.weight();
@@ -305,10 +307,16 @@ impl RespConnection<'_> {
             self.charge(QuotaKind::Read, self.out.len() - before);
         }
         // A refused MULTI, EXEC or DISCARD leaves the transaction as it was.
-        if let Some(kept) = self.session.transaction.as_ref().filter(|kept| kept.holds_memory()) {
-            self.activity.set_frame_length(kept.bytes());
+        if let Some(transaction) = self
+            .session
+            .transaction
+            .as_ref()
+            .filter(|transaction| transaction.holds_memory())
+        {
+            self.activity.set_frame_length(transaction.bytes());
         }
-        // Return the memory of the data read, or of a response that was replaced by an error.
+        // Release the reserved memory that the output does not need: that of the data read, or of a reply that an error
+        // has replaced.
         peer.reservation().shrink_to(self.out.len());
         if self.out.len() >= WRITE_BATCH_BYTES || self.session.is_closing {
             self.flush().await?;
@@ -322,7 +330,7 @@ impl RespConnection<'_> {
         Ok(())
     }
 
-    /// Checks the quota of a command that writes or reads entries, and counts what it writes.
+    /// Checks the quota of a command that writes or reads entries. A write is charged to the quota at once.
     fn admit(&mut self, request: &Request) -> Result<(), AboveQuota> {
         let kind = match request {
             _ if request.is_append() => QuotaKind::Write,
@@ -346,8 +354,8 @@ impl RespConnection<'_> {
         self.throttle = self.shared.auth.quotas.charge(client, kind, bytes).max(self.throttle);
     }
 
-    /// If the client has exceeded a quota, answers its commands and then waits. Not within a transaction, which holds
-    /// memory.
+    /// If the client has exceeded a quota, replies to its pending commands and then waits. Never waits within a
+    /// transaction, because a transaction holds memory.
     async fn wait_for_quota(&mut self) -> io::Result<()> {
         if !self.throttle.is_zero() && self.session.transaction.is_none() {
             let delay = std::mem::take(&mut self.throttle);
@@ -359,7 +367,7 @@ impl RespConnection<'_> {
         Ok(())
     }
 
-    /// Queues a command for EXEC. Nothing is pending, as MULTI waited for that.
+    /// Queues a command for EXEC. No XADD is pending, because MULTI waited for all earlier commands.
     async fn queue(&mut self, start: &CommandStart, request: Request) -> io::Result<()> {
         let Some(transaction) = &mut self.session.transaction else {
             return Ok(());
@@ -370,7 +378,7 @@ impl RespConnection<'_> {
         }
         match transaction.queue(self.peer, request).await {
             Err(refusal) => self.done(start, refusal.into()),
-            // Its metrics are counted when it runs.
+            // A queued command is counted in the metrics when EXEC runs it.
             Ok(()) => {
                 Reply::Simple("QUEUED").write(self.session.protocol, &mut self.out);
                 self.activity.request_completed();
@@ -382,11 +390,12 @@ impl RespConnection<'_> {
         Ok(())
     }
 
-    /// Runs a command, and watches for a disconnect. `None`: the client or the tenure has ended during a blocking read.
+    /// Runs a command, and watches for a disconnect. Returns `None` if the client disconnects or this member's tenure
+    /// ends during a blocking read.
     async fn execute(&mut self, request: &Request) -> io::Result<Option<Reply>> {
         let duration = request.duration();
         if duration == CommandDuration::MayBlock {
-            // Send the earlier responses before blocking.
+            // Send the earlier replies before blocking.
             self.flush().await?;
         }
         let stream = &mut self.stream;
@@ -409,19 +418,19 @@ impl RespConnection<'_> {
             return Ok(None);
         }
         peer.has_ended.store(true, Relaxed);
-        // The client may only have closed its sending side and still wait for the response.
+        // The client may have closed only its sending side, and may still wait for the reply.
         Ok(Some(running.await))
     }
 
-    /// Awaits `doing` and keeps answering pending XADDs: `doing` may wait for the memory that they hold.
-    async fn while_replying<F: Future>(&mut self, doing: F) -> io::Result<F::Output> {
+    /// Awaits `work` while it keeps replying to pending XADDs, because `work` may wait for the memory that they hold.
+    async fn while_replying<F: Future>(&mut self, work: F) -> io::Result<F::Output> {
         let activity = self.activity.clone();
-        let doing = pin!(doing);
-        let mut doing = pin!(activity.watching_disconnect(doing));
+        let work = pin!(work);
+        let mut work = pin!(activity.watching_disconnect(work));
         loop {
             let reply = tokio::select! {
                 biased;
-                output = &mut doing => return Ok(output),
+                output = &mut work => return Ok(output),
                 reply = front(&mut self.pending), if !self.pending.is_empty() => reply,
             };
             self.push_reply(reply);
@@ -429,7 +438,8 @@ impl RespConnection<'_> {
         }
     }
 
-    /// The first pending XADD is complete. Takes further completed ones with it.
+    /// Buffers `reply`, which belongs to the first pending XADD, and the replies of the following XADDs that are
+    /// already complete.
     fn push_reply(&mut self, reply: Reply) {
         let mut next = Some(reply);
         while let Some(reply) = next.take() {
@@ -456,7 +466,7 @@ impl RespConnection<'_> {
     fn done(&mut self, start: &CommandStart, reply: Reply) {
         let word = reply.refused();
         match reply {
-            // Move it instead of copying, as it may be large.
+            // Move the encoded reply instead of copying it, as it may be large.
             Reply::Written(bytes) if self.out.is_empty() => self.out = bytes,
             reply => reply.write(self.session.protocol, &mut self.out),
         }
@@ -464,7 +474,7 @@ impl RespConnection<'_> {
         self.activity.request_completed();
     }
 
-    /// Writes the completed responses.
+    /// Writes the buffered replies to the socket.
     async fn flush(&mut self) -> io::Result<()> {
         if self.out.is_empty() {
             return Ok(());
@@ -480,7 +490,7 @@ impl RespConnection<'_> {
     }
 }
 
-/// Reads ahead while a command runs, and resolves if the input ends or fails. With a full buffer it never resolves.
+/// Reads ahead while a command runs, and resolves if the input ends or fails. Never resolves once the buffer is full.
 async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut, activity: &ConnectionActivity) {
     while buffer.len() < READ_AHEAD_BYTES {
         let left = READ_AHEAD_BYTES - buffer.len();
@@ -492,15 +502,15 @@ async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut By
     activity.watching_disconnect(std::future::pending()).await
 }
 
-/// Makes room for a read of up to `bytes` if the buffer is nearly full. A buffer shrinks as commands are taken off its
-/// front.
+/// Reserves capacity for a read of up to `bytes` if the buffer is nearly full. The capacity shrinks as commands are
+/// taken off the buffer's front.
 fn reserve_for_read(buffer: &mut BytesMut, bytes: usize) {
     if buffer.capacity() - buffer.len() < bytes.min(READ_AHEAD_BYTES / 2) {
         buffer.reserve(bytes);
     }
 }
 
-/// Resolves with the response to the first pending XADD, which stays in the queue.
+/// Resolves with the reply to the first pending XADD, which stays in the queue.
 fn front(pending: &mut VecDeque<PendingAppend>) -> impl Future<Output = Reply> + '_ {
     poll_fn(|cx| match pending.front_mut() {
         Some(first) => first.response.poll_unpin(cx),

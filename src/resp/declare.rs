@@ -22,7 +22,8 @@ pub(crate) async fn declare(call: &RespCall<'_>, command: CatalogCommand, audit_
     Ok(declared.map(drop)?)
 }
 
-/// Declares the topic of a key with one partition, if the caller may. Its database may then have `max_topics` at most.
+/// Declares the topic of a key with one partition, if the caller has the permission. Fails if the database would then
+/// have more than `max_topics` topics.
 pub(crate) async fn create_stream(call: &RespCall<'_>, key: &[u8], max_topics: Option<u32>) -> Result<(), RespError> {
     let mut command = define_topic(call, key)?;
     if let Some(max) = max_topics {
@@ -56,7 +57,7 @@ fn define_topic(call: &RespCall<'_>, raw: &[u8]) -> Result<CatalogCommand, RespE
     let names = call.shared.config.names.for_scope(&view, scope);
     let path = names.parse(&view, &key.name)?;
     let mut commands = Vec::new();
-    // Only the database of plain names is declared by its first use.
+    // Only the database of plain names is created automatically on first use. Any other database must already exist.
     let plain = names.plain_database();
     if plain.is_some_and(|plain| plain.0 == path.namespace && plain.1 == path.database) {
         commands = view.commands_to_define(path.namespace, path.database);

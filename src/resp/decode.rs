@@ -4,8 +4,8 @@
 //!   *2 CRLF $4 CRLF ECHO CRLF $2 CRLF hi CRLF          ECHO "hi" LF
 //! ```
 //!
-//! An announced length takes no memory. The caller grows the buffer by the bytes received. The parser
-//! continues where it stopped when a command was incomplete.
+//! The parser allocates no memory for an announced length: the caller grows the buffer as bytes arrive. If a command is
+//! incomplete, the parser later continues where it stopped.
 
 use super::number::integer;
 use bytes::{Bytes, BytesMut};
@@ -33,33 +33,33 @@ pub enum ProtocolError {
     /// Invalid argument length.
     #[error("invalid bulk length")]
     Length,
-    /// Not an argument.
+    /// An argument starts with this byte instead of `$`.
     #[error("expected '$', got '{}'", char::from(*.0).escape_default())]
     NoArgument(u8),
     /// An argument does not end where its length says.
     #[error("an argument does not end with CRLF")]
     NoEnd,
-    /// An inline command without a line end.
+    /// An inline command exceeds the size limit before its line ends.
     #[error("too big inline request")]
     Line,
-    /// Unbalanced quotes.
     #[error("unbalanced quotes in request")]
     Quotes,
-    /// Too many arguments.
+    /// The command has more arguments than this limit.
     #[error("too many arguments: a command may have {0}")]
     Arguments(usize),
-    /// Too large.
+    /// The command has more bytes than this limit.
     #[error("the command is too large: it may have {0} bytes")]
     Size(usize),
-    /// The first bytes of a TLS client.
+    /// The input starts like a TLS handshake.
     #[error("a TLS client on a port without TLS")]
     Tls,
-    /// An HTTP request. Its lines are not run as commands: a website could have made somebody's browser send it.
+    /// The input is an HTTP request. Its lines are not run as commands, because a malicious website could have made a
+    /// browser send the request.
     #[error("an HTTP client on the RESP port")]
     Http,
 }
 
-/// A command with its arguments. They may be secrets, so `Debug` shows only their number.
+/// A command with its arguments. Arguments may be secrets, so `Debug` shows only their number.
 #[derive(derive_more::Debug)]
 #[debug("Command {{ arguments: {}, .. }}", arguments.len())]
 pub struct Command {
@@ -81,7 +81,7 @@ impl Command {
         self.bytes.get(from as usize..to as usize)
     }
 
-    /// The same, but empty if there is none.
+    /// Like [`Self::get`], but returns an empty slice if there is no such argument.
     pub(crate) fn argument(&self, at: usize) -> &[u8] {
         self.get(at).unwrap_or_default()
     }
@@ -122,7 +122,7 @@ enum Stage {
 struct Array {
     /// Number of parsed bytes.
     parsed: usize,
-    /// Number of arguments to come.
+    /// Number of arguments that are not parsed yet.
     left: usize,
     /// Length of the next argument, if known.
     coming: Option<usize>,
@@ -153,7 +153,7 @@ impl CommandDecoder {
                         return Ok(None);
                     };
                     if count <= 0 {
-                        // Empty commands are skipped without a response.
+                        // Empty commands are skipped without a reply.
                         let _ = buffer.split_to(parsed);
                         continue;
                     }
@@ -228,7 +228,7 @@ impl Array {
                 Some(b"\r\n") => {}
                 Some(_) => return Err(ProtocolError::NoEnd),
             }
-            // Below the limit, which is below 4 GiB.
+            // The casts are safe, because the check above limits a command to less than 4 GiB.
             self.arguments.push((self.parsed as u32, end as u32));
             self.parsed = end + 2;
             self.coming = None;
@@ -238,11 +238,13 @@ impl Array {
     }
 }
 
-/// The first bytes of a TLS client: a handshake record of version 3 (RFC 8446, section 5.1).
+/// The first byte that a TLS client sends: the type of a handshake record (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 0x16;
+/// The second byte that a TLS client sends: the record's major version.
 const TLS_VERSION: u8 = 3;
 
-/// The number in the line at `at`, and the start of the next line. `Some(None)`: incomplete; `None`: invalid.
+/// Parses the number in the line that starts at `at`, and returns it with the start of the next line. Returns
+/// `Some(None)` if the line is incomplete, and `None` if it is invalid.
 #[allow(clippy::option_option)]
 fn number(buffer: &[u8], at: usize) -> Option<Option<(i64, usize)>> {
     let rest = buffer.get(at..)?;

@@ -18,16 +18,16 @@ use futures::future::{BoxFuture, ready};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommandDuration {
     Short,
-    /// It may have much to do.
+    /// The command may do much work, but does not block.
     Long,
-    /// It may block until others append.
+    /// The command may block until another client appends entries.
     MayBlock,
 }
 
 /// A command with its table entry, if it has one.
 pub(crate) struct Request {
     pub command: Command,
-    /// Its row in the table, or [`UNKNOWN`].
+    /// The command's index in the command table, or [`UNKNOWN`].
     pub number: usize,
     row: Option<&'static CommandRow>,
 }
@@ -43,7 +43,7 @@ impl Request {
         self.row.is_some_and(|row| row.kind == kind)
     }
 
-    /// True if the next command may begin before this one is answered.
+    /// True for XADD, the only command that need not complete before the next command begins.
     pub(crate) fn is_append(&self) -> bool {
         self.is(CommandKind::Xadd)
     }
@@ -63,12 +63,11 @@ impl Request {
         self.is(CommandKind::Exec)
     }
 
-    /// True if the command is queued after MULTI, or refused there.
+    /// True if, after MULTI, the command is queued or refused instead of being run at once.
     pub(crate) fn waits_for_exec(&self) -> bool {
         !self.row.is_some_and(|row| row.kind.runs_within_transaction())
     }
 
-    /// How long the command may take.
     pub(crate) fn duration(&self) -> CommandDuration {
         match self.row.map(|row| row.kind) {
             Some(CommandKind::Xread | CommandKind::Xreadgroup)
@@ -81,11 +80,12 @@ impl Request {
         }
     }
 
-    /// The context for the handler, if the client may send the command now and its number of arguments is right.
+    /// Checks that the client may send the command now, and that the number of arguments is correct. Returns the
+    /// context for the handler.
     pub(crate) fn admit<'c>(&self, peer: &'c RespPeer) -> Result<RespCall<'c>, RespError> {
         let shared = &*peer.shared;
         let command = &self.command;
-        // First of all, as an anonymous client must learn nothing.
+        // Check authentication first, because an anonymous client must not even learn which commands exist.
         if !self.row.is_some_and(|row| row.kind.is_allowed_before_authentication()) {
             auth::permissions_of(&shared.view(), &peer.subject())?;
         }
@@ -124,10 +124,11 @@ pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'stat
     }
 }
 
-/// Runs any other command.
+/// Runs any command other than XADD.
 pub(crate) async fn execute(peer: &RespPeer, session: &mut RespSession, request: &Request) -> Result<Reply, RespError> {
     if let Err(lags) = peer.shared.auth.wait_for_permissions().await {
-        // EXEC ends its transaction, and without any other command the transaction is incomplete.
+        // A failed EXEC ends the transaction. If any other command fails, the transaction is incomplete, so its EXEC
+        // must run nothing.
         session.transaction.take_if(|_| request.is_exec());
         session.transaction.iter_mut().for_each(Transaction::refuse);
         return Err(lags.into());
@@ -173,7 +174,7 @@ pub(crate) async fn run(call: &RespCall<'_>, session: &mut RespSession, command:
         CommandKind::Set | CommandKind::Evalsha => Err(locks::not_supported(call.row.name)),
         CommandKind::Multi => transaction::multi(session),
         CommandKind::Discard => transaction::discard(session),
-        // `begin` and `execute` handle these.
+        // XADD and EXEC never get here, because `begin` and `execute` handle them.
         CommandKind::Xadd | CommandKind::Exec => Err(RespError::invalid("internal error: the command has no handler")),
         CommandKind::Refused(why) => Err(RespError::not_supported(call.row.name, why)),
     }

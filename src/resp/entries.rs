@@ -58,7 +58,7 @@ fn text(value: &RawValue) -> Cow<'_, str> {
     }
 }
 
-/// Writes a record as an entry. `documents`: it was appended by TessariQL or XADD.
+/// Writes a record as a stream entry. `documents` is true if TessariQL or XADD appended the record.
 pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mut Vec<u8>) {
     let object = record
         .value
@@ -77,7 +77,7 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
         Some(Fields(fields)) => fields.len(),
         None => usize::from(record.value.is_some()),
     };
-    // The key of a document repeats one of its fields.
+    // A document's key only repeats one of its fields, so the key is left out.
     let key = record.key.filter(|_| !documents);
     array(out, 2);
     bulk(out, id.as_bytes());
@@ -177,7 +177,7 @@ mod tests {
             ..value(json)
         };
         assert_eq!(entry(record(), true), ["a", "x", "a", "b", "c", "64"]);
-        // A Kafka client's own header with this name does not describe the value.
+        // The types header is ignored in a record from a Kafka client, where it does not describe the value.
         assert_eq!(entry(record(), false)[..2], ["0x61", "x"]);
     }
 

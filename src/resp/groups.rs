@@ -59,7 +59,7 @@ fn find_stream(
     StreamPartition::new(&Key::parse(key), topic).map(Some)
 }
 
-/// Whether the local catalog has the group, and lets the caller work in it.
+/// Whether the local catalog has the group, and allows the caller to consume from it.
 pub(crate) fn knows_group(call: &RespCall<'_>, key: &[u8], group: &[u8]) -> bool {
     matches!(StreamGroup::find(call, Action::Read, key, group), Ok(Some(_)))
 }
@@ -81,7 +81,7 @@ fn consumer(text: &[u8]) -> Result<Worker, RespError> {
     })
 }
 
-/// The argument at this place as a number.
+/// Parses the argument at index `at` as an integer.
 fn number(command: &Command, at: usize) -> Result<i64, RespError> {
     integer(command.get(at).ok_or_else(RespError::syntax)?)
         .ok_or_else(|| RespError::invalid("value is not an integer or out of range"))
@@ -102,7 +102,7 @@ impl<'c> StreamGroup<'c> {
         Ok(queue.map(|queue| Self { call, stream, queue }))
     }
 
-    /// The same, but it must exist.
+    /// Like [`Self::find`], but returns a `NOGROUP` error if the stream or the group does not exist.
     fn get(call: &'c RespCall<'c>, action: Action, key: &[u8], group: &[u8]) -> Result<Self, RespError> {
         Self::find(call, action, key, group)?.ok_or_else(|| {
             let why = format!("No such key '{}' or consumer group '{}'", shown(key), shown(group));
@@ -118,7 +118,7 @@ impl<'c> StreamGroup<'c> {
         QueuePartition::new(&self.queue, self.stream.index)
     }
 
-    /// Repeats a request during an election. Workers of Redis expect no error that passes.
+    /// Retries a request during an election, because Redis consumers do not expect transient errors.
     async fn retry<T, F: Future<Output = QueueResult<T>>>(&self, request: impl Fn() -> F) -> Result<T, RespError> {
         let attempt = || async {
             match request().await {
@@ -129,7 +129,7 @@ impl<'c> StreamGroup<'c> {
         Ok(retry_without_leader(&self.call.shared.broker, attempt).await??)
     }
 
-    /// Returns the ids of the entries that the worker has got.
+    /// Claims pending entries for `worker`, and returns the ids of the entries that it received.
     async fn take_over(&self, worker: &Worker, claim: Claim) -> Result<Vec<EntryId>, RespError> {
         let spans = self
             .retry(|| self.queues().claim(worker, self.target(), claim.clone()))
@@ -142,7 +142,7 @@ impl<'c> StreamGroup<'c> {
             .await
     }
 
-    /// Returns how many of the entries were pending.
+    /// Acknowledges these entries, and returns how many of them were pending.
     async fn accept(&self, ids: &[EntryId]) -> Result<i64, RespError> {
         let mut count = 0;
         for ids in ids.chunks(MAX_RECORDS) {
@@ -155,22 +155,22 @@ impl<'c> StreamGroup<'c> {
         Ok(count)
     }
 
-    /// Checks that the caller may skip or discard entries, or bring finished ones back.
+    /// Checks the caller's permission to skip or discard entries, or to have finished entries delivered again.
     fn check_may_move(&self, key: &[u8]) -> Result<(), RespError> {
         find_stream(self.call, Action::Move, key, &self.queue.group).map(drop)
     }
 }
 
-/// The records of a response as entries.
+/// Records from a queue, encoded as stream entries.
 struct Encoded {
-    /// With their ids.
+    /// Each encoded entry with its id.
     entries: Vec<(EntryId, Vec<u8>)>,
     bytes: usize,
-    /// The offsets that were left out.
+    /// The offsets that were left out because of the size limit.
     rest: Vec<Range<i64>>,
 }
 
-/// Encodes entries until they have `max_bytes`.
+/// Encodes records as entries, and stops once the entries total `max_bytes`.
 async fn encode(records: Records, max_bytes: usize) -> Result<Encoded, RespError> {
     let work = move || {
         let mut entries = Vec::new();

@@ -36,7 +36,7 @@ fn parse_with(text: &[u8], missing: u64) -> Result<EntryId, RespError> {
     Ok(EntryId { ms, position })
 }
 
-/// Parses the start of a range. Returns the first id within it.
+/// Parses the start of an id range. Returns the first id within the range.
 pub(crate) fn parse_start(text: &[u8]) -> Result<EntryId, RespError> {
     match text {
         b"-" => Ok(MIN),
@@ -46,7 +46,7 @@ pub(crate) fn parse_start(text: &[u8]) -> Result<EntryId, RespError> {
     }
 }
 
-/// Parses the end of a range. Returns the first id beyond it.
+/// Parses the end of an id range. Returns the first id beyond the range.
 pub(crate) fn parse_end(text: &[u8]) -> Result<EntryId, RespError> {
     match text {
         b"-" => Ok(MIN),
@@ -69,7 +69,7 @@ impl From<EntryId> for Reply {
     }
 }
 
-/// The id of a stored record. Fails if its time is lost, because an id must not change.
+/// The id of a stored record. Fails if the record's append time is lost, because an id must never change.
 pub(crate) fn of_record(id_ms: Option<i64>, offset: Offset) -> Result<EntryId, RespError> {
     id_ms.map(|ms| entry_id(ms, offset)).ok_or_else(|| {
         RespError::invalid(format!(

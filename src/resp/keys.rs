@@ -11,7 +11,7 @@ use super::number::integer;
 use cluster::catalog::{MAX_TOPIC_NAME, Topic};
 use std::borrow::Cow;
 
-/// Bytes of a key that an error message repeats.
+/// Error messages show at most this many bytes of a key.
 const MAX_SHOWN_BYTES: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// The partition in the key, if the topic has it; `None` if the key has none.
+    /// Returns the partition that the key names, or `None` if it names none. Fails if the topic has no such partition.
     pub(crate) fn partition_of(&self, topic: &Topic) -> Result<Option<u32>, RespError> {
         let count = topic.partitions.len();
         match self.partition {
@@ -43,7 +43,8 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// The partition that the key stands for. A topic with several partitions needs one in the key.
+    /// Returns the partition that the key stands for. If the topic has several partitions, the key must name one of
+    /// them.
     pub(crate) fn stream_of(&self, topic: &Topic) -> Result<u32, RespError> {
         match (self.partition_of(topic)?, topic.partitions.len()) {
             (Some(index), _) => Ok(index),
@@ -71,7 +72,7 @@ fn is_legal(byte: u8) -> bool {
 /// Writes each byte that Kafka forbids as `_xHH_`. An underscore that would look like the start of such an escape is
 /// escaped itself, so different keys have different names.
 fn topic_name(key: &[u8]) -> Cow<'_, str> {
-    // Any name of this length is refused, so the rest needs no memory.
+    // Truncate the key to bound the memory use. A name of this length is refused anyway.
     let key = &key[..key.len().min(4 * MAX_TOPIC_NAME)];
     let is_escaped = |at: usize| match key[at..] {
         [

@@ -8,7 +8,7 @@ use partition_log::Offset;
 use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::ops::Range;
 
-/// No encoded entry is smaller, in bytes.
+/// A lower bound on the size of an encoded entry, in bytes.
 const MIN_ENTRY_BYTES: usize = 16;
 
 impl StreamPartition {
@@ -18,7 +18,7 @@ impl StreamPartition {
         call: &RespCall<'_>,
         span: EntryRange,
     ) -> Result<EncodedEntries, RespError> {
-        // Without gaps, the first read finds them all.
+        // If the offsets have no gaps, the first read finds all requested entries.
         let mut from = span
             .from
             .max(Offset(span.to.0.saturating_sub_unsigned(span.count as u64)));
@@ -33,7 +33,8 @@ impl StreamPartition {
         }
     }
 
-    /// The offset at which the last `count` entries of `range` begin; its start if it has fewer.
+    /// Returns the offset at which the last `count` entries of `range` begin, or the start of `range` if it has fewer
+    /// entries.
     pub(crate) async fn start_of_last(
         &self,
         call: &RespCall<'_>,
@@ -54,7 +55,7 @@ impl StreamPartition {
             if run.batches.is_empty() {
                 return Ok(range.start);
             }
-            // Batches may have to be decompressed.
+            // Use a blocking thread, because batches may have to be decompressed.
             (offset, count) = tokio::task::spawn_blocking(move || step_back(&run, offset, count))
                 .await
                 .map_err(|_| RespError::invalid("internal error: the read failed"))?
@@ -72,19 +73,19 @@ fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, u
     for batch in run.batches.iter().rev() {
         let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
         let mut records = reader()?;
-        let mut held = 0;
+        let mut in_batch = 0;
         while records.next()?.is_some_and(|record| record.offset < end) {
-            held += 1;
+            in_batch += 1;
         }
-        if held >= count {
-            // A second pass needs no memory for the offsets.
+        if in_batch >= count {
+            // Decode the batch a second time instead of storing all its offsets.
             records = reader()?;
-            for _ in count..held {
+            for _ in count..in_batch {
                 records.next()?;
             }
             return Ok((records.next()?.map_or(run.from, |record| record.offset), 0));
         }
-        count -= held;
+        count -= in_batch;
     }
     Ok((run.from, count))
 }

@@ -28,8 +28,8 @@ pub(crate) fn exists(call: &RespCall<'_>, command: &Command) -> Result<Reply, Re
 
 /// TYPE key.
 pub(crate) fn kind(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
-    let there = key_exists(call, command.argument(1))?;
-    Ok(Reply::Simple(if there { "stream" } else { "none" }))
+    let is_present = key_exists(call, command.argument(1))?;
+    Ok(Reply::Simple(if is_present { "stream" } else { "none" }))
 }
 
 fn key_exists(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
@@ -38,8 +38,8 @@ fn key_exists(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
     Ok(topic.is_some_and(|topic| key.partition_of(&topic).is_ok()))
 }
 
-/// XLEN key: the number of entries, including those that compaction removed. Without a partition, the sum over all
-/// of them.
+/// XLEN key: the number of entries, including those that compaction removed. If the key names no partition, returns the
+/// sum over all partitions.
 pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
     let key = Key::parse(raw);
@@ -108,7 +108,7 @@ pub(crate) async fn xrange(call: &RespCall<'_>, command: &Command) -> Result<Rep
         stream.read_entries(call, span, 0).await?
     };
     if taken.is_cut {
-        // The client would take a partial range for the whole.
+        // Fail instead of truncating the range, because the client would assume that it is complete.
         return Err(RespError::invalid(format!(
             "the entries of this range exceed the {bytes} bytes that a reply may have; read fewer with COUNT"
         )));
@@ -165,7 +165,7 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
     let facts = [
         ("length", Reply::Int(end - start)),
         ("last-generated-id", last_id.into()),
-        // In Redis, only XDEL raises it.
+        // In Redis, only XDEL raises this id, and XDEL is not supported here.
         ("max-deleted-entry-id", id::MIN.into()),
         ("entries-added", Reply::Int(end.0)),
         ("recorded-first-entry-id", first.first_id.unwrap_or(id::MIN).into()),

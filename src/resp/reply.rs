@@ -30,7 +30,7 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    /// A text as a bulk string.
+    /// Builds a bulk string from text.
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Bulk(text.into().into())
     }
@@ -71,7 +71,7 @@ impl Reply {
     }
 }
 
-/// The header of an array.
+/// Writes the header of an array with `len` items.
 pub(crate) fn array(out: &mut Vec<u8>, len: usize) {
     line(out, b'*', &len.to_string());
 }
@@ -82,7 +82,8 @@ pub(crate) fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// A line. CR and LF in `text` become spaces, as they would end it early.
+/// Writes a line that starts with the type byte `kind`. CR and LF in `text` become spaces, as they would end the line
+/// early.
 fn line(out: &mut Vec<u8>, kind: u8, text: &str) {
     out.push(kind);
     let clean = text.bytes().map(|byte| match byte {

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A running RESP port. Dropping it closes the port and its connections.
 pub struct RespServer {
-    /// Its listener and its connections.
+    /// The listener and its connections.
     pub port: Port,
     pub(crate) shared: Arc<RespContext>,
 }

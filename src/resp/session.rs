@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The Redis version reported to clients.
 const REDIS_VERSION: &str = "7.2.0";
-/// Delay of the response to a failed authentication, to slow down guessing.
+/// Delay of the reply to a failed authentication, to slow down password guessing.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 const MAX_CLIENT_NAME_BYTES: usize = 256;
 
@@ -45,7 +45,7 @@ async fn authenticate(call: &RespCall<'_>, user: &[u8], password: &[u8]) -> Resu
     }
     let before = peer.subject();
     peer.set_subject(Subject::User(authenticated?));
-    // If the user was dropped meanwhile, the connection would never be notified.
+    // Check the user again. If it was dropped during the authentication, this connection has missed the notification.
     if auth::permissions_of(&shared.view(), &peer.subject()).is_err() {
         peer.set_subject(before);
         return Err(AuthenticationError::Refused.into());
@@ -71,7 +71,7 @@ pub(crate) async fn hello(
     let mut credentials = None;
     let mut name = None;
     let mut arguments = command.from(2);
-    // Don't repeat the option: it may be part of a password.
+    // Don't quote the option in the error: it may be part of a password.
     let syntax = || RespError::invalid("syntax error in HELLO");
     while let Some(option) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(syntax);
@@ -195,7 +195,7 @@ pub(crate) fn unknown_subcommand(of: &str, subcommand: &[u8]) -> RespError {
     ))
 }
 
-/// INFO [section ..]: the server section; the others are empty.
+/// INFO [section ..]: returns the server section. All other sections are empty.
 pub(crate) fn info(call: &RespCall<'_>, command: &Command) -> Reply {
     let requested = |section: &[u8]| {
         let known: [&[u8]; 4] = [b"server", b"default", b"all", b"everything"];

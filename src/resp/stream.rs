@@ -19,7 +19,7 @@ use storage::ids::PartitionId;
 const RUN_BYTES: usize = 1 << 20;
 /// The size of the first read, and of all reads if few entries are wanted.
 pub(super) const SMALL_READ_BYTES: usize = SMALL_RESPONSE_BYTES / 2;
-/// A read of up to so many entries is small.
+/// A read of up to this many entries counts as small, and uses `SMALL_READ_BYTES` throughout.
 const SMALL_READ_ENTRIES: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub(crate) struct EncodedEntries {
     pub first_id: Option<EntryId>,
     /// The offset after the last one read.
     pub next: Offset,
-    /// The byte limit ended the read.
+    /// True if the byte limit ended the read.
     pub is_cut: bool,
 }
 
@@ -91,7 +91,7 @@ impl EncodedEntries {
     }
 }
 
-/// Waits briefly until the partition has a leader: a new topic may have none for a moment.
+/// Waits briefly until the partition has a leader. A new topic may have no leader for a moment.
 pub(crate) async fn wait_for_leader(broker: &Broker, topic: &Topic, index: u32) -> Result<(), RespError> {
     let range = topic.partitions.get(index as usize);
     let range = range.ok_or_else(|| RespError::try_again("the topic has changed"))?;
@@ -125,7 +125,8 @@ impl StreamPartition {
         Ok((result.found.map_or(Offset(0), |found| found.offset), result.offsets))
     }
 
-    /// An offset before which all ids are below `id`. It needs no read barrier, and is exact unless the leader is outdated.
+    /// Returns an offset before which all ids are below `id`. The lookup needs no read barrier. The offset is the first
+    /// with an id of at least `id`, unless the leader is outdated.
     pub(crate) async fn lower_bound(&self, broker: &Broker, id: EntryId) -> Result<Offset, RespError> {
         if id.ms == 0 {
             return Ok(Offset(0));
@@ -147,7 +148,7 @@ impl StreamPartition {
         Ok((id.unwrap_or(id::MIN), result.offsets))
     }
 
-    /// Reads a span. `before` is the size of the response so far. Reserves the memory for the entries.
+    /// Reads the entries in `span`, and reserves the memory for them. `before` is the size of the reply so far.
     pub(crate) async fn read_entries(
         &self,
         call: &RespCall<'_>,
@@ -159,7 +160,8 @@ impl StreamPartition {
             next: span.from,
             ..EncodedEntries::default()
         };
-        // Most reads find little and should not wait for the memory of a large one.
+        // Start with a small read. Most reads find few entries, and should not wait for the memory that a large read
+        // needs.
         let mut bytes_wanted = SMALL_READ_BYTES;
         while taken.next < span.to && taken.len() < span.count {
             call.reserve(before + taken.size() + bytes_wanted).await;
@@ -172,7 +174,7 @@ impl StreamPartition {
                 break;
             }
             let begun = taken.next;
-            // Batches may have to be decompressed.
+            // Use a blocking thread, because batches may have to be decompressed.
             let work = move || taken.add(run.batches, span).map(|()| taken);
             taken = tokio::task::spawn_blocking(work)
                 .await
@@ -186,7 +188,7 @@ impl StreamPartition {
                     topic = self.topic.full_name(),
                     partition = self.index,
                     offset = %begun,
-                    "nothing readable there"
+                    "no readable entry at this offset"
                 );
                 return Err(RespError::invalid("the stored entries cannot be read"));
             }

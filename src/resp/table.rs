@@ -36,7 +36,7 @@ pub(crate) enum CommandKind {
     Xreadgroup,
     Xrevrange,
     Xtrim,
-    /// Not supported, with the reason.
+    /// An unsupported command, with the reason that the error reply gives.
     Refused(&'static str),
 }
 
@@ -46,7 +46,7 @@ impl CommandKind {
         matches!(self, Self::Auth | Self::Hello | Self::Quit | Self::Reset)
     }
 
-    /// True if the command runs at once within a transaction.
+    /// True if the command runs at once after MULTI, instead of being queued.
     pub(crate) fn runs_within_transaction(self) -> bool {
         matches!(
             self,
@@ -57,12 +57,13 @@ impl CommandKind {
 
 #[derive(Debug)]
 pub(crate) struct CommandRow {
-    /// In lower case.
+    /// The command's name, in lower case.
     pub name: &'static str,
     /// Number of arguments, including the name.
     pub arguments: RangeInclusive<usize>,
     pub flags: &'static [&'static str],
-    /// First and last key and the step between them, as COMMAND reports them. Zeros: no keys, or at variable positions.
+    /// The indexes of the first and last key, and the step between keys, as COMMAND reports them. All are zero if the
+    /// command has no keys, or if their indexes vary.
     pub keys: (i64, i64, i64),
     pub kind: CommandKind,
 }
@@ -150,7 +151,7 @@ pub(crate) const TABLE: &[CommandRow] = &[
     row("xtrim", 4..=UNLIMITED, WRITE, KEY, CommandKind::Xtrim),
 ];
 
-/// No name in the table is longer.
+/// An upper bound on the length of the command names in the table.
 const MAX_NAME_BYTES: usize = 16;
 
 /// Finds a command and its index. Names are case-insensitive.

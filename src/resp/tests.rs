@@ -1,4 +1,4 @@
-//! Commands over a socket to one member, on streams that three members lead.
+//! Sends commands over a socket to one member, for streams whose leaders are spread over three members.
 
 mod greedy;
 mod transactions;
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Stands for the time of an id in an expected reply.
 const TIME: &str = "#############";
 
-/// The port of member 1.
+/// Opens a RESP port on member 1.
 async fn open(trio: &SpreadCluster, config: RespConfig) -> RespServer {
     let broker = trio.get(1).broker.clone();
     let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
@@ -153,7 +153,7 @@ async fn blocked_reads_wake_for_appends_on_any_member() {
         let keys = (0..6).map(|index| format!("{}/{index}", topic.full_name()));
         let keys = keys.collect::<Vec<_>>().join(" ");
         reader.send(&format!("XREAD BLOCK 0 STREAMS {keys} $ $ $ $ $ $")).await;
-        // Only a wait at the leader can be woken by the append.
+        // An append can wake the read only once the read waits at the partition's leader.
         until("the read waits at its leader", || broker.local.waiting() > 0).await;
         let id = format!("{TIME}-1");
         let key = format!("{}/{index}", topic.full_name());
@@ -207,7 +207,7 @@ async fn appends_sent_together_are_stored_and_acknowledged_in_order() {
         for n in 1..=9 {
             client.send(&format!("XADD {key} * a {n}")).await;
         }
-        // A failing command is answered in order, too. A read behind the appends sees them all.
+        // A failing command gets its reply in order, too. A read that follows the appends sees all of them.
         client.send(&format!("XADD {key} 5-1 a x")).await;
         client.send(&format!("XLEN {key}")).await;
         for n in 1..=9 {

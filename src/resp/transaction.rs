@@ -1,11 +1,11 @@
 //! MULTI, EXEC and DISCARD: commands are queued until EXEC, then run in order.
 //!
 //! ```text
-//!   MULTI -> +OK     XADD .. -> +QUEUED     XLEN .. -> +QUEUED     EXEC -> one array with both answers
+//!   MULTI -> +OK     XADD .. -> +QUEUED     XLEN .. -> +QUEUED     EXEC -> one array with both replies
 //! ```
 //!
-//! Consecutive XADDs are submitted together. Those to one partition are stored as one command of its
-//! range: all of them or none, with consecutive ids.
+//! Consecutive XADDs are submitted together. XADDs to the same partition become one command of the partition's range.
+//! They are stored atomically, with consecutive ids.
 //!
 //! Until EXEC, the queued commands count as an incomplete request (see `connections`).
 
@@ -27,9 +27,9 @@ pub(crate) struct Transaction {
     commands: Vec<Request>,
     /// Memory used by the commands, in bytes.
     bytes: usize,
-    /// Permits for what is beyond [`READ_AHEAD_BYTES`].
+    /// Memory permits for the bytes beyond [`READ_AHEAD_BYTES`].
     permit: BytePermit,
-    /// A command was refused, so EXEC will run none.
+    /// True if a command was refused. EXEC then runs no commands.
     is_refused: bool,
 }
 
@@ -43,7 +43,7 @@ impl Transaction {
         self.is_refused = true;
     }
 
-    /// True if it holds shared memory.
+    /// True if the transaction is large enough to hold permits of the shared memory budget.
     pub(crate) fn holds_memory(&self) -> bool {
         self.bytes > READ_AHEAD_BYTES
     }
@@ -64,12 +64,12 @@ impl Transaction {
         Ok(())
     }
 
-    /// Size of the transaction including this command, if the command is allowed in it.
+    /// Checks that the command is allowed in a transaction. Returns the transaction's size including this command.
     fn check(&self, peer: &RespPeer, request: &Request) -> Result<usize, RespError> {
         let row = request.admit(peer)?.row;
         match row.kind {
             CommandKind::Refused(why) => return Err(RespError::not_supported(row.name, why)),
-            // The following commands would run as another user, or be answered in another protocol version.
+            // The following commands would run as another user, or get their replies in another protocol version.
             CommandKind::Auth | CommandKind::Hello => {
                 return Err(RespError::invalid("Command not allowed inside a transaction"));
             }
@@ -110,7 +110,8 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
         return Err(RespError::new(ErrorWord::ExecAbort, why));
     }
     let Transaction { commands, permit, .. } = transaction;
-    // The connection now holds the same amount in the budget for complete requests.
+    // Release the transaction's permits. The connection has already reserved as much in the budget for complete
+    // requests.
     drop(permit);
     let Some(within) = locks::without_lock(&commands) else {
         return Err(RespError::new(
@@ -166,6 +167,6 @@ async fn append_together(peer: &RespPeer, commands: &[Request]) -> Vec<Reply> {
         });
     }
     let mut stored = append(&peer.shared, entries).await.await.into_iter();
-    let responded = replies.into_iter().map(|reply| reply.or_else(|| stored.next()));
-    responded.map(|reply| reply.unwrap_or(Reply::Null)).collect()
+    let merged = replies.into_iter().map(|reply| reply.or_else(|| stored.next()));
+    merged.map(|reply| reply.unwrap_or(Reply::Null)).collect()
 }

@@ -15,13 +15,14 @@ use cluster::catalog::{CleanupPolicy, Topic};
 use partition_log::Offset;
 use std::ops::Range;
 
-/// With `~`, XADD trims only when this many entries can go, because each trim is a replicated and synced command.
+/// With `~`, XADD trims only if at least this many entries can be removed, because each trim is a replicated and synced
+/// command.
 const MIN_TRIM_ENTRIES: i64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trim {
     keep: TrimThreshold,
-    /// `~`: more entries may stay.
+    /// True for `~`, which allows more entries to remain than the threshold asks for.
     is_approximate: bool,
     /// Maximum number of entries to remove.
     limit: Option<i64>,
@@ -36,7 +37,7 @@ enum TrimThreshold {
 }
 
 impl Trim {
-    /// Parses the clause at argument `at`. Returns the index of the argument behind it.
+    /// Parses the clause that starts at argument `at`. Also returns the index of the first argument after the clause.
     pub(crate) fn parse(command: &Command, at: usize) -> Result<(Self, usize), RespError> {
         let argument = |at| command.argument(at);
         let by_id = match argument(at).to_ascii_lowercase().as_slice() {
@@ -83,7 +84,7 @@ impl Trim {
         Err(RespError::invalid(format!("{} is compacted, so {advice}", topic.name)))
     }
 
-    /// The threshold, as a command names it.
+    /// Formats the threshold as it is written in a command, such as `MAXLEN 100`.
     pub(crate) fn threshold(&self) -> String {
         match self.keep {
             TrimThreshold::Newest(count) => format!("MAXLEN {count}"),
@@ -115,7 +116,7 @@ impl Trim {
         Ok((to > stored.start).then_some(to))
     }
 
-    /// An XADD trims only if it can remove so many entries.
+    /// The least number of removable entries for which an XADD performs its trim.
     pub(crate) fn min_entries(&self) -> i64 {
         match (self.is_approximate, self.limit) {
             (false, _) => 1,

@@ -1,5 +1,5 @@
-//! Notifies connections of catalog changes: blocked reads of topics and permissions, all connections of users. Other
-//! changes, such as new producer ids, are filtered out.
+//! Notifies connections of catalog changes. Blocked reads are woken when topics or permissions change, and all
+//! connections when users change. Other changes, such as new producer ids, are filtered out.
 
 use super::call::RespContext;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub(crate) struct CatalogChanges {
     pub any: watch::Sender<()>,
 }
 
-/// Watches all changes of the catalog, as long as it exists.
+/// Forwards the catalog's changes to `shared.changes`, for as long as the catalog exists.
 pub(crate) async fn watch_catalog(shared: Arc<RespContext>) {
     let catalog = shared.broker.catalog();
     let on_any = || shared.changes.any.send_replace(());

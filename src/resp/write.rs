@@ -29,19 +29,20 @@ pub(crate) struct PreparedEntry {
     batch: AppendBatch,
     /// The trim to apply after the append.
     trim: Option<Trim>,
-    /// Producers repeat their trim with each entry. Only the first of a connection is logged.
+    /// The audit log entry for the trim. Producers repeat their trim with each XADD, so only a connection's first such
+    /// trim is logged.
     audit: Option<AuditEntry>,
 }
 
-/// XADD key [NOMKSTREAM] [trim] * field value ..: appends a message, as CREATE does. `None`:
-/// NOMKSTREAM, and the topic does not exist.
+/// XADD key [NOMKSTREAM] [trim] * field value ..: validates and encodes a message, as CREATE does. Returns `None` if
+/// NOMKSTREAM is given and the topic does not exist.
 pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<PreparedEntry>, RespError> {
     let call = request.admit(peer)?;
     let command = &request.command;
     let catalog = call.shared.broker.catalog();
     let version = catalog.view().version();
     let prepared = prepare(&call, command).await;
-    // The client takes a refusal as final, so it must not rest on an outdated catalog.
+    // Clients do not retry a refusal. Before refusing, take a read barrier, and try again if the catalog was outdated.
     if matches!(prepared, Ok(Some(_))) || Box::pin(catalog.confirm()).await?.version() == version {
         return prepared;
     }
@@ -80,7 +81,7 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
         None if declared_only => return Ok(None),
         None => {
             let max_topics = call.shared.config.auto_create_limit.ok_or(NameError::Unknown)?;
-            // A command that is refused must leave no topic.
+            // Validate the command first, so that a refused command does not create a topic.
             object(command.from(at + 1))?;
             if trim.is_some() {
                 call.topic(Action::Delete, raw)?;
@@ -91,7 +92,8 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     };
     let partition = match trim {
         None => key.partition_of(&topic)?,
-        // A trim needs another right, and a single partition, as entries of several partitions have no order.
+        // A trim also needs the permission to delete. It needs a single partition, too, because entries of different
+        // partitions have no order.
         Some(trim) => {
             call.topic(Action::Delete, raw)?;
             trim.check(&topic)?;
@@ -118,9 +120,9 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     }))
 }
 
-/// Appends entries. On return, their order among the connection's appends is fixed. The future resolves with one
-/// reply each, once they are durable and the trims are done. Entries for one partition are stored atomically, with
-/// consecutive offsets.
+/// Appends entries. On return, their order among the connection's appends is fixed. The future resolves with a reply
+/// for each entry, once the entries are durable and the trims are done. Entries for one partition are stored
+/// atomically, with consecutive offsets.
 pub(crate) async fn append(
     shared: &Arc<RespContext>,
     entries: Vec<PreparedEntry>,
@@ -135,7 +137,7 @@ pub(crate) async fn append(
         let mut trims = Vec::new();
         let mut responses = Vec::with_capacity(targets.len());
         for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
-            // After any error, a repeat may succeed without a line of its own.
+            // Log the trim even after an error. The client's retry may succeed, and repeated trims are not logged.
             if let Some(entry) = audit {
                 entry.finish(&appended, |_| true);
             }
@@ -154,8 +156,8 @@ pub(crate) async fn append(
     }
 }
 
-/// Trims each stream once. The entries are stored, so a failure is no error of their XADD. The next one repeats the
-/// trim.
+/// Trims each stream once. The entries are already stored, so a failed trim does not fail their XADD. The next XADD
+/// repeats the trim.
 async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, Appended)>) {
     let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
     for (stream, trim, appended) in trims {
@@ -170,7 +172,7 @@ async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, A
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(%error, "a stream could not be trimmed");
-                // Each further search could wait for the same election.
+                // Skip the remaining trims, because each of their lookups could wait for the same election.
                 break;
             }
         }
@@ -193,12 +195,13 @@ fn audit_line(command: &str, stream: &StreamPartition, trim: &Trim) -> String {
 
 /// Minimum size of these fields as a JSON object, without escapes.
 fn min_json_bytes<'a>(fields: impl ExactSizeIterator<Item = &'a [u8]>) -> usize {
-    // Per field two quotes and a colon, comma or brace; the opening brace.
+    // Each name and each value needs two quotes and a colon, comma or closing brace. The 1 is the opening brace.
     let around = 1 + 3 * fields.len();
     fields.map(<[u8]>::len).sum::<usize>() + around
 }
 
-/// Builds an object of strings, or of bytes if a value is not UTF-8. Also returns the names that are bytes.
+/// Builds an object from field names and values. A value becomes a string, or bytes if it is not UTF-8. Also returns
+/// the encoded form of each name that is not UTF-8.
 fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec<String>), RespError> {
     let mut object = Object::new();
     let mut byte_names = Vec::new();
@@ -223,7 +226,8 @@ fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec
     Ok((object, byte_names))
 }
 
-/// XTRIM key and a [`Trim`]: moves the start of the stream, always exactly. Needs the permission to delete records.
+/// XTRIM key and a [`Trim`]: advances the start of the stream. The trim is exact, even with `~`. Needs the permission
+/// to delete records.
 pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
     let key = Key::parse(raw);

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 /// Maximum number of keys of an XREAD.
 pub(crate) const MAX_KEYS: usize = 1000;
-/// A longer BLOCK counts as unlimited: 30 years in milliseconds.
+/// The longest time that a read blocks, which also stands for "unlimited": about 30 years in milliseconds.
 const MAX_BLOCK_MS: u64 = 30 * 366 * 24 * 60 * 60 * 1000;
 
 /// The arguments of XREAD and XREADGROUP.
@@ -45,14 +45,14 @@ pub(crate) struct XreadArguments<'c> {
 pub(crate) enum Start {
     /// After this id.
     After(EntryId),
-    /// `$`: only new entries. `>`: those that are new to the group.
+    /// `$` in XREAD: only entries that arrive later. `>` in XREADGROUP: entries that the group has not received yet.
     New,
     /// `+`: the last entry.
     Last,
 }
 
 impl<'c> XreadArguments<'c> {
-    /// Until when the command blocks. A transaction never does.
+    /// The time until which the command may block. Within a transaction, commands never block.
     pub(crate) fn deadline(&self, call: &RespCall<'_>) -> Instant {
         match self.block.filter(|_| call.exec_bytes.is_none()) {
             Some(Duration::ZERO) => Instant::now() + Duration::from_millis(MAX_BLOCK_MS),
@@ -60,7 +60,7 @@ impl<'c> XreadArguments<'c> {
         }
     }
 
-    /// Parses XREAD [COUNT n] [BLOCK ms] STREAMS key .. id .., or XREADGROUP with GROUP and NOACK besides.
+    /// Parses `XREAD [COUNT n] [BLOCK ms] STREAMS key .. id ..`, or XREADGROUP, which also takes GROUP and NOACK.
     pub(crate) fn parse(command: &'c Command) -> Result<Self, RespError> {
         let mut max_entries = 0;
         let mut block = None;
@@ -144,7 +144,8 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
     let mut cursors: Vec<_> = requested.streams.into_iter().map(cursor).collect();
     let mut changes = shared.changes.any.subscribe();
     let mut first = true;
-    // Without BLOCK, an empty reply says that the streams end here. A blocking client asks again anyway.
+    // Without BLOCK, an empty reply tells the client that it has reached the end, so the leaders must confirm that. A
+    // blocking client reads again anyway.
     let mut must_confirm = requested.block.is_none();
     loop {
         changes.mark_unchanged();
@@ -250,7 +251,7 @@ async fn read<'c>(
         let span = EntryRange {
             from: *next,
             to: Offset::MAX,
-            // The id may lie in the future.
+            // The requested id may lie in the future, so even new entries can have lower ids.
             min_id: match cursor.start {
                 Start::After(id) => successor(id),
                 Start::New | Start::Last => id::MIN,

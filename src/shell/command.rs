@@ -20,7 +20,7 @@ Statements end with a semicolon and may span lines. Tab completes, Ctrl-C drops 
   \\q             quit (also exit or Ctrl-D)
 ";
 
-/// A command.
+/// A command of the interactive shell.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Command {
     Exit,
@@ -34,7 +34,7 @@ pub(super) enum Command {
     ToggleTables,
 }
 
-/// The command that a line holds; `None` if it is TessariQL.
+/// Parses a line as a shell command. Returns `None` if the line is TessariQL.
 pub(super) fn parse(line: &str) -> Option<Command> {
     let line = line.trim().trim_end_matches(';').trim_end();
     let (name, argument) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
@@ -52,7 +52,7 @@ pub(super) fn parse(line: &str) -> Option<Command> {
         }
         ("\\du", "") => Command::Run("INFO FOR USERS".to_owned()),
         ("\\c", "") => Command::Say("\\c needs a name, such as \\c shop or \\c shop.orders\n".to_owned()),
-        ("\\c", place) => Command::Run(select(place)),
+        ("\\c", scope) => Command::Run(select(scope)),
         ("\\l", "") => Command::Databases,
         ("\\status", "") => Command::Status,
         ("\\x", "") => Command::ToggleLists,
@@ -62,8 +62,8 @@ pub(super) fn parse(line: &str) -> Option<Command> {
     })
 }
 
-fn select(place: &str) -> String {
-    let (namespace, database) = place.split_once('.').unwrap_or((place, ""));
+fn select(scope: &str) -> String {
+    let (namespace, database) = scope.split_once('.').unwrap_or((scope, ""));
     let quoted = |name: &str| Identifier(name.trim_matches('`')).to_string();
     match database {
         "" => format!("USE NAMESPACE {}", quoted(namespace)),
@@ -89,7 +89,8 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
     words.filter(|word| word.starts_with('\\')).chain(["\\?", "\\dt"])
 }
 
-/// If the line holds a command: the kind of its argument, if it has one.
+/// Returns the kind of name that the line's shell command takes as its argument, for completion. Returns `Some(None)`
+/// if there is no name to complete, and `None` if the line is not a shell command.
 pub(super) fn argument(line: &str) -> Option<Option<&'static str>> {
     let name = line.split_whitespace().next().filter(|name| name.starts_with('\\'))?;
     Some(match name {

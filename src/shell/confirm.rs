@@ -1,4 +1,4 @@
-//! Asks before the interactive shell drops a topic with records.
+//! Asks for confirmation before the interactive shell drops a topic with records.
 
 use super::Shell;
 use super::store::StoreError;
@@ -34,7 +34,7 @@ impl Shell {
     }
 }
 
-/// The number of messages in the response of INFO FOR TOPIC; `None` if a partition has no leader.
+/// The number of messages in the result of INFO FOR TOPIC, or `None` if a partition has no leader.
 fn messages(info: &ql::Value) -> Option<i64> {
     let counts =
         info.field("each")

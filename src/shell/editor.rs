@@ -1,4 +1,4 @@
-//! What the line editor knows of TessariQL: completion, hints and colours.
+//! TessariQL support for the line editor: completion, hints and colours.
 
 use super::command;
 use super::grammar::{expected, is_keyword};
@@ -17,9 +17,9 @@ const MAX_HINTS: usize = 6;
 #[derive(Helper, Validator)]
 pub(super) struct Assistant {
     pub(super) names: Names,
-    /// The lines before the current one.
+    /// The earlier lines of the unfinished statement.
     pub(super) before: String,
-    /// Hints need colours, or they would look like input.
+    /// Whether colours are on. Hints are shown only with colours, because they would otherwise look like input.
     pub(super) colors: bool,
 }
 
@@ -82,7 +82,8 @@ impl Completer for Assistant {
         for next in self.expected(&line[..start]) {
             if next.starts_with('<') {
                 let names = self.names.of(next, typed, namespace(&script)).into_iter();
-                // Groups have any name, and the line is shown as it is.
+                // Completions are printed without escaping, and a group can have any name. Skip names with control
+                // characters.
                 let names = names.filter(|name| begins(name, typed) && harmless(name) == name.as_str());
                 found.extend(names.map(|name| {
                     let space = if name.ends_with('.') { "" } else { " " };
@@ -102,7 +103,7 @@ impl Completer for Assistant {
     }
 }
 
-/// A name in backticks or quotes can be typed without.
+/// Whether `name` starts with `typed`. Backticks and quotes are ignored, so the user need not type them.
 fn begins(name: &str, typed: &str) -> bool {
     let is_quote = ['`', '\''];
     name.starts_with(typed) || name.replace(is_quote, "").starts_with(&typed.replace(is_quote, ""))

@@ -1,5 +1,5 @@
 //! `READ FROM .. FOLLOW`: shows the last messages, then new ones as they arrive. The shell repeats
-//! `READ .. AFTER [..] WAIT ..` for it.
+//! `READ .. AFTER [..] WAIT ..` to get the new messages.
 
 use super::place::split_span;
 use super::response::{JsonResponse, Part, parts};
@@ -12,11 +12,11 @@ use std::io::Write;
 use std::thread;
 use std::time::Duration;
 
-/// How long the node waits for a message before it answers without one.
+/// How long the node waits for a message before it returns an empty result.
 const WAIT: &str = "WAIT 25s";
-/// What is shown at first if the statement does not say where to begin.
+/// The clause that is added if the statement does not say where to begin.
 const DEFAULT_START: &str = "LAST 10";
-/// Pause after an error that may pass.
+/// The pause before a retry after a transient error.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 const CLAUSES: [&str; 9] = [
@@ -34,19 +34,19 @@ const CLAUSES: [&str; 9] = [
 /// A script whose last statement has FOLLOW.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Follow {
-    /// The script without FOLLOW, with all other text at the same place.
+    /// The script for the first read. FOLLOW is replaced by spaces, so that error spans still match the user's script.
     first: String,
     /// The last statement without a reader, and without the clauses that say where to begin.
     next: String,
-    /// With a reader: the statement that moves it. It does not wait: after Ctrl-C, the node would still move the reader
-    /// past the next message.
+    /// If the statement has a reader: the read that advances the reader's committed offsets. This read has no WAIT,
+    /// because after Ctrl-C the node would still advance the reader past the next message.
     take: Option<String>,
 }
 
 impl Follow {
-    /// `None` if the last statement is no `READ .. FOLLOW`.
+    /// Returns `None` if the script's last statement is not a `READ .. FOLLOW`.
     pub(super) fn find(script: &str) -> Option<Result<Self, StoreError>> {
-        // Most scripts end here, also large ones.
+        // A cheap check that rules out most scripts, so that large ones need not be split into words.
         if !script.to_ascii_uppercase().contains("FOLLOW") {
             return None;
         }
@@ -100,7 +100,7 @@ impl Follow {
 
     /// The statement that waits for messages after these positions.
     fn continued_at(&self, positions: &str) -> String {
-        // With a reader, the messages themselves come from `take`.
+        // With a reader, this statement only waits. The `take` statement then fetches the messages.
         let limit = if self.take.is_some() { " LIMIT 1" } else { "" };
         format!("{} AFTER {positions} {WAIT}{limit}", self.next)
     }
@@ -128,7 +128,7 @@ fn clauses<'w>(script: &str, statement: &'w [SourceWord]) -> Option<Vec<&'w [Sou
 }
 
 impl Shell {
-    /// Shows messages until the output is closed. Ctrl-C ends it with [`StoreError::Interrupted`].
+    /// Shows messages until the output is closed. Returns [`StoreError::Interrupted`] on Ctrl-C.
     pub(super) fn follow(
         &mut self,
         follow: &Follow,
@@ -155,13 +155,13 @@ impl Shell {
         }
     }
 
-    /// Repeats a read while its errors may pass, such as those of a member that restarts.
+    /// Retries a read for as long as it fails with transient errors, such as while a member restarts.
     fn retry_read(&mut self, script: &str, errors: &mut impl Write) -> Result<String, StoreError> {
         let mut reported = false;
         loop {
             let error = match self.execute(JSON, script) {
                 Err(error @ (StoreError::Temporary(_) | StoreError::Unusable(_))) => error,
-                // Its place would be one in `script`, which the user does not know.
+                // Remove the error's span. It refers to the generated `script`, which the user has never seen.
                 Err(StoreError::Failed(message)) => {
                     let what = split_span(&message).map(|(what, _)| what.to_owned());
                     return Err(StoreError::Failed(what.unwrap_or(message)));
@@ -181,7 +181,7 @@ impl Shell {
         }
     }
 
-    /// Messages for a reader, each in a line.
+    /// Formats a response for people, with one line for each message.
     fn lines(&self, response: &str) -> String {
         if !self.view.tables || self.view.expanded {
             return self.view.show(response);

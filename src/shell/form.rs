@@ -9,17 +9,17 @@ use ql::Value;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Pause between two looks at the members.
+/// The pause between two checks of the members' states.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why the store is not formed.
 #[derive(Debug, PartialEq, Eq)]
 enum NotFormed {
-    /// This may pass.
+    /// The reason is transient, so the command keeps trying.
     Waiting(String),
     /// The operator must change the command.
     Refused(String),
-    /// The store has users, and the command has no valid credentials. It needs them only to declare members.
+    /// The store has users, and the command has no valid credentials. Credentials are needed only to declare members.
     NotAuthenticated(String),
 }
 
@@ -34,8 +34,9 @@ impl From<StoreError> for NotFormed {
 }
 
 impl Shell {
-    /// Makes the nodes at these peer addresses members, each under its name. Prints what it waits for, until all have
-    /// joined or `timeout` has passed. A store that they have all joined before is a success, whatever its health.
+    /// Declares the nodes at these peer addresses as members, each under its name. Prints what it is waiting for until
+    /// all have joined or `timeout` has passed. If all members had already joined, this succeeds whatever the store's
+    /// health.
     pub fn form(self, members: &[(String, String)], timeout: Duration) -> ShellOutcome {
         let deadline = Instant::now() + timeout;
         let mut printed = String::new();
@@ -70,7 +71,8 @@ impl Shell {
         ShellOutcome::Failed
     }
 
-    /// Asks the node at --at. That one may be down, so the same port on the members' hosts is asked next.
+    /// Asks the node at `--at` whether the members have joined. That node may be down, so without a clear response this
+    /// tries the same port on the members' hosts.
     fn formation(&self, members: &[(String, String)]) -> Formation {
         let ScriptTarget::Remote(remote) = &self.store else {
             return Formation::Unknown;
@@ -87,7 +89,7 @@ impl Shell {
         first
     }
 
-    /// Sets `has_declared` if a member was missing.
+    /// Declares the missing members, and checks whether all have joined. Sets `has_declared` if a member was missing.
     fn try_to_form(&self, members: &[(String, String)], has_declared: &mut bool) -> Result<(), NotFormed> {
         self.contact()?;
         // A store without users accepts any password.
@@ -152,8 +154,8 @@ mod tests {
         let check = |rows| check_joined(&[("a".into(), "a:1".into())], ql::parse_literal(rows).unwrap().items());
         assert_eq!(check("[{ name: 'a', at: 'a:1', state: 'voting' }]"), Ok(()));
         assert_eq!(
-            check("[{ name: 'a', at: 'a:1', state: 'joining', why: 'no answer' }]"),
-            Err(NotFormed::Waiting("a is joining (no answer)".into()))
+            check("[{ name: 'a', at: 'a:1', state: 'joining', why: 'no response' }]"),
+            Err(NotFormed::Waiting("a is joining (no response)".into()))
         );
         let elsewhere = check("[{ name: 'a', at: 'b:1', state: 'voting' }]");
         assert!(matches!(elsewhere, Err(NotFormed::Refused(_))));

@@ -3,8 +3,12 @@
 use ql::{SourceWord, SourceWordKind};
 use std::collections::HashSet;
 
-/// Each line is a form. Words in upper case are keywords, with `|` between alternatives. `<kind>` is a name that
-/// exists. Anything else is an example. In brackets, at the end, are clauses in any order.
+/// Each line is the form of one statement:
+///
+/// - Words in upper case are keywords, with `|` between alternatives.
+/// - `<kind>` stands for the name of an existing object.
+/// - Brackets at the end hold optional clauses, which may come in any order.
+/// - Anything else is an example.
 const FORMS: &str = "\
 USE NAMESPACE <namespace> [DATABASE <database>]
 USE DATABASE <database>
@@ -111,7 +115,7 @@ pub fn forms(words: &str) -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// True for the words of statements.
+/// Whether `word` is a keyword of any statement, ignoring case.
 pub(super) fn is_keyword(word: &str) -> bool {
     keywords().any(|keyword| keyword.eq_ignore_ascii_case(word))
 }
@@ -159,7 +163,7 @@ pub(super) fn expected(script: &str, statement: &[SourceWord]) -> Vec<&'static s
     found
 }
 
-/// A form without its clauses, and these.
+/// Splits a form into its fixed head and its optional clauses, without the brackets.
 fn parts(form: &str) -> (&str, &str) {
     form.strip_suffix(']')
         .and_then(|form| form.split_once(" ["))
@@ -176,13 +180,13 @@ fn is_keywords(element: &str) -> bool {
     !element.is_empty() && element.chars().all(|c| c.is_ascii_uppercase() || c == '|')
 }
 
-/// How far the words of a statement follow a form.
+/// The result of matching the words of a statement against a form.
 enum Walked<'w> {
-    /// To its end. These words are left.
+    /// The whole form matches, and these words are left over.
     Rest(&'w [SourceWord]),
-    /// All words do, and this element comes next.
+    /// All words match, and this element of the form comes next.
     Next(&'static str),
-    /// They do not.
+    /// The words do not match the form.
     Other,
 }
 
@@ -206,7 +210,7 @@ fn walk<'w>(form: &'static str, script: &str, mut words: &'w [SourceWord]) -> Wa
     Walked::Rest(words)
 }
 
-/// The words after this element, if they begin with it.
+/// If `words` begin with a match for `element`, returns the words after that match.
 fn take<'w>(element: &str, script: &str, words: &'w [SourceWord]) -> Option<&'w [SourceWord]> {
     let (first, rest) = words.split_first()?;
     let text = first.text(script);
@@ -226,7 +230,7 @@ fn take<'w>(element: &str, script: &str, words: &'w [SourceWord]) -> Option<&'w 
     }
 }
 
-/// Skips the other parts of `shop.orders.payments`.
+/// Skips the remaining parts of a dotted name such as `shop.orders.payments`.
 fn after_name<'w>(script: &str, mut words: &'w [SourceWord]) -> &'w [SourceWord] {
     while let [dot, _, rest @ ..] = words
         && dot.text(script) == "."
@@ -326,7 +330,7 @@ mod tests {
         assert!(is_keyword("read") && is_keyword("COORDINATING") && !is_keyword("payments"));
     }
 
-    /// The forms must not fall behind the parser.
+    /// Keeps the forms in step with the parser.
     #[test]
     fn the_parser_accepts_every_form() {
         let example = |element: &str| match element {
@@ -340,7 +344,7 @@ mod tests {
             .filter(|form| !["BEGIN", "COMMIT", "CANCEL"].contains(form))
         {
             let (head, clauses) = parts(form);
-            // FOLLOW belongs to the shell.
+            // Skip FOLLOW, which the shell handles and the parser refuses.
             let clauses = clauses.split(" | ").filter(|clause| *clause != "FOLLOW");
             for script in clauses.map(|clause| format!("{} {}", example(head), example(clause))) {
                 let parsed = parse(&script, &Parameters::new());

@@ -106,10 +106,10 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
 }
 
 impl Shell {
-    /// Contacts the store, and says which one it is.
+    /// Contacts the store, and returns a greeting with its address, version and number of members.
     fn greeting(&mut self) -> Result<String, StoreError> {
         self.contact()?;
-        // Any user may ask this.
+        // Every user has the permission for `INFO FOR STORE`.
         let store = self.info("INFO FOR STORE")?;
         self.plain_database = store
             .field("kafka_plain_names")
@@ -119,7 +119,7 @@ impl Shell {
             Value::None => String::new(),
             version => format!(", version {}", shown(version)),
         };
-        // Not for a user who may not know: the audit log records refusals.
+        // Skip `INFO FOR NODE` for a user who lacks the permission, because the audit log would record the refusal.
         let node = (!self.is_limited()).then(|| self.info("INFO FOR NODE").unwrap_or_default());
         let members = match node.unwrap_or_default().field("members").items().len() {
             0 | 1 => String::new(),
@@ -204,7 +204,7 @@ impl Write for Output {
     }
 }
 
-/// `shop.orders> `, and an arrow before the further lines of a statement, or a quote within a string.
+/// The prompt, such as `shop.orders> `. Further lines of a statement get `-> `, or `'> ` within a string.
 fn prompt(shell: &Shell, before: &str) -> String {
     let selected = &shell.selected;
     let first = match (&selected.namespace, &selected.database) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often a wait looks whether it should end.
+/// How often a wait checks whether it should end.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The flags that the handlers of Ctrl-C share.
@@ -20,13 +20,13 @@ struct Flags {
 
 static FLAGS: LazyLock<Flags> = LazyLock::new(|| {
     let flags = Flags::default();
-    // If that fails, Ctrl-C ends the process.
+    // If a handler can't be registered, Ctrl-C simply ends the process.
     let _ = flag::register_conditional_default(SIGINT, flags.ends_process.clone());
     let _ = flag::register(SIGINT, flags.pressed.clone());
     flags
 });
 
-/// While this exists, Ctrl-C ends waits and not the process. There is one at a time.
+/// While this guard exists, Ctrl-C ends waits instead of the process. Only one guard may exist at a time.
 pub(super) struct Interrupts(());
 
 impl Interrupts {
@@ -36,7 +36,8 @@ impl Interrupts {
         Self(())
     }
 
-    /// Runs `work`, unless Ctrl-C was or is pressed. Then this returns `None`, and nobody waits for `work` any more.
+    /// Runs `work` and returns its result. Returns `None` if Ctrl-C is pressed before or during `work`. Work that has
+    /// started continues in the background.
     pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let interrupted = || FLAGS.pressed.load(Ordering::Relaxed);
         let result = if interrupted() {
@@ -45,7 +46,7 @@ impl Interrupts {
             run_unless(interrupted, work)
         };
         if result.is_none() {
-            // Below the `^C` that the terminal shows.
+            // Start a new line after the `^C` that the terminal shows.
             eprintln!();
         }
         result
@@ -58,14 +59,14 @@ impl Drop for Interrupts {
     }
 }
 
-/// Runs `work`, and waits for it at most `time`.
+/// Runs `work` on another thread. Returns `None` if it takes longer than `time`.
 pub(super) fn run_within<T: Send + 'static>(time: Duration, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let end = Instant::now() + time;
     run_unless(|| Instant::now() > end, work)
 }
 
-/// Runs `work` on another thread. If `given_up` says so before it ends, this returns `None`: `work` runs on, but nobody
-/// waits for it.
+/// Runs `work` on another thread. Returns `None` if `given_up` becomes true first. `work` then continues, but its
+/// result is discarded.
 fn run_unless<T: Send + 'static>(given_up: impl Fn() -> bool, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (sender, receiver) = channel();
     thread::spawn(move || sender.send(work()));

@@ -1,7 +1,7 @@
 //! TessariQL from the command line: a single script or an interactive shell, on a local store or on a node over HTTP.
 //!
 //! ```text
-//!   input -> commands (\d ..) -> script -> store -> answer in TessariQL -> table, or as it is
+//!   input -> commands (\d ..) -> script -> store -> response in TessariQL -> table, or unchanged
 //!              ^ completion, hints: editor, grammar, names
 //! ```
 //!
@@ -47,15 +47,14 @@ use std::time::Duration;
 use store::{ParameterSources, TEXT};
 use view::View;
 
-/// How often a wrong password can be corrected.
+/// How many times the shell asks for a password before it gives up.
 const MAX_AUTHENTICATION_ATTEMPTS: usize = 3;
-/// How long the first response may take. A frozen node accepts connections, and never answers.
+/// How long the first response may take. A frozen node accepts connections, but never responds.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a run, as the exit status of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShellOutcome {
-    /// Success.
     Done = 0,
     /// A statement failed; the error is on standard error.
     Failed = 1,
@@ -71,12 +70,12 @@ pub struct Shell {
     /// The database in which the node begins each script, for the prompt.
     plain_database: Option<String>,
     view: View,
-    /// While the interactive shell runs an input.
+    /// Catches Ctrl-C. Set only while the interactive shell runs an input.
     interrupts: Option<Interrupts>,
 }
 
 impl Shell {
-    /// A shell on a store. It answers in TessariQL.
+    /// Creates a shell on a store. By default, the shell prints results as TessariQL.
     pub fn new(store: ScriptTarget, parameters: impl IntoIterator<Item = (String, String)>) -> Self {
         Self {
             store,
@@ -88,14 +87,15 @@ impl Shell {
         }
     }
 
-    /// Shows answers in this format. Without one, as tables on a terminal, and as TessariQL elsewhere.
+    /// Sets the output format. With `None`, results are printed as tables on a terminal, and otherwise as TessariQL.
     pub fn with_format(self, format: Option<Format>) -> Self {
         let view = View::of_process(format);
         Self { view, ..self }
     }
 
-    /// Runs `script`, or else the script in `file`. Without both, or with `-`, the script comes from standard input; a
-    /// terminal gets an interactive shell. Prints results to standard output and errors to standard error.
+    /// Runs `script`, or else the script in `file`. If neither is given, or if `file` is `-`, the script comes from
+    /// standard input. If neither is given and standard input is a terminal, starts the interactive shell. Prints
+    /// results to standard output and errors to standard error.
     pub fn run(mut self, script: Option<String>, file: Option<&Path>) -> ShellOutcome {
         let mut run_script = |script: String| self.once(&script, &mut io::stdout(), &mut io::stderr());
         let outcome = match (script, file) {
@@ -141,7 +141,7 @@ impl Shell {
         }
     }
 
-    /// Runs a script with the selection of the previous one.
+    /// Runs a script in the namespace and database that earlier scripts selected with `USE`.
     fn execute(&mut self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         let prefix = self.selected.prefix();
         let response = self.ask(accept, &format!("{prefix}{script}"));
@@ -155,7 +155,7 @@ impl Shell {
         })
     }
 
-    /// Waits until the store answers, and authenticates if it wants that.
+    /// Waits until the store responds, and authenticates if the store requires it.
     fn contact(&self) -> Result<(), StoreError> {
         let store = self.store.clone();
         match run_within(CONTACT_TIMEOUT, move || {
@@ -173,17 +173,19 @@ impl Shell {
         }
     }
 
-    /// The response to an `INFO` statement.
+    /// Runs an `INFO` statement, and returns its value.
     fn info(&self, script: &str) -> Result<ql::Value, StoreError> {
         Ok(response::values(&self.ask(TEXT, script)?).next().unwrap_or_default())
     }
 
-    /// Runs a script as it is. Asks for a password if the store wants one and there is a terminal.
+    /// Runs a script without the `USE` prefix. Prompts for a password if the store requires one and there is a
+    /// terminal.
     fn ask(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         self.authenticated(self.send(accept, script), accept, script)
     }
 
-    /// The response to a script, or that to the same script after an authentication.
+    /// Returns `response`, unless the store requires authentication. In that case, prompts for credentials and sends
+    /// `script` again.
     fn authenticated(
         &self,
         mut response: Result<String, StoreError>,
@@ -214,7 +216,8 @@ impl Shell {
         }
     }
 
-    /// Asks for a name, if none is known, and for a password. False if there is no response.
+    /// Prompts for a password, and first for a user name if none is known. Returns false if no credentials were
+    /// entered.
     fn authenticate(&self, why: &str) -> bool {
         let ScriptTarget::Remote(remote) = &self.store else {
             return false;

@@ -9,7 +9,7 @@ use ql::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a completion may take. Without a response, there is none.
+/// How long a lookup for completion may take. After that, no names are offered.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks up names.
@@ -19,8 +19,9 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// The names of this kind, as statements need them. `typed` is the beginning of one. Topics can be given by their
-    /// full name, which is completed part by part. `namespace`: that of a database, unless it is selected.
+    /// Lists the names of this kind, quoted as statements need them. `typed` is what the user has typed of the name. A
+    /// topic's full name is completed part by part. Databases are listed for `namespace`, or else for the selected
+    /// namespace.
     pub(super) fn of(&self, kind: &str, typed: &str, namespace: Option<&str>) -> Vec<String> {
         match kind {
             "<topic>" => self.topics(typed),
@@ -40,7 +41,8 @@ impl Names {
         }
     }
 
-    /// Topics of the selected database and all namespaces, or what is in the namespace or database before the last dot.
+    /// Without a dot in `typed`, lists the topics of the selected database and all namespaces. Otherwise lists the
+    /// contents of the namespace or database before the last dot.
     fn topics(&self, typed: &str) -> Vec<String> {
         let mut is_quoted = false;
         let parts = typed.split(|character| {
@@ -76,7 +78,7 @@ impl Names {
         texts(self.ask(script).field(field).items().iter())
     }
 
-    /// The response to an `INFO` statement. `NONE` after an error, such as a missing right.
+    /// Runs an `INFO` statement, and returns its value. Returns `NONE` after an error, such as a missing permission.
     fn ask(&self, script: &str) -> Value {
         let store = self.store.clone();
         let script = format!("{}{script}", self.selected.prefix());
@@ -93,12 +95,12 @@ fn texts<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<String> {
     values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// The names of objects that have one.
+/// The `name` fields of the objects in `list`.
 fn names(list: &Value) -> Vec<String> {
     texts(list.items().iter().map(|item| item.field("name")))
 }
 
-/// With backticks where a statement needs them.
+/// Puts backticks around the names that need them in a statement.
 fn quoted(names: Vec<String>) -> Vec<String> {
     names.iter().map(|name| Identifier(name).to_string()).collect()
 }

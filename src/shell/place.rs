@@ -5,17 +5,17 @@ use super::text::{harmless, width};
 use ql::{SourceWordKind, source_words};
 use std::ops::Range;
 
-/// Characters of a long line that are shown on each side of the place.
+/// How many characters of a long line are shown on each side of the error.
 const CONTEXT_CHARS: usize = 40;
 
-/// Splits an error into its text and its bytes in the script, if it names them.
+/// Splits an error message into its text and its byte range in the script. Returns `None` if the message has no range.
 pub(super) fn split_span(message: &str) -> Option<(&str, Range<usize>)> {
     let (what, span) = message.strip_suffix(')')?.rsplit_once(" (at ")?;
     let (from, to) = span.split_once("..")?;
     Some((what, from.parse().ok()?..to.parse().ok()?))
 }
 
-/// The error, and below it the line of the script with the place underlined.
+/// Formats the error, and below it the script's line with the faulty part underlined.
 pub(super) fn underlined(script: &str, message: &str) -> String {
     let Some((what, span)) = split_span(message) else {
         return harmless(message).into_owned();
@@ -51,18 +51,18 @@ fn lines(script: &str, what: &str, span: Range<usize>) -> Option<String> {
     Some(format!("  {before}{marked}{}\n  {blanks}{marks}", harmless(&after)))
 }
 
-/// The name that an error is about, if it is one of several words at its place: errors of statements name all of the
-/// statement.
+/// Narrows an error's span to the name that the error message mentions. This helps with errors from executing a
+/// statement, whose span is the whole statement.
 fn named(script: &str, what: &str, place: Range<usize>) -> Option<Range<usize>> {
     let words = source_words(script.get(place.clone())?);
     if words.len() < 2 {
         return None;
     }
-    // What follows is advice.
+    // Ignore the advice that follows the semicolon.
     let what = what.split(';').next().unwrap_or_default();
     let says = |name: &str| {
         let mut names = what.split(|c: char| !c.is_alphanumeric() && !"_-@".contains(c));
-        names.any(|said| said == name)
+        names.any(|mentioned| mentioned == name)
     };
     let found = words.iter().rfind(|word| {
         let text = word.text(&script[place.clone()]);

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use zeroize::Zeroizing;
 
-/// Whether there is someone who can answer a question.
+/// Whether standard input and standard error are terminals, so that the user can be prompted.
 pub fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
@@ -29,7 +29,8 @@ enum Echo {
     Off,
 }
 
-/// Turns the echo off before it shows the question, so that not even a pasted password appears.
+/// Prompts on the terminal. Turns the echo off before it shows the question, so that not even a pasted password
+/// appears.
 fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
     if !can_ask() {
         return None;
@@ -37,10 +38,10 @@ fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
     let mut terminal = &File::options().read(true).write(true).open("/dev/tty").ok()?;
     let _raw = RawTerminal::enter(terminal)?;
     terminal.write_all(question.as_bytes()).ok()?;
-    // With this capacity, no copy of a password is left behind.
+    // With this capacity the vector never reallocates, which would leave a copy of the password in memory.
     let mut typed = Zeroizing::new(Vec::with_capacity(MAX_PASSWORD));
     let mut byte = [0];
-    let responded = loop {
+    let is_submitted = loop {
         terminal.read_exact(&mut byte).ok()?;
         match byte[0] {
             b'\r' | b'\n' => break true,
@@ -63,7 +64,7 @@ fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
         }
     };
     terminal.write_all(b"\n").ok()?;
-    let text = std::str::from_utf8(&typed).ok().filter(|_| responded)?;
+    let text = std::str::from_utf8(&typed).ok().filter(|_| is_submitted)?;
     Some(Zeroizing::new(text.to_owned()))
 }
 
@@ -73,7 +74,8 @@ const BACKSPACE: u8 = 8;
 const CTRL_U: u8 = 21;
 const DELETE: u8 = 127;
 
-/// A terminal that hands over each key and shows none. Dropping this restores it.
+/// A terminal in raw mode: it delivers each key at once, and echoes nothing. Dropping this value restores the previous
+/// mode.
 struct RawTerminal<'t> {
     terminal: &'t File,
     former: Termios,

@@ -15,8 +15,8 @@ use zeroize::Zeroizing;
 
 /// Deadline for the readiness check, and for the end of a session.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximal size of a script's response, in bytes. It may be larger than the messages in it: bytes are written with two
-/// hex digits each.
+/// Maximum size of a script's response, in bytes. A response may be larger than its messages, because each byte of
+/// binary data is written as two hex digits.
 const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 /// The start of a node's response to a client without TLS.
 const NEEDS_TLS: &str = "this port needs TLS";
@@ -27,7 +27,7 @@ pub struct Remote {
     address: String,
     scheme: &'static str,
     user: Mutex<Credentials>,
-    /// Whether the node has answered. Until then, the address may be wrong.
+    /// Whether the node has ever responded. Until then, the address may be wrong.
     responded: AtomicBool,
 }
 
@@ -35,22 +35,23 @@ pub struct Remote {
 #[derive(Default)]
 struct Credentials {
     name: Option<String>,
-    /// The value of `Authorization` with the password.
+    /// The `Authorization` header with the password.
     password: Option<Zeroizing<String>>,
-    /// The same with a session's token, which takes precedence: a node needs much longer to check a password.
+    /// The `Authorization` header with a session token. It takes precedence, because a node needs much longer to check
+    /// a password.
     session: Option<Zeroizing<String>>,
-    /// The node opens no session, as one without users.
+    /// True if the node did not open a session, for example because it has no users. The shell does not try again.
     no_session: bool,
 }
 
 /// What a node says about a list of members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Formation {
-    /// All have joined its store.
+    /// All listed members have joined the node's store.
     Formed,
-    /// Its store lacks one of them.
+    /// At least one listed member is not declared in the node's store.
     Undeclared,
-    /// The node does not answer, or a member is still joining.
+    /// The node does not respond, or a member is still joining.
     Unknown,
 }
 
@@ -60,7 +61,7 @@ struct NodeResponse {
 }
 
 impl NodeResponse {
-    /// The text in a field, if this is a JSON object with it.
+    /// Returns the string in the field `name`, if the body is a JSON object with such a field.
     fn field(&self, name: &str) -> Option<String> {
         let object = json_tree::parse(&self.text).ok()?;
         Some(object.get(name)?.as_str()?.to_owned())
@@ -68,8 +69,9 @@ impl NodeResponse {
 }
 
 impl Remote {
-    /// The node whose HTTP port is at `address`, `host:port`. With `ca`, a PEM file, it uses TLS, and the node's
-    /// certificate must be issued by a CA in it. `user`: a name, and a password if it is known.
+    /// Creates a client for the node whose HTTP port is at `address` (`host:port`). If `ca` names a PEM file, the
+    /// client uses TLS, and a CA in that file must have issued the node's certificate. `user` is a user name, with its
+    /// password if that is known.
     ///
     /// # Errors
     /// The file contains no certificate.
@@ -144,7 +146,7 @@ impl Remote {
         if let Some(session) = session {
             let request = self.agent.delete(self.url("session"));
             let request = request.header("Authorization", session.as_str()).config();
-            // Otherwise it ends after twelve hours.
+            // Ignore errors: the session expires after twelve hours anyway.
             let _ = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
         }
     }
@@ -157,7 +159,7 @@ impl Remote {
         self.probe("ready")
     }
 
-    /// Like [`Self::ready`], and checks that the member has caught up with the others.
+    /// Like [`Self::ready`], but also checks that the member has caught up with the other members.
     ///
     /// # Errors
     /// The node is not ready, is catching up, or can't be reached.
@@ -199,7 +201,7 @@ impl Remote {
         let body = serde_json::json!({ "script": script, "parameters": parameters }).to_string();
         let mut response = self.send("script", &body, accept)?;
         if response.status == 401 && self.user.lock().session.take().is_some() {
-            // The session has ended. Nothing was done.
+            // The session has ended, so the script did not run. Send it again with the password.
             response = self.send("script", &body, accept)?;
         }
         if response.status == 200 {
@@ -266,7 +268,7 @@ impl Remote {
         StoreError::Unusable(format!("{}: {error}", self.address))
     }
 
-    /// Why there is no response, and what to do.
+    /// Converts a failed request into an error that explains the likely cause and what to do.
     fn explain(&self, error: &ureq::Error) -> StoreError {
         let io = match error {
             ureq::Error::Io(io) => Some(io),

@@ -1,4 +1,4 @@
-//! The parts of a response. Nodes and local stores answer in TessariQL, one part a line.
+//! Parses responses. Nodes and local stores respond in TessariQL, with one part on each line.
 
 use ql::json::Document;
 use ql::{Object, Value, parse_literal};
@@ -11,7 +11,7 @@ pub(super) enum Part<'a> {
     Message(Object),
     /// `-- text`.
     Note(&'a str),
-    /// What `INFO` says.
+    /// The result of an `INFO` statement.
     Value(Value),
     /// A line that this version does not understand, or that is too large.
     Other(&'a str),
@@ -46,14 +46,15 @@ pub(super) fn values(response: &str) -> impl Iterator<Item = Value> {
 /// A response that was sent as JSON.
 #[derive(Debug, PartialEq)]
 pub(super) struct JsonResponse {
-    /// In TessariQL. Messages that TessariQL wrote have strings in place of the types that JSON lacks.
+    /// The results as TessariQL text. In messages that TessariQL wrote, values of types that JSON lacks appear as
+    /// strings.
     pub(super) text: String,
-    /// Where the next read continues, as `AFTER` takes it.
+    /// The positions at which the next read continues, in the syntax of `AFTER`.
     pub(super) next: Option<String>,
 }
 
 impl JsonResponse {
-    /// `None` if this is no response to a script.
+    /// Returns `None` if `response` is not the JSON response to a script.
     pub(super) fn from_json(response: &str) -> Option<Self> {
         let response = json_tree::parse(response).ok()?;
         let mut text = String::new();
@@ -66,7 +67,7 @@ impl JsonResponse {
                 let (_, key) = record.get("id")?.as_str()?.split_once(':')?;
                 text += &format!("{key}: {}\n", message(record.get("value")?)?);
             }
-            // An unfinished search continues with the next read.
+            // Hide notes about an unfinished search, because the next read continues the search.
             let is_news = |note: &&Json| note.get("kind").and_then(Json::as_str) != Some("unfinished");
             for note in list(result.get("notes")).iter().filter(is_news) {
                 text += &format!("-- {}\n", note.get("message")?.as_str()?);
@@ -81,7 +82,7 @@ fn list(json: Option<&Json>) -> &[Json] {
     json.and_then(Json::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
-/// A message with its times, and with the bytes of a Kafka client's record.
+/// Converts a message from JSON. Restores its datetimes, and the byte strings of a Kafka client's record.
 fn message(json: &Json) -> Option<Value> {
     let mut times = vec!["/appended".to_owned()];
     let mut bytes = Vec::new();
@@ -95,7 +96,7 @@ fn message(json: &Json) -> Option<Value> {
     typed(json, &serde_json::json!({ "datetime": times, "bytes": bytes }))
 }
 
-/// A value with the types that JSON lacks, as in a stored message.
+/// Converts JSON to a value. `types` lists the paths of the values whose types JSON lacks, as a stored message does.
 fn typed(json: &Json, types: &Json) -> Option<Value> {
     Document::decode(json.to_string().as_bytes(), Some(types.to_string().as_bytes()))
 }

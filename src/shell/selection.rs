@@ -46,9 +46,11 @@ impl Selection {
         }
     }
 
-    /// An error of a script that began with a prefix of this length. Its source position becomes one in the user's
-    /// script. If the prefix itself failed, the selected namespace or database was dropped, or the permission to see
-    /// it: the selection ends.
+    /// Adjusts the error of a script that was sent with a `USE` prefix of `prefix` bytes. The error's span is shifted
+    /// to match the user's script.
+    ///
+    /// If the prefix itself failed, the selected namespace or database was dropped, or the user may no longer see it.
+    /// The selection is then cleared.
     pub(super) fn explain(&mut self, message: String, prefix: usize) -> String {
         match split_span(&message) {
             Some((what, at)) if at.start >= prefix => {

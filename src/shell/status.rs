@@ -8,15 +8,15 @@ use ql::Value;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// How long a node has to answer. It may wait for other members.
+/// How long a node has to report the store's health. The node may have to wait for other members.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The exit status if the store is down or does not answer.
+/// The exit status if the store is down or does not respond.
 const EXIT_DOWN: u8 = 2;
 
 /// The health of a store.
 pub(super) struct Health {
-    /// For a reader.
+    /// The report, formatted for people.
     pub(super) text: String,
     /// The exit status: 0 if all is well, 1 if something needs attention, 2 if the store is down.
     status: u8,
@@ -25,7 +25,7 @@ pub(super) struct Health {
 impl Shell {
     /// Prints the health of the store, and returns the exit status for scripts.
     pub fn status(self) -> u8 {
-        // The contact may ask for a password, which takes as long as it takes.
+        // `contact` runs outside the timeout, because it may wait for the user to type a password.
         let health = self.contact().and_then(|()| {
             let late = || StoreError::Unusable(format!("no response within {} seconds", HEALTH_TIMEOUT.as_secs()));
             run_within(HEALTH_TIMEOUT, move || self.health()).ok_or_else(late)?
@@ -44,7 +44,7 @@ impl Shell {
 
     pub(super) fn health(&self) -> Result<Health, StoreError> {
         let health = self.info("INFO FOR HEALTH")?;
-        // The members are known to users of the whole store only.
+        // Only users of the whole store may list the members, so an error here is ignored.
         let node = self.info("INFO FOR NODE");
         Ok(self.screen(&health, &node.unwrap_or_default()))
     }
@@ -86,7 +86,7 @@ fn text(value: &Value, name: &str) -> String {
     shown(value.field(name))
 }
 
-/// What matters of a member.
+/// Builds a member's row of the status table.
 fn member(member: &Value) -> Row {
     let load = member.field("load");
     // A single node has no name.
@@ -142,7 +142,7 @@ fn reassignments(reassignments: &Value) -> String {
     )
 }
 
-/// A duration, which JSON has as seconds.
+/// Formats a duration, which may also be given as a number of seconds, as in JSON.
 fn time(value: &Value) -> Option<String> {
     match value {
         Value::Duration(time) => Some(age(time.as_secs())),
@@ -151,7 +151,7 @@ fn time(value: &Value) -> Option<String> {
     }
 }
 
-/// A number of bytes, such as `55.9 GB`. The console writes it in the same way.
+/// Formats the byte count in the field `name`, such as `55.9 GB`. The web console uses the same format.
 fn bytes(load: &Value, name: &str) -> Option<String> {
     let Value::Int(bytes) = load.field(name) else {
         return None;
@@ -174,7 +174,7 @@ fn bytes(load: &Value, name: &str) -> Option<String> {
     Some(format!("{} {unit}", (number * scale).round() / scale))
 }
 
-/// A time in its two largest units, such as `3d 4h`.
+/// Formats a duration in its two largest units, such as `3d 4h`.
 fn age(seconds: u64) -> String {
     let minutes = seconds / 60;
     let hours = seconds / 3_600;

@@ -14,9 +14,9 @@ use tokio::task::JoinError;
 pub enum ScriptTarget {
     /// A store in this process.
     Local {
-        /// Its directory.
+        /// The store's data directory.
         path: PathBuf,
-        /// Its engine.
+        /// The engine that executes scripts.
         scripts: Arc<dyn Scripts>,
         /// The user that runs the script.
         caller: Caller,
@@ -33,10 +33,10 @@ pub enum StoreError {
     /// The script was refused, or one of its statements failed.
     #[error("{0}")]
     Failed(String),
-    /// The same, for a reason that may pass.
+    /// Like `Failed`, but the reason is transient.
     #[error("{0}")]
     Temporary(String),
-    /// The store has users, and none is authenticated. Nothing was done.
+    /// The store has users, and the client is not authenticated. Nothing was done.
     #[error("{0}")]
     NotAuthenticated(String),
     /// The store is not accessible.
@@ -61,7 +61,7 @@ pub(super) type ParameterSources = BTreeMap<String, String>;
 
 /// The media type of responses in TessariQL.
 pub(super) const TEXT: &str = "text/plain";
-/// That of responses in JSON, which has more about reads and less about types.
+/// The media type of responses in JSON. JSON has more details about reads than TessariQL text, but fewer types.
 pub(super) const JSON: &str = "application/json";
 
 impl ScriptTarget {
@@ -83,7 +83,7 @@ impl ScriptTarget {
         };
         let parameters = ql::parse_parameters(parameters.clone())?;
         let script = script.to_owned();
-        // A task, because the shell may close the store while a thread still waits here.
+        // Run the script in a task of its own, because the shell may close the store while this thread still waits.
         let running = runtime.spawn(async move { scripts.execute(caller, script.into(), parameters).await });
         let ended = |error: JoinError| StoreError::Unusable(format!("the script ended early: {error}"));
         let results = runtime.block_on(running).map_err(ended)??;
@@ -93,7 +93,7 @@ impl ScriptTarget {
         })
     }
 
-    /// The directory or the address.
+    /// The data directory of a local store, or the address of a remote node.
     pub(super) fn name(&self) -> String {
         match self {
             Self::Local { path, .. } => path.display().to_string(),

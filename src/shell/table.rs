@@ -1,4 +1,4 @@
-//! Answers as tables, or as lists where a table would not fit.
+//! Formats responses as tables, or as lists where a table would not fit.
 
 use super::response::{Part, parts};
 use super::text::{harmless, headers, shown, width};
@@ -11,7 +11,7 @@ pub(super) type Row = Vec<(String, Value)>;
 
 /// Columns that come first, in this order. The others are sorted by name.
 const FIRST_COLUMNS: [&str; 5] = ["namespace", "database", "name", "partition", "position"];
-/// How much of the last column must fit beside the others. The terminal wraps the rest.
+/// How many characters of the last column must fit beside the other columns. The terminal wraps the rest.
 const MIN_LAST_COLUMN_WIDTH: usize = 20;
 
 /// How tables are laid out.
@@ -19,12 +19,12 @@ const MIN_LAST_COLUMN_WIDTH: usize = 20;
 pub(super) struct Layout {
     /// Width of the terminal in columns.
     pub(super) width: usize,
-    /// Lists in place of tables.
+    /// Whether to show lists in place of tables.
     pub(super) expanded: bool,
 }
 
 impl Layout {
-    /// A response for a reader.
+    /// Formats a response for people.
     pub(super) fn show(self, response: &str) -> String {
         let mut out = String::new();
         let mut messages = Vec::new();
@@ -49,14 +49,14 @@ impl Layout {
         }
     }
 
-    /// A value of `INFO`.
+    /// Writes the result of an `INFO` statement.
     fn value(self, out: &mut String, value: Value) {
         match value {
             Value::Object(fields) => {
                 let (tables, fields): (Row, Row) = row(fields).into_iter().partition(|(_, value)| is_table(value));
                 list(out, &fields);
                 for (name, value) in tables {
-                    // The partitions of a topic.
+                    // The field `each` holds the partitions of a topic, and gets no heading.
                     if name != "each" {
                         line(out, &format!("\n{name}:"));
                     } else {
@@ -72,7 +72,7 @@ impl Layout {
         }
     }
 
-    /// Rows as a table, or as a list for each if the table is too wide.
+    /// Writes rows as a table. If the table is too wide, writes each row as a list instead.
     pub(super) fn rows(self, out: &mut String, rows: &[Row]) {
         let mut columns: Vec<Column<'_>> = Vec::new();
         for (name, value) in rows.iter().flatten() {
@@ -160,7 +160,7 @@ fn pad(text: &str, to: usize, alignment: Alignment) -> String {
     }
 }
 
-/// A line for each field.
+/// Writes one line for each field.
 fn list(out: &mut String, fields: &[(String, Value)]) {
     let mut flat = Vec::new();
     fields.iter().for_each(|(name, value)| flatten(name, value, &mut flat));
@@ -193,8 +193,8 @@ fn is_table(value: &Value) -> bool {
     !items.is_empty() && items.iter().all(|item| matches!(item, Value::Object(_)))
 }
 
-/// The rows of a list of objects. An object with a list `each`, such as a topic with its partitions, gives a row for
-/// each of these.
+/// Converts a list of objects to rows. An object with a list `each`, such as a topic with its partitions, gives one row
+/// for each item of that list.
 fn rows(items: Vec<Value>) -> Vec<Row> {
     let mut rows = Vec::new();
     for item in items {
@@ -214,7 +214,7 @@ fn rows(items: Vec<Value>) -> Vec<Row> {
     rows
 }
 
-/// The fields of an object. Members have names, so their ids are left out.
+/// Converts an object to a row. Node ids are left out where the member's name is available.
 fn row(mut fields: Object) -> Row {
     if let Some(name) = fields.remove("leader_name") {
         fields.insert("leader".to_owned(), name);
@@ -232,7 +232,7 @@ fn row(mut fields: Object) -> Row {
     row
 }
 
-/// The columns of a message. A Kafka client's record has its parts as columns.
+/// Converts a message to a row. A Kafka client's record gets separate columns for its key, headers and value.
 pub(super) fn message(mut fields: Object) -> Row {
     let value = fields.remove("value").unwrap_or_default();
     let mut columns = row(fields);

@@ -14,7 +14,7 @@ use tls::Acceptor;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-/// Answers each INFO with its source text, and refuses DROP TOPIC.
+/// A fake engine that returns the source text of each INFO statement, and refuses DROP TOPIC.
 #[derive(Default)]
 struct Fake {
     scripts: Mutex<Vec<String>>,

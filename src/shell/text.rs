@@ -3,11 +3,11 @@
 use ql::{Object, Value};
 use std::borrow::Cow;
 
-/// Bytes shown of a value that is not text.
+/// How many bytes of a binary value are shown in hex.
 const MAX_HEX_BYTES: usize = 32;
 
-/// Replaces characters that a terminal takes for a command, or that reorder text. Names, keys and values come from any
-/// client.
+/// Escapes characters that a terminal interprets as commands, or that reorder text. Names, keys and values can come
+/// from any client, so they are not trusted.
 pub(super) fn harmless(text: &str) -> Cow<'_, str> {
     if !text.contains(is_harmful) {
         return Cow::Borrowed(text);
@@ -40,7 +40,7 @@ pub(super) fn width(text: &str) -> usize {
     text.chars().map(columns).sum()
 }
 
-/// A value for a reader: texts without quotes, bytes as text if they are text, nothing for `NULL`.
+/// Formats a value for people: strings without quotes, bytes as text if they are printable, and `NULL` as nothing.
 pub(super) fn shown(value: &Value) -> String {
     match value {
         Value::None | Value::Null => String::new(),
@@ -66,7 +66,7 @@ fn is_nested(value: &Value) -> bool {
     matches!(value, Value::Array(_) | Value::Object(_))
 }
 
-/// The headers of a Kafka record: `source=web, trace=17`.
+/// Formats the headers of a Kafka record, such as `source=web, trace=17`.
 pub(super) fn headers(list: &[Value]) -> String {
     let header = |header: &Value| match header {
         Value::Object(parts) => {
@@ -128,7 +128,7 @@ mod tests {
         assert_eq!(headers(&list), "source=web, x=");
     }
 
-    /// A key such as `ESC ] 0 ;` would change the terminal's title, and others do worse.
+    /// A key that contains `ESC ] 0 ;` would change the terminal's title. Other escape sequences do more harm.
     #[test]
     fn no_client_can_send_commands_to_the_terminal() {
         assert_eq!(harmless("plain é 漢"), "plain é 漢");

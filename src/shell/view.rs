@@ -1,4 +1,4 @@
-//! How answers and errors are shown.
+//! How responses and errors are shown.
 
 use super::place::underlined;
 use super::store::StoreError;
@@ -15,20 +15,20 @@ pub enum Format {
     Tessariql,
 }
 
-/// How answers and errors are shown. By default for a program: answers in TessariQL, errors in one line.
+/// How responses and errors are shown. The default suits programs: responses in TessariQL, and errors on one line.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct View {
     pub(super) tables: bool,
-    /// Lists in place of tables.
+    /// Whether to show lists in place of tables.
     pub(super) expanded: bool,
     /// Whether a terminal shows the responses.
     terminal: bool,
-    /// Whether errors show their place in the script.
+    /// Whether errors underline the faulty part of the script.
     places: bool,
 }
 
 impl View {
-    /// For the standard output and error of this process.
+    /// Creates the view for this process, depending on whether its standard output and error are terminals.
     pub(super) fn of_process(format: Option<Format>) -> Self {
         let terminal = stdout().is_terminal();
         Self {
@@ -57,7 +57,7 @@ impl View {
         }
     }
 
-    /// An error of this script.
+    /// Formats an error that `script` caused.
     pub(super) fn error(self, script: &str, error: &StoreError) -> String {
         if self.places {
             underlined(script, &error.to_string())

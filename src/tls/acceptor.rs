@@ -18,7 +18,7 @@ pub struct Acceptor(pub(super) Option<TlsAcceptor>);
 /// Why a connection was not opened.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
-    /// The client does not speak TLS. The stream is returned for a response in plain text.
+    /// The client does not speak TLS. The stream is returned, so that the caller can respond in plain text.
     #[error(
         "a client without TLS on a port with TLS: a Kafka client's security.protocol must be SSL or SASL_SSL, a URL must begin \
          with https or rediss"
@@ -43,10 +43,10 @@ impl Acceptor {
         self.0.is_some()
     }
 
-    /// Opens an accepted connection. The caller limits the time.
+    /// Opens an accepted connection, with a handshake if the port has TLS. The caller must apply a timeout.
     ///
     /// # Errors
-    /// The connection is to be closed.
+    /// The handshake did not succeed. The caller must close the connection.
     pub async fn open(&self, stream: TcpStream) -> Result<ClientStream, AcceptError> {
         let Some(acceptor) = &self.0 else {
             return Ok(ClientStream::Plain(stream));
@@ -73,8 +73,8 @@ pub async fn speaks_tls(stream: &TcpStream) -> Option<bool> {
     }
 }
 
-/// Sends `close_notify` if the socket takes it at once. Without it, the client can't tell a regular end from a cut
-/// connection.
+/// Sends `close_notify` if the socket accepts it without blocking. Without that alert, the client can't tell a clean
+/// close from a broken connection.
 pub fn send_close_notify(stream: &mut TlsStream<TcpStream>) {
     let _ = stream.shutdown().now_or_never();
 }

@@ -26,10 +26,10 @@ pub enum CertificateError {
     /// A file is larger than [`MAX_FILE_BYTES`].
     #[error("{} is larger than 1 MiB, too large for certificates or a key in PEM", .0.display())]
     TooLarge(PathBuf),
-    /// No certificate in PEM.
+    /// The file contains no PEM certificate.
     #[error("{} holds no certificate in PEM", .0.display())]
     NoCertificate(PathBuf),
-    /// No private key in PEM.
+    /// The file contains no PEM private key.
     #[error("{} holds no private key in PEM", .0.display())]
     NoKey(PathBuf),
     /// The key belongs to another certificate.
@@ -38,7 +38,7 @@ pub enum CertificateError {
     /// The TLS library rejects the certificate.
     #[error("the certificate can't be used: {0}")]
     Unusable(#[from] rustls::Error),
-    /// The files for connections between members don't fit.
+    /// The certificate, key and CA for connections between members don't fit together.
     #[error(transparent)]
     Member(#[from] CredentialsError),
 }
@@ -52,13 +52,13 @@ pub struct CertificatePaths {
     pub key: PathBuf,
 }
 
-/// What is made of a set of PEM files.
+/// A value that is parsed from a set of PEM files.
 pub(super) trait FromFiles: Sized + Send + Sync + 'static {
-    /// `contents` has an item for each path. The first is a certificate chain, the second its key, and any other an
-    /// CA.
+    /// `contents` has an item for each path. The first item is a certificate chain, the second is its key, and any
+    /// further item is a CA.
     fn parse(paths: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError>;
 
-    /// Checks that it may replace one that works.
+    /// Checks that this newly loaded value may replace the value in use.
     fn check_replacement(&self) -> Result<(), CertificateError> {
         Ok(())
     }
@@ -82,7 +82,8 @@ impl FromFiles for PeerCredentials {
         Ok(Self::new(&contents[0], &contents[1], &contents[2])?)
     }
 
-    /// If the CA is replaced before the certificate, the node keeps both old ones until they fit again.
+    /// If the CA is replaced before the certificate, the node keeps the old CA and certificate until the files match
+    /// again.
     fn check_replacement(&self) -> Result<(), CertificateError> {
         Ok(self.verify()?)
     }
@@ -102,11 +103,12 @@ pub(super) struct Certificates<T> {
 /// Hashes of the files' contents.
 #[derive(Debug, Default)]
 struct FileHashes {
-    /// The files in use.
+    /// The hash of the files in use.
     active: u64,
-    /// Unusable at the last read only. Replacing several files takes a moment, so they are judged at the next read.
+    /// The hash of files that were unusable at the last read only. Replacing several files takes a moment, so an error
+    /// is logged only if the next read finds the same contents.
     suspect: Option<u64>,
-    /// Unusable and logged.
+    /// The hash of unusable files whose error is already logged.
     reported: Option<u64>,
 }
 
@@ -115,9 +117,9 @@ struct FileHashes {
 pub(super) enum Reload {
     Unchanged,
     Replaced,
-    /// They are unusable, and should be read again soon.
+    /// The files are unusable, and should be read again soon.
     Suspect,
-    /// They are still unusable, which was logged now.
+    /// The files are still unusable, and this read has logged the error.
     Refused,
 }
 
@@ -139,7 +141,7 @@ impl<T: FromFiles> Certificates<T> {
         })
     }
 
-    /// Reads the files and installs changed ones. Blocks.
+    /// Reads the files, and starts using them if they have changed. Blocks.
     pub(super) fn reload(&self) -> Reload {
         let (hash, contents) = read(&self.paths, &self.hasher);
         let mut seen = self.hashes.lock();
@@ -155,7 +157,8 @@ impl<T: FromFiles> Certificates<T> {
                 tracing::info!(certificate = %self.paths[0].display(), "a new certificate is in use");
                 Reload::Replaced
             }
-            // The contents seen in between may have been a partly written file.
+            // The error for these contents is already logged. Don't repeat it, even if a read in between saw a partly
+            // written file.
             Err(_) if seen.reported == Some(hash) => Reload::Unchanged,
             Err(error) if was_suspect => {
                 seen.reported = Some(hash);
@@ -184,7 +187,7 @@ impl ResolvesServerCert for Certificates<CertifiedKey> {
     }
 }
 
-/// Reads all files. Returns the hash of their contents, or of the error, too.
+/// Reads all files. Also returns a hash of their contents, or of the error if a read fails.
 fn read(paths: &[PathBuf], hasher: &RandomState) -> (u64, Result<Vec<Vec<u8>>, CertificateError>) {
     let contents: Result<Vec<_>, _> = paths.iter().map(|path| read_file(path)).collect();
     let hash = match &contents {

@@ -5,19 +5,21 @@ use rustls::pki_types::pem::PemObject;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-/// When the certificates in use stop working. Clones follow each replacement.
+/// The time at which the certificates in use expire. All clones see the new time when the certificates are replaced.
 #[derive(Clone, Debug, Default)]
 pub struct Expiry(Arc<AtomicI64>);
 
 impl Expiry {
-    /// `contents`: as for [`FromFiles::parse`](super::certificates::FromFiles::parse).
+    /// Computes the expiry of `contents`, which has the same order as for
+    /// [`FromFiles::parse`](super::certificates::FromFiles::parse).
     pub(super) fn of(contents: &[Vec<u8>]) -> Self {
         let expiry = Self::default();
         expiry.update(contents);
         expiry
     }
 
-    /// A chain needs all of its certificates. A CA needs any one: its file may still have a former one.
+    /// Recomputes the expiry. A chain expires with its earliest certificate. A CA file expires with its latest
+    /// certificate, because the file may still contain a former CA.
     pub(super) fn update(&self, contents: &[Vec<u8>]) {
         let ends =
             |pem: &[u8]| Vec::from_iter(CertificateDer::pem_slice_iter(pem).filter_map(|der| not_after(&der.ok()?)));
@@ -26,7 +28,7 @@ impl Expiry {
         self.0.store(first.unwrap_or(i64::MAX), Relaxed);
     }
 
-    /// In seconds since the epoch.
+    /// The expiry time, in seconds since the epoch.
     pub fn seconds(&self) -> i64 {
         self.0.load(Relaxed)
     }
@@ -37,7 +39,7 @@ fn not_after(certificate: &[u8]) -> Option<i64> {
     const VERSION_TAG: u8 = 0xa0;
     let fields = |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok();
     let signed = fields(fields(certificate)?.first()?)?;
-    // After the optional version: serial number, signature, issuer, validity.
+    // After the optional version come the serial number, signature, issuer and validity.
     let validity = signed
         .iter()
         .skip_while(|field| field.first() == Some(&VERSION_TAG))

@@ -21,20 +21,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const CA: &str = "tessaridb development authority";
-/// Validity in years of the CA and of a node's certificate.
+/// How many years the CA's certificate is valid.
 const CA_YEARS: i16 = 10;
+/// How many years a node's certificate is valid.
 const NODE_YEARS: i16 = 2;
 
-/// Why certificates were not issued, or only some.
+/// Why some or all certificates were not issued.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     /// Not a valid node name.
     #[error("{0:?} is not a valid node name: use letters, digits, dots and hyphens, or an IP address")]
     Name(String),
-    /// The CA's own name.
+    /// A node is named `ca`, which is reserved for the CA's files.
     #[error("a node can't be named ca: ca.pem and ca.key are the CA's files")]
     Reserved,
-    /// Only the first of the CA's two files exists.
+    /// Only one of the CA's two files exists. The first path exists, and the second is missing.
     #[error("{} exists, but {} is missing: restore it, or remove both to create a new CA", .0.display(), .1.display())]
     IncompleteCa(PathBuf, PathBuf),
     /// The node has a key or certificate already, which may be in use.
@@ -58,10 +59,10 @@ pub enum IssueError {
     Library(#[from] rcgen::Error),
 }
 
-/// Creates a CA in `directory`, unless there is one, and issues a certificate to each node. Returns the files
-/// written. If a node has a key or certificate already and `renew` is false, it writes nothing.
+/// Creates a CA in `directory`, unless there is one, and issues a certificate to each node. Returns the files written.
+/// Writes nothing if a node already has a key or certificate and `renew` is false.
 ///
-/// A certificate is valid for the node's name, those in `also`, `localhost`, 127.0.0.1 and ::1, as server and as
+/// A certificate is valid for the node's name, the names in `also`, `localhost`, 127.0.0.1 and ::1, as server and as
 /// client. Keys are readable by their owner only.
 ///
 /// # Errors
@@ -74,9 +75,9 @@ pub fn issue(directory: &Path, nodes: &[String], also: &[String], renew: bool) -
         check_name(name.strip_prefix("*.").unwrap_or(name))?;
     }
     let pair = |node: &String| [format!("{node}.key"), format!("{node}.pem")];
-    let mut there = nodes.iter().flat_map(pair).map(|file| directory.join(file));
-    if let Some(there) = there.find(|path| !renew && fs::symlink_metadata(path).is_ok()) {
-        return Err(IssueError::Exists(there));
+    let mut existing = nodes.iter().flat_map(pair).map(|file| directory.join(file));
+    if let Some(existing) = existing.find(|path| !renew && fs::symlink_metadata(path).is_ok()) {
+        return Err(IssueError::Exists(existing));
     }
     fs::create_dir_all(directory).map_err(|error| IssueError::Write(directory.to_owned(), error))?;
     let mut written = Vec::new();
@@ -85,7 +86,8 @@ pub fn issue(directory: &Path, nodes: &[String], also: &[String], renew: bool) -
         let key = KeyPair::generate()?;
         let certificate = node_params(node, also)?.signed_by(&key, &ca.issuer)?;
         ca.verify(certificate.der(), node)?;
-        // The key first: a node that reads the files in between sees a mismatch and reads them again.
+        // Write the key first. A node that reads the files between the two writes sees a mismatch, and reads them
+        // again.
         written.push(write(
             &directory.join(format!("{node}.key")),
             &key.serialize_pem(),
@@ -140,7 +142,7 @@ impl CertificateAuthority {
         })
     }
 
-    /// Verifies a certificate as a client does that trusts this CA only.
+    /// Verifies a certificate in the same way as a client that trusts only this CA.
     fn verify(&self, certificate: &CertificateDer<'_>, node: &str) -> Result<(), IssueError> {
         let proven = || -> Result<(), Box<dyn std::error::Error>> {
             let mut roots = RootCertStore::empty();
@@ -192,11 +194,11 @@ fn node_params(node: &str, also: &[String]) -> Result<CertificateParams, IssueEr
     Ok(params)
 }
 
-/// Valid from yesterday, as clocks differ.
+/// Makes the certificate valid for `years`, starting yesterday because clocks differ.
 fn set_validity(params: &mut CertificateParams, years: i16) {
     let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
     let from = today.yesterday().unwrap_or(today);
-    // Every month has a 28th.
+    // Limit the day to 28, so that the date exists in every year.
     let day = |of: jiff::civil::Date| of.day().min(28).unsigned_abs();
     params.not_before = date_time_ymd(from.year().into(), from.month().unsigned_abs(), day(from));
     params.not_after = date_time_ymd((from.year() + years).into(), from.month().unsigned_abs(), day(from));

@@ -38,7 +38,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Interval between two reads of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval after SIGHUP if the files were unusable then: they may still be in the middle of being replaced.
+/// The delay before the files are read again if they were unusable at a SIGHUP. Their replacement may still be in
+/// progress.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Certificates that are reloaded when their files change. Dropping this stops the reloading.
@@ -66,7 +67,7 @@ impl NodeCertificate {
     /// session.
     ///
     /// # Errors
-    /// The pair can't be used now.
+    /// The certificate or its key can't be read or used.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
         Certificates::open(&[certificate, key]).map(watched)
     }
@@ -92,12 +93,12 @@ impl MemberCertificate {
     /// Reads a certificate chain, its key and the store's CA, all PEM.
     ///
     /// # Errors
-    /// They can't be used now.
+    /// One of the files can't be read or used.
     pub fn open(certificate: &Path, key: &Path, ca: &Path) -> Result<Self, CertificateError> {
         Certificates::open(&[certificate, key, ca]).map(watched)
     }
 
-    /// Mutual TLS with whatever is current.
+    /// Returns a transport with mutual TLS that always uses the most recently loaded certificate and CA.
     pub fn transport(&self) -> Transport {
         Transport::Tls(self.certificates.current.clone())
     }

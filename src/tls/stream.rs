@@ -13,11 +13,11 @@ pub trait SimulatedStream: AsyncRead + AsyncWrite + Unpin + Send + Sync + std::f
 /// A connection to a client port.
 #[derive(Debug)]
 pub enum ClientStream {
-    /// Without TLS, or before the handshake.
+    /// A port without TLS, or a connection before its handshake.
     Plain(TcpStream),
-    /// The session may buffer written bytes until a flush.
+    /// The TLS session may buffer written bytes until a flush.
     Tls(Box<TlsStream<TcpStream>>),
-    /// It has no socket and no TLS.
+    /// A connection in the simulation, without a socket or TLS.
     Simulated(Box<dyn SimulatedStream>),
 }
 

@@ -130,7 +130,7 @@ async fn a_changed_pair_is_taken_and_a_broken_one_is_not() {
     };
     assert_eq!(shown(&server_tls, dir.path(), "localhost").await.unwrap(), der("a"));
 
-    // Half replaced: not logged at the first read, logged at the second, and only once.
+    // Replace only the certificate. The mismatch is logged once, at the second read and not at the first.
     copy("b", &pem);
     assert_eq!(tls.certificates.reload(), Reload::Suspect);
     assert_eq!(tls.certificates.reload(), Reload::Refused);
@@ -141,7 +141,7 @@ async fn a_changed_pair_is_taken_and_a_broken_one_is_not() {
     assert_eq!(tls.certificates.reload(), Reload::Replaced);
     assert_eq!(shown(&server_tls, dir.path(), "localhost").await.unwrap(), der("b"));
 
-    // Missing; restored; broken again, which counts as a new change.
+    // Remove the file and restore it, twice. The second removal counts as a new change.
     for _ in 0..2 {
         fs::write(&key, "").unwrap();
         assert_eq!(tls.certificates.reload(), Reload::Suspect);
@@ -167,7 +167,7 @@ async fn half_written_files_are_not_reported() {
     fs::write(&pem, &other).unwrap();
     assert_eq!(tls.certificates.reload(), Reload::Suspect);
     assert_eq!(tls.certificates.reload(), Reload::Refused);
-    // A half-written file in between does not log the same error again.
+    // A half-written file between two reads does not cause the same error to be logged again.
     fs::write(&pem, "").unwrap();
     assert_eq!(tls.certificates.reload(), Reload::Suspect);
     fs::write(&pem, &other).unwrap();

@@ -1,11 +1,12 @@
-//! Finds the commit of a source tree. In doubt, the commit is unknown. Its tests are in `tests/it`, as they need git.
+//! Finds the commit of a source tree, and reports it as unknown if in doubt. The tests are in `tests/it`, as they need
+//! git.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// `git archive` writes the commit into this file.
 const EXPORTED: &str = "src/version/exported-commit";
-/// The programs are built from these paths. Changes elsewhere do not make a build "modified".
+/// The programs are built from these paths. Changes to other paths do not mark a build as "modified".
 const SOURCES: [&str; 7] = [
     ".cargo",
     "Cargo.lock",
@@ -25,7 +26,8 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// The commit of the tree at `root`. A `given` name counts only if the tree itself does not tell, as it may be old.
+    /// Finds the commit of the tree at `root`. The name `given` may be outdated, so it is used only if the tree does
+    /// not reveal its commit.
     pub fn of(root: &Path, given: &str) -> Self {
         // Without this check, git would find the repository of another project around the sources.
         let found = if root.join(".git").exists() {
@@ -83,7 +85,7 @@ fn abbreviate(hash: &str) -> Option<String> {
 /// The output of git, or `None` if git is missing or fails.
 pub(crate) fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
-    // A git hook sets these for its own repository.
+    // A git hook sets these variables for its own repository, which may not be the one at `root`.
     for variable in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
         command.env_remove(variable);
     }

@@ -1,7 +1,7 @@
 //! The version and the commit that `--version` prints.
 //!
-//! With a build script or a constant in a library, each commit would rebuild all crates above it. A macro runs when its
-//! caller is compiled. Only the two `main.rs` call this one, so a commit rebuilds nothing else.
+//! With a build script or a constant in a library, each commit would rebuild all dependent crates. A macro runs when
+//! its caller is compiled. Only the two `main.rs` files call this macro, so a commit rebuilds nothing else.
 
 mod commit;
 
@@ -9,7 +9,7 @@ use commit::Commit;
 use proc_macro::TokenStream;
 use std::path::PathBuf;
 
-/// Names the commit of sources that have no repository, as in `docker build`.
+/// The environment variable that names the commit of sources without a repository, as in `docker build`.
 const VARIABLE: &str = "TESSARIDB_COMMIT";
 
 /// Expands to a `&'static str` such as `0.1.0 (0123456789ab)`.

@@ -286,7 +286,7 @@ export class Mock {
       /^RESET GROUP ('(?:\\.|[^'])*') ON (\S+)(?: PARTITION (\d+))? TO (.+?)( PREVIEW)?$/.exec(statement);
     const info = this.group(unquote(group)), one = this.find(name);
     if (info.members.length && !preview) throw new Refusal(409, "conflict",
-      `${info.name} has members, which would not notice a new position; stop its consumers first (at 0..9)`);
+      `${info.name} has members, which would not notice new offsets; stop its consumers first (at 0..9)`);
     const rows = info.topics.find((topic) => topic.name === one.name)
       .each.filter((row) => !partition || row.partition === Number(partition));
     return rows.map((row) => {

@@ -24,7 +24,7 @@ pub struct Certificates {
 impl Certificates {
     /// Creates a CA, and a certificate for a node named `node`.
     pub fn make() -> Self {
-        let dir = Arc::new(tempfile::tempdir().expect("a temporary folder"));
+        let dir = Arc::new(tempfile::tempdir().expect("a temporary directory"));
         issue(dir.path(), "node");
         let mut roots = RootCertStore::empty();
         let ca = CertificateDer::from_pem_file(dir.path().join("ca.pem")).expect("an authority");

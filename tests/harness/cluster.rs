@@ -33,7 +33,7 @@ pub struct CertificateAuthority {
 
 impl CertificateAuthority {
     fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -82,9 +82,9 @@ pub struct Cluster {
 pub enum ClusterFlags {
     /// A fixed node id, and all members.
     IdAndMembers,
-    /// All members. A member that lost its directory rejoins by itself.
+    /// The flags list all members. A member that lost its data directory rejoins by itself.
     Members,
-    /// None. A member that lost its directory still rejoins, because the others know it.
+    /// No flags. A member that lost its data directory still rejoins, because the other members know it.
     Nothing,
 }
 
@@ -282,7 +282,7 @@ impl Cluster {
     /// Waits until the response to a script on each of `nodes` meets the condition.
     pub fn wait_for(&self, what: &str, nodes: &[usize], script: &str, as_it_should: impl Fn(&str) -> bool) {
         for number in nodes {
-            // A node restarts when it joins the store, so it may not answer.
+            // A node restarts when it joins the store, so it may not respond.
             eventually(&format!("{what}, on node {number}"), || {
                 match self.nodes[*number].ask(script) {
                     Some((200, text)) if as_it_should(&text) => Ok(()),
@@ -360,7 +360,7 @@ impl Cluster {
         })
     }
 
-    /// The final answer of a node to a script that may fail. Retries while the response is a retriable error.
+    /// Returns a node's final response to a script that may fail. Retries while the response is a retriable error.
     pub fn verdict(&self, node: usize, script: &str) -> (u16, String) {
         eventually(script, || match self.nodes[node].ask(script) {
             Some((status, text)) if status != 503 && !text.contains("\"retry\"") => Ok((status, text)),
@@ -415,7 +415,7 @@ pub fn led(wire: &mut Wire, topic: &str) -> Vec<(i32, i32)> {
 pub fn stored_partitions(node: &Process) -> Vec<u32> {
     let files = match std::fs::read_dir(node.data().join("topics")) {
         Ok(files) => files,
-        // A node that joins a store empties its directory.
+        // A node that joins a store empties its data directory.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => panic!("partition logs: {error}"),
     };

@@ -123,7 +123,8 @@ impl Connection {
         }
     }
 
-    /// The next answer, which must be to `correlation` and hold nothing else. `None`: the server closed the connection.
+    /// Receives the next response, which must have the id `correlation` and no trailing bytes. Returns `None` if the
+    /// server closed the connection.
     pub fn receive<R: Decodable>(
         &mut self,
         key: ApiKey,
@@ -134,10 +135,10 @@ impl Connection {
         let mut content = match self.receive_frame(wait)? {
             Received::Frame(content) => Bytes::from(content),
             Received::Closed => return Ok(None),
-            Received::Silent => bail!("no answer in time"),
+            Received::Silent => bail!("no response in time"),
         };
         let header = ResponseHeader::decode(&mut content, key.response_header_version(version))?;
-        ensure!(header.correlation_id == correlation, "an answer to another request");
+        ensure!(header.correlation_id == correlation, "a response to another request");
         let response = R::decode(&mut content, version)?;
         ensure!(content.is_empty(), "{} bytes are left", content.len());
         Ok(Some(response))

@@ -97,7 +97,7 @@ pub fn installed(name: &str, pins: &str, install: impl FnOnce(&Path)) -> PathBuf
         if root.exists() {
             std::fs::remove_dir_all(&root).expect("an incomplete installation");
         }
-        std::fs::create_dir(&root).expect("an empty folder");
+        std::fs::create_dir(&root).expect("an empty directory");
         install(&root);
         File::create(complete).expect("a mark");
     }

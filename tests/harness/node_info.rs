@@ -1,4 +1,4 @@
-//! The response to `INFO FOR NODE`, as far as tests read it.
+//! The fields of the response to `INFO FOR NODE` that tests read.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 
-/// The media types of a script's response.
+/// The media type of a script's response in TessariQL.
 const TEXT: &str = "text/plain";
 const JSON: &str = "application/json";
 
@@ -102,7 +102,7 @@ impl Process {
     ) -> Self {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Self {
-            dir: tempfile::tempdir().expect("a temporary folder"),
+            dir: tempfile::tempdir().expect("a temporary directory"),
             program: None,
             child: None,
             arguments: arguments.iter().map(|a| (*a).to_owned()).collect(),
@@ -160,7 +160,7 @@ impl Process {
         }
     }
 
-    /// A stopped node with the same flags, other ports, and a copy of this member's directory.
+    /// Returns a stopped node with the same flags, other ports, and a copy of this member's data directory.
     pub fn copy(&self) -> Self {
         let mut copy = Self::prepare(&[], &[], None, None);
         copy.arguments = self.arguments.clone();
@@ -183,7 +183,7 @@ impl Process {
         }
     }
 
-    /// Its directory.
+    /// The node's data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
@@ -273,7 +273,7 @@ impl Process {
         command
     }
 
-    /// Restarts the node with the same directory and ports, and waits until it is ready.
+    /// Restarts the node with the same data directory and ports, and waits until it is ready.
     pub fn restart(&mut self) {
         self.begin();
         self.until_ready();
@@ -298,10 +298,10 @@ impl Process {
         self.child.as_mut().is_some_and(|child| child.exit_status().is_none())
     }
 
-    /// Kills the node, and deletes its directory.
+    /// Kills the node, and deletes its data directory.
     pub fn wipe(&mut self) {
         self.kill();
-        std::fs::remove_dir_all(self.data()).expect("its folder");
+        std::fs::remove_dir_all(self.data()).expect("its data directory");
     }
 
     /// Kills the node, if it runs.
@@ -348,10 +348,10 @@ impl Process {
 
     /// Like [`Self::try_script`], with a name and a password.
     pub fn try_script_as(&self, user: Option<(&str, &str)>, script: &str) -> (u16, String) {
-        self.ask_as(user, TEXT, script).expect("the node answers")
+        self.ask_as(user, TEXT, script).expect("the node responds")
     }
 
-    /// [`Process::try_script`]; `None` if there is no response.
+    /// Like [`Process::try_script`], but returns `None` if there is no response.
     pub fn ask(&self, script: &str) -> Option<(u16, String)> {
         self.ask_as(None, TEXT, script)
     }

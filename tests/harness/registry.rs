@@ -26,7 +26,7 @@ pub struct RegistryServer {
     task: tokio::task::JoinHandle<()>,
 }
 
-/// What the registry answers instead of schemas.
+/// How the registry responds instead of returning schemas.
 #[derive(Clone)]
 pub enum Fault {
     /// This status, without a body.
@@ -79,9 +79,9 @@ type Shared = Arc<Mutex<Registered>>;
 
 #[derive(Default)]
 struct Registered {
-    /// By context. The id is the position, from 1.
+    /// The schemas of each context. A schema's id is its index plus 1.
     schemas: BTreeMap<String, Vec<Schema>>,
-    /// The version is the position, from 1.
+    /// The versions of each subject. A version's number is its index plus 1.
     subjects: BTreeMap<String, Vec<Version>>,
     fault: Option<Fault>,
     authorization: Option<String>,
@@ -119,7 +119,7 @@ impl RegistryServer {
         }
     }
 
-    /// Also answers at a Unix socket, which other network namespaces can reach, until the runtime ends.
+    /// Also serves at a Unix socket, which other network namespaces can reach, until the runtime ends.
     #[allow(dead_code, reason = "only the tests of the examples need it")]
     pub async fn serve_at(&self, socket: &std::path::Path) {
         let listener = tokio::net::UnixListener::bind(socket).expect("a socket");
@@ -156,7 +156,7 @@ impl RegistryServer {
         self.state.lock().delete(subject);
     }
 
-    /// All requests from now on get this answer, until it is None.
+    /// Makes all further requests fail with `fault`. `None` restores normal responses.
     pub fn fail(&self, fault: Option<Fault>) {
         self.state.lock().fault = fault;
     }

@@ -52,7 +52,8 @@ impl SeaweedFs {
         }
         let mut process = Daemon::spawn(&mut command, &dir.path().join("log"))?;
         let endpoint = format!("http://127.0.0.1:{port}");
-        // The response to the first request may be lost, and a second one fails. So only the object counts.
+        // Ignore the result of creating the bucket: the first response may be lost, and a second attempt fails. Writing
+        // an object shows whether the bucket exists.
         process.until_ready(|| {
             put(&format!("{endpoint}/backup"), "");
             put(&format!("{endpoint}/backup/ready"), "ok")

@@ -55,7 +55,7 @@ impl SlowBucket {
             .build()
             .expect("a runtime");
         let server = Arc::new(Server {
-            directory: tempfile::tempdir().expect("a temporary folder"),
+            directory: tempfile::tempdir().expect("a temporary directory"),
             link: Mutex::default(),
         });
         let listener = runtime
@@ -205,7 +205,7 @@ impl Server {
         Ok((StatusCode::PARTIAL_CONTENT, OBJECT_HEADERS, sent, bytes).into_response())
     }
 
-    /// `prefix`: a directory, with its slash.
+    /// Lists the objects under `prefix`, which is a directory with its trailing slash.
     fn list(&self, prefix: &str) -> io::Result<Response> {
         let mut objects = Vec::new();
         for entry in fs::read_dir(self.directory.path().join(prefix)).into_iter().flatten() {
@@ -224,7 +224,7 @@ impl Server {
     }
 }
 
-/// The positions of the first and the last byte.
+/// The positions of the first and the last byte that the `Range` header requests.
 fn requested_range(headers: &HeaderMap) -> Option<(u64, u64)> {
     let range = headers.get(header::RANGE)?.to_str().ok()?;
     let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;

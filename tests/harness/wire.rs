@@ -44,16 +44,16 @@ impl Wire {
         match self.0.receive_frame(TIMEOUT).expect("a whole frame") {
             Received::Frame(content) => Some(content.into()),
             Received::Closed => None,
-            Received::Silent => panic!("no answer in time"),
+            Received::Silent => panic!("no response in time"),
         }
     }
 
-    /// Whether the node closed the connection without a further answer.
+    /// Whether the node closed the connection without a further response.
     pub fn is_closed(&mut self) -> bool {
         self.next_frame().is_none()
     }
 
-    /// The next answer, which must be to `correlation` and hold nothing else.
+    /// Receives the next response, which must have the id `correlation` and no trailing bytes.
     pub fn receive<R: Decodable>(&mut self, key: ApiKey, version: i16, correlation: i32) -> R {
         let response = self.receive_or_close(key, version, correlation);
         response.unwrap_or_else(|| panic!("{key:?} v{version}: closed"))
@@ -71,7 +71,7 @@ impl Wire {
         self.receive(key, version, correlation)
     }
 
-    /// As [`Wire::call`]; `None`: the node closed the connection instead of answering.
+    /// Like [`Wire::call`], but returns `None` if the node closed the connection instead of responding.
     pub fn ask<Q: Encodable, R: Decodable>(&mut self, key: ApiKey, version: i16, request: &Q) -> Option<R> {
         let correlation = self.send(key, version, request);
         self.receive_or_close(key, version, correlation)
@@ -85,7 +85,7 @@ impl Wire {
         wire
     }
 
-    /// Authenticates by SASL PLAIN: the response to the token.
+    /// Authenticates with SASL PLAIN, and returns the response to the token.
     pub fn authenticate(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
         let agreed: SaslHandshakeResponse = self.call(ApiKey::SaslHandshake, 1, &handshake);

@@ -1,6 +1,6 @@
-//! Queues. The differential suite has the single requests of share groups, and the simulation the faults.
+//! Queues. The differential suite covers the single requests of share groups, and the simulation covers faults.
 //!
-//! * [`messages`]: TessariQL's statements; [`permissions`]: who may use them;
+//! * [`messages`]: TessariQL's statements; [`permissions`]: which users may run them;
 //! * [`workers`]: the rules that hold on all [`ports`];
 //! * [`redis`]: the comparison with Redis, and a worker library;
 //! * [`share`]: the share consumers of Java and librdkafka, and Kafka's tools.

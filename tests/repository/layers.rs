@@ -56,7 +56,7 @@ const MAKERS: &[&str] = &[
 
 /// Modules that access files without `storage::fs`, and which ones. None of these files belong to a store.
 const FILES: &[(&str, &str)] = &[
-    ("backup", "a bucket that is a folder"),
+    ("backup", "a bucket that is a directory"),
     ("node", "the peers' certificates, and the process's memory"),
     ("shell", "scripts, and what was typed"),
     ("tls", "certificates"),

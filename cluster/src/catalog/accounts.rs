@@ -1,11 +1,12 @@
 //! Divides a limited amount of memory among tenants.
 //!
-//! A tenant may grow up to half of what all others leave (dynamic thresholds, Choudhury and Hahne, 1998). So one that
-//! takes all it can still leaves room. The same rule divides the share of a namespace among its databases, and that of
-//! a database among its users. So a tenant gains nothing by declaring more of those.
+//! A tenant may use up to half of the memory that all other tenants leave free (dynamic thresholds, Choudhury and
+//! Hahne, 1998). So even a tenant that takes all it can leaves capacity for the rest. The same rule divides the share
+//! of a namespace among its databases, and the share of a database among its users. A tenant therefore gains nothing by
+//! declaring more databases or users.
 //!
-//! Connections and waits end soon, or can be ended. So a tenant may take more of those:
-//! [`Charges::transient_capacity`].
+//! Connections and waiting requests end soon, or the node can end them. So a tenant may take a larger share of their
+//! limits: see [`Charges::transient_capacity`].
 
 use super::error::CatalogError;
 use super::model::{Scope, User};
@@ -15,25 +16,25 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use storage::ids::{DatabaseId, NamespaceId, UserId};
 
-/// Who pays for stored state. The default is the store itself.
+/// The tenant that is charged for stored state. The default account is the store itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Account {
-    /// The namespace that it belongs to, if any.
     pub namespace: Option<NamespaceId>,
-    /// The database within that namespace, if any.
     pub database: Option<DatabaseId>,
-    /// The user, if the state has one.
+    /// The user that is charged, if the state belongs to a user.
     pub user: Option<UserId>,
-    /// Whether it pays for readers of TessariQL. They have a share of their own, so they can't block consumer groups.
+    /// Whether the account pays for TessariQL readers. These readers have a separate share, so they can't block
+    /// consumer groups.
     pub is_for_readers: bool,
 }
 
-/// A holder of a share. An account pays into each share on its path.
+/// A namespace, database or user that has a share of a limit. A charge counts against the shares of all holders that
+/// contain its account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Holder {
     Namespace(NamespaceId),
     Database(DatabaseId),
-    /// A user has a share in each database that pays for something of it.
+    /// A user has a separate share in each database where it is charged.
     User(Account),
 }
 
@@ -46,7 +47,7 @@ impl Account {
         }
     }
 
-    /// The account for connections and waits. All users of a database have the same one.
+    /// The account for connections and waiting requests. All users of a database share one such account.
     pub fn for_transient(self) -> Self {
         match self.database {
             Some(_) => Self { user: None, ..self },
@@ -54,7 +55,8 @@ impl Account {
         }
     }
 
-    /// A number that all accounts of a namespace share. Each user of the whole store has its own.
+    /// A number that identifies the tenant. All accounts of a namespace share a number, and each store-wide user has
+    /// its own.
     pub fn tenant(self) -> u64 {
         match self.namespace {
             Some(namespace) => 2 * u64::from(namespace.0) + 1,
@@ -62,7 +64,7 @@ impl Account {
         }
     }
 
-    /// The shares that it pays into, the outermost first.
+    /// The holders whose shares this account is charged to, the outermost first.
     fn path(self) -> impl Iterator<Item = Holder> {
         let user = (self.user.is_some() || self.namespace.is_none()).then_some(Holder::User(self));
         [
@@ -75,10 +77,10 @@ impl Account {
     }
 }
 
-/// An account, and the bytes that it pays for one thing.
+/// An account, and the number of bytes that it is charged for one object.
 pub type Charge = (Account, u64);
 
-/// The bytes that all accounts hold of one limit. Cheap to clone.
+/// Tracks how many bytes of one limit each account uses. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Charges {
     used: OrdMap<Holder, u64>,
@@ -86,7 +88,7 @@ pub struct Charges {
 }
 
 impl Charges {
-    /// Adds a charge, whether or not there is room for it.
+    /// Adds a charge, even if it exceeds the account's share.
     pub fn add(&mut self, (account, bytes): Charge) {
         self.change(account, |used| used + bytes);
     }
@@ -116,9 +118,10 @@ impl Charges {
         share.saturating_sub(used)
     }
 
-    /// The same for connections and waits, of which a tenant may take 15/16 of what all others leave, and at least one.
-    /// The clients of a store without users may take all. `None`: the account holds more than its share, because others
-    /// have grown.
+    /// Like [`Self::remaining_capacity`], but for connections and waiting requests. A tenant may take 15/16 of what all
+    /// other tenants leave, and at least one. The clients of a store without users may take the whole limit.
+    ///
+    /// Returns `None` if the account uses more than its share, because other tenants have grown.
     pub fn transient_capacity(&self, account: Account, limit: u64) -> Option<u64> {
         if account == Account::default() {
             return limit.checked_sub(self.total);
@@ -127,7 +130,8 @@ impl Charges {
         share.checked_sub(used)
     }
 
-    /// `part_of` gives the share of a holder from what the others leave.
+    /// Returns the account's share of `limit`, and its usage. `part_of` computes the share of a holder from the
+    /// capacity that the other holders leave.
     fn share_and_usage(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
         let mut share = limit;
         let mut used = self.total;
@@ -139,12 +143,12 @@ impl Charges {
         (share, used)
     }
 
-    /// The bytes of all accounts.
+    /// The bytes that all accounts use together.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// Adds a charge if there is room for it.
+    /// Adds a charge if the account has enough capacity left.
     pub(super) fn admit(&mut self, (account, bytes): Charge, limit: u64) -> Result<(), CatalogError> {
         if bytes > self.remaining_capacity(account, limit) {
             return Err(CatalogError::NoCapacity);
@@ -155,7 +159,7 @@ impl Charges {
 }
 
 impl CatalogState {
-    /// The account for what is declared in a scope.
+    /// The account that is charged for the declarations in a scope.
     pub fn scope_account(&self, scope: Scope) -> Account {
         Account {
             namespace: self.namespace_of(scope),
@@ -165,7 +169,7 @@ impl CatalogState {
     }
 
     /// The account of a new queue: its creator's share in the database of its topic. So the queues of one database
-    /// can't stop those of another, even if one user has created both.
+    /// can't use up the capacity of another database, even if one user has created all of them.
     pub(super) fn queue_account(&self, queue: &Queue) -> Account {
         self.topic_by_id(queue.topic).map_or(queue.account, |topic| Account {
             user: queue.account.user,

@@ -1,7 +1,7 @@
 //! Wrong passwords, counted for the whole store.
 //!
-//! An address that a user has authenticated from has a count of its own. All other addresses share one count for each
-//! name. Unknown names are counted, too, which hides who exists.
+//! An address that a user has authenticated from has its own count. All other addresses share one count for each user
+//! name. Unknown names are counted, too, so that the counts do not reveal which users exist.
 
 use super::names::MAX_NAME;
 use super::state::CatalogState;
@@ -9,29 +9,30 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// Most names. The one with the lowest count is evicted; to force that, an attacker must give all others more wrong
-/// passwords.
+/// The maximum number of user names with a count. The name with the lowest count is evicted. To force the eviction of a
+/// name, an attacker must send more wrong passwords for every other name.
 pub const MAX_NAMES: usize = 10_000;
-/// Most known clients. The one that authenticated longest ago is evicted.
+/// The maximum number of known clients. The client that authenticated longest ago is evicted.
 const MAX_CLIENTS: usize = 10_000;
 /// A count expires after this time without a wrong password. Milliseconds.
 const EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// So many different wrong passwords are recognised when they come again.
+/// The number of recent wrong passwords that are remembered, so that a repetition is not counted again.
 const MAX_GUESSES: usize = 8;
 
-/// Tells wrong passwords apart: 32 bits of a salted Argon2id hash. It protects them as well as the right one is.
+/// The fingerprint of a wrong password: 32 bits of a salted Argon2id hash. A wrong password is thus protected as well
+/// as the correct password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guess(pub u32);
 
-/// Consecutive wrong passwords for a name. A client that repeats an outdated password makes one guess.
+/// Consecutive wrong passwords for a user name. If a client repeats an outdated password, that counts only once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrongPasswords {
-    /// How many different ones.
+    /// The number of different wrong passwords.
     pub count: u32,
-    /// Time of the last one, milliseconds since the epoch.
+    /// The time of the last wrong password, in milliseconds since the epoch.
     pub last_ms: i64,
-    /// The last ones, the newest first.
+    /// The fingerprints of the last wrong passwords, the newest first.
     pub guesses: [Option<Guess>; MAX_GUESSES],
 }
 
@@ -45,7 +46,7 @@ impl WrongPasswords {
     pub fn add(&mut self, guess: Guess, now_ms: i64) {
         if !self.includes(guess) {
             self.count = self.count.saturating_add(1);
-            // Members' clocks differ, so the last time never goes back.
+            // The clocks of members differ, so keep `last_ms` from going backwards.
             self.last_ms = self.last_ms.max(now_ms);
             self.guesses.rotate_right(1);
             self.guesses[0] = Some(guess);
@@ -56,17 +57,17 @@ impl WrongPasswords {
 /// A user at an address that it has authenticated from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownClient {
-    /// Its last recorded authentication, in milliseconds since the epoch.
+    /// The time of the client's last recorded authentication, in milliseconds since the epoch.
     #[serde(rename = "signed_in_ms")]
     pub authenticated_ms: i64,
-    /// Its wrong passwords since.
+    /// The client's wrong passwords since its last recorded authentication.
     pub wrong: Option<WrongPasswords>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct AuthenticationHistory {
     names: OrdMap<String, WrongPasswords>,
-    /// By [`client_key`].
+    /// The keys are built by [`client_key`].
     clients: OrdMap<String, KnownClient>,
 }
 
@@ -95,7 +96,7 @@ impl AuthenticationHistory {
 
     pub(super) fn count_from(&mut self, name: &str, address: IpAddr, guess: Guess, now_ms: i64) {
         let key = client_key(name, address);
-        // The proposer knows of an authentication, but its record may have been lost.
+        // The entry may be missing: the proposer has seen an authentication, but the record of it may have been lost.
         let before = self.clients.get(&key);
         let client = KnownClient {
             authenticated_ms: before.map_or(now_ms, |before| before.authenticated_ms),
@@ -111,7 +112,7 @@ impl AuthenticationHistory {
     }
 }
 
-/// The count after another wrong password.
+/// Returns the count after one more wrong password. An expired count starts again from zero.
 fn counted(before: Option<WrongPasswords>, guess: Guess, now_ms: i64) -> WrongPasswords {
     let recent = before.filter(|before| now_ms.saturating_sub(before.last_ms) < EXPIRY_MS);
     let mut wrong = recent.unwrap_or_default();
@@ -119,7 +120,7 @@ fn counted(before: Option<WrongPasswords>, guess: Guess, now_ms: i64) -> WrongPa
     wrong
 }
 
-/// Inserts into a map of at most `most` entries. The entry of the lowest rank makes room.
+/// Inserts into a map of at most `most` entries. If the map is full, the entry with the lowest rank is evicted.
 fn insert<V: Clone, R: Ord>(map: &mut OrdMap<String, V>, key: String, value: V, most: usize, rank: impl Fn(&V) -> R) {
     if !map.contains_key(&key) && map.len() >= most {
         let least = map.iter().min_by_key(|(_, value)| rank(value));
@@ -130,7 +131,7 @@ fn insert<V: Clone, R: Ord>(map: &mut OrdMap<String, V>, key: String, value: V, 
     map.insert(key, value);
 }
 
-/// The part of a name that is used as the key. No user has a longer name.
+/// Truncates a name to the maximum length of a user name, for use as a key.
 fn key(name: &str) -> &str {
     let end = (0..=name.len().min(MAX_NAME))
         .rev()
@@ -143,12 +144,12 @@ fn client_key(name: &str, address: IpAddr) -> String {
 }
 
 impl CatalogState {
-    /// Consecutive wrong passwords for a name, from addresses that it has not authenticated from.
+    /// The consecutive wrong passwords for a user name, from addresses that the user has not authenticated from.
     pub fn wrong_passwords(&self, name: &str) -> Option<WrongPasswords> {
         self.authentication_history.names.get(key(name)).copied()
     }
 
-    /// What is recorded of a user at an address.
+    /// The authentication history of a user at one address.
     pub fn known_client(&self, name: &str, address: IpAddr) -> Option<KnownClient> {
         self.authentication_history
             .clients

@@ -1,4 +1,5 @@
-//! What the catalog knows of the backup: its schedule, and the restores. The bucket's address and keys are not here.
+//! The catalog's state of the backup: the schedule and the restores. The bucket's address and credentials are not in
+//! the catalog.
 
 use super::command::CatalogCommand;
 use super::group_settings::GroupSettings;
@@ -14,13 +15,13 @@ use std::sync::Arc;
 use storage::ids::TopicId;
 use uuid::Uuid;
 
-/// How often the store is saved, and for how long.
+/// How often the store is backed up, and how long the backup keeps restore points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupSchedule {
     /// Milliseconds between two rounds, at least 1.
     pub every_ms: u64,
-    /// Milliseconds that a restore reaches back.
+    /// How far back a restore can reach, in milliseconds.
     pub keep_ms: u64,
 }
 
@@ -37,57 +38,57 @@ impl Default for BackupSchedule {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreSpec {
-    /// Chosen by the proposer. A repeated command does nothing.
+    /// The id of the restore, chosen by the proposer. A repeated command with the same id does nothing.
     pub id: Uuid,
-    /// Kafka's cluster id, if a migrator feeds the restore. Then `point_ms` is its start, and no other field is set.
+    /// Kafka's cluster id, if the restore is a migration from Kafka. `point_ms` is then the start of the migration, and
+    /// the remaining fields except `id` are unset.
     pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
     pub topic: Option<String>,
     /// The number of the restore point's manifest.
     pub manifest: u64,
-    /// Its checksum. The next leader may have been given another bucket.
+    /// The checksum of the manifest. It identifies the restore point, because the next backup leader may be configured
+    /// with another bucket.
     pub checksum: u32,
     /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
-    /// If its round was partial: the later time of that round. The restore point has some records up to then.
+    /// Set if the restore point comes from a partial backup round: the time of that round, which is later than
+    /// `point_ms`. The restore point contains some records up to this time.
     pub partial_ms: Option<i64>,
-    /// No client has seen a leader epoch above this one.
+    /// An upper bound on the leader epochs that clients of the saved store have seen.
     pub min_term: u64,
-    /// All producers of the saved store have ids below this one.
+    /// An exclusive upper bound on the producer ids of the saved store.
     pub min_producer_id: i64,
     /// Whether the records of damaged objects are left out. Otherwise such an object ends the restore.
     pub skips_damaged: bool,
 }
 
-/// How far a restore is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestoreState {
-    /// It runs, or waits for earlier ones.
+    /// The restore is running, or waits for earlier restores.
     Running,
-    /// Its topics are served.
+    /// The restore is complete, and its topics are served.
     Done,
-    /// Its topics were dropped, for this reason.
+    /// The restore has failed for the given reason, and its topics were dropped.
     Failed(String),
 }
 
-/// A restore that runs, or one of the last that have ended.
+/// A restore that is running, or has ended recently.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Restore {
-    /// What it reads.
     pub spec: RestoreSpec,
-    /// While it runs: the id of each topic in the backup, and its id here. A migration has its id here twice.
+    /// While the restore runs: each topic's id in the backup, and its id in this store. For a migration, both values
+    /// are the id in this store.
     pub topics: Vec<(TopicId, TopicId)>,
-    /// How far it is.
     pub state: RestoreState,
-    /// What it does not bring back as it was.
+    /// How the restored state differs from the saved state.
     pub report: RestoreReport,
 }
 
 /// A change of the schedule or of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[allow(missing_docs)]
 pub enum BackupCommand {
     /// Notes the time of a complete restore point, in milliseconds since the epoch.
     #[serde(rename = "note_point")]
@@ -102,7 +103,7 @@ pub enum BackupCommand {
     },
     /// Notes the offsets of damaged objects, before the restore fills them with gaps.
     SkipDamaged { id: Uuid, report: RestoreReport },
-    /// Serves the topics of a restore. Adds the users, quotas and settings of `saved`, as far as they are missing.
+    /// Starts serving the topics of a restore. Adds the users, quotas and settings of `saved` that this store lacks.
     FinishRestore {
         id: Uuid,
         saved: SavedCatalog,
@@ -116,7 +117,7 @@ pub enum BackupCommand {
     AbortRestore { id: Uuid, why: String },
     /// Lets the ranges delete these [kept topics](KeptTopic).
     Release(BTreeSet<TopicId>),
-    /// Changes a restore that a migrator feeds.
+    /// Changes a migration from Kafka, which the catalog tracks as a restore.
     #[serde(rename = "move_in")]
     Migration(MigrationCommand),
 }
@@ -143,18 +144,19 @@ impl CatalogState {
         self.backup.is_on.then_some(self.backup.schedule)
     }
 
-    /// The time of a recent complete restore point, in milliseconds since the epoch. The bucket may have later ones.
+    /// The time of a recent complete restore point, in milliseconds since the epoch. The bucket may have later restore
+    /// points.
     pub fn noted_restore_point_ms(&self) -> Option<i64> {
         self.backup.noted_restore_point_ms
     }
 
-    /// The schedule that was set last, or the default. It outlives a stop: a shorter `KEEP` would delete restore
-    /// points.
+    /// The schedule that was set last, or the default. The schedule is kept while the backup is off, because a restart
+    /// with a shorter `KEEP` would delete restore points.
     pub fn last_backup_schedule(&self) -> BackupSchedule {
         self.backup.schedule
     }
 
-    /// The restores that run, and the last that have ended. The oldest first.
+    /// The running and the recently ended restores, the oldest first.
     pub fn restores(&self) -> impl Iterator<Item = &Arc<Restore>> {
         self.backup.restores.iter()
     }
@@ -164,7 +166,7 @@ impl CatalogState {
         self.restores().filter(|restore| restore.state == RestoreState::Running)
     }
 
-    /// Those of them that read the bucket. They run one after another, and wait for no move.
+    /// The running restores that read from the bucket. They run one after another, and do not wait for migrations.
     pub fn running_bucket_restores(&self) -> impl Iterator<Item = &Arc<Restore>> {
         self.running_restores().filter(|restore| restore.spec.cluster.is_none())
     }

@@ -1,11 +1,11 @@
-//! The read barrier: proves that this member's copy of the catalog is current.
+//! The read barrier: proves that this member's replica of the catalog is current.
 //!
 //! ```text
 //!   callers --> next round --> read index from the catalog's leader --> applied here --> all callers of the round
 //! ```
 //!
-//! It writes nothing. A member runs one round at a time. A caller never joins the running round, whose index may be
-//! older than the call.
+//! The barrier writes nothing. A member runs one round at a time. A caller never joins the running round, because that
+//! round's read index may be older than the call.
 
 use super::error::CatalogFailure;
 use super::handle::Catalog;
@@ -23,17 +23,18 @@ use tokio::time::timeout;
 /// The deadline of a barrier. It is long enough for an election.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tells the callers of the next round that it has passed, and is dropped if it fails. `None` while no round runs.
+/// Notifies the callers that wait for the next round when that round succeeds. The sender is dropped if the round
+/// fails. `None` while no round runs.
 pub(super) type NextRound = Mutex<Option<watch::Sender<()>>>;
 
-/// Rejected: this member's catalog may be outdated. Another member may answer.
+/// Rejected: this member's catalog may be outdated. Another member may be able to serve the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this member can't confirm with a majority that its catalog is current")]
 pub struct Unconfirmed;
 
 impl Catalog {
-    /// Waits until [`Catalog::view`] contains every change that was committed before this call. Call it before
-    /// deleting anything by a topic's settings: a member's catalog may be far behind.
+    /// Waits until [`Catalog::view`] contains every change that was committed before this call. Call this before
+    /// deleting data because of a topic's settings, since a member's catalog may be far behind.
     ///
     /// # Errors
     /// The catalog has no leader, or this node does not catch up in time.
@@ -49,7 +50,8 @@ impl Catalog {
         Err(ProposeError::NotLeader { range, leader }.into())
     }
 
-    /// The state behind a read barrier. Only this view and later ones may give a response that a client takes as final.
+    /// Passes a read barrier, and returns the catalog's state. A response that a client treats as final must be based
+    /// on this view or a later one.
     ///
     /// # Errors
     /// See [`Self::read_barrier`].
@@ -60,7 +62,8 @@ impl Catalog {
         Ok(self.view())
     }
 
-    /// Whether a denial by the users and permissions of this version is final. If not, the client must ask again.
+    /// Whether a denial that is based on `permissions_version` is final, because that version is still current. If not,
+    /// the client must retry.
     pub async fn confirms_denial(&self, permissions_version: u64) -> bool {
         self.range.leads_alone()
             || self
@@ -72,13 +75,14 @@ impl Catalog {
     fn join_round(&self) -> watch::Receiver<()> {
         let mut next = self.next_round.lock();
         if next.is_none() {
-            // The rounds have their own task, so that a caller that is dropped or not polled delays no other.
+            // The rounds run in their own task, so that a caller that is dropped or not polled does not delay other
+            // callers.
             tasks::spawn("catalog-barrier", self.clone().run_rounds());
         }
         next.get_or_insert_default().subscribe()
     }
 
-    /// Runs until no caller waits.
+    /// Runs barrier rounds until no caller is waiting.
     async fn run_rounds(self) {
         while let Some(callers) = self.begin_round() {
             tokio::select! {

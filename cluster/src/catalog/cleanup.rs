@@ -13,9 +13,9 @@ pub enum CleanupPolicy {
     Delete,
     /// Compaction keeps the newest record of each key. The topic's retention has no effect.
     Compact,
-    /// Both.
+    /// Both compaction and retention apply.
     CompactDelete,
-    /// Neither: Kafka's empty policy (KIP-1161).
+    /// Neither compaction nor retention applies. This is Kafka's empty policy (KIP-1161).
     Keep,
 }
 
@@ -40,7 +40,7 @@ impl CleanupPolicy {
     }
 }
 
-/// A topic's cleanup settings. `None` is the default, which is the same as Kafka's.
+/// A topic's cleanup settings. A field that is `None` has the same default as in Kafka.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cleanup {
@@ -52,11 +52,12 @@ pub struct Cleanup {
     pub min_lag_ms: Option<u64>,
     /// `max.compaction.lag.ms`: older records are compacted whatever the dirty ratio is. No limit by default.
     pub max_lag_ms: Option<u64>,
-    /// `delete.retention.ms`: how long a tombstone stays after compaction first met it.
+    /// `delete.retention.ms`: how long a tombstone is kept after compaction has first processed it.
     pub tombstone_ms: Option<u64>,
     /// `segment.ms`: age at which the active segment of a compacted topic is closed, so that it can be compacted.
     pub segment_ms: Option<u64>,
-    /// `segment.bytes`: the same by size. The node's segment size is the default and the upper limit.
+    /// `segment.bytes`: size at which the active segment of a compacted topic is closed. The node's segment size is the
+    /// default and the upper limit.
     pub segment_bytes: Option<u64>,
 }
 
@@ -70,12 +71,12 @@ impl Cleanup {
     /// The lowest [`Self::segment_bytes`] that users may set, as in Kafka.
     pub const MIN_SEGMENT_BYTES: u32 = 1 << 20;
 
-    /// Whether nothing is set.
+    /// Whether all settings have their default values.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Each field, as the change that sets it to its current value.
+    /// Returns one [`CleanupChange`] for each field, with the field's current value.
     pub fn fields(&self) -> [CleanupChange; 7] {
         [
             CleanupChange::Policy(self.policy),
@@ -115,7 +116,6 @@ impl Cleanup {
 /// A new value for one field of [`Cleanup`]. Concurrent changes of different fields do not undo each other.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum CleanupChange {
     Policy(CleanupPolicy),
     MinDirtyRatio(Option<f64>),

@@ -31,11 +31,11 @@ pub struct TopicSpec {
     pub partitions: u32,
     /// The field by which TessariQL assigns messages to partitions.
     pub by: Option<String>,
-    /// Milliseconds.
+    /// How long records are retained, in milliseconds.
     pub retain_ms: Option<u64>,
-    /// Bytes per partition.
+    /// How many bytes each partition retains.
     pub retain_bytes: Option<u64>,
-    /// Largest batch in bytes.
+    /// The maximum size of a batch, in bytes.
     pub max_bytes: Option<u32>,
     /// Records carry the broker's append time.
     pub log_append_time: bool,
@@ -55,21 +55,21 @@ pub struct TopicSpec {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TopicChange {
-    /// A new partition count; only grows.
+    /// Sets the partition count, which can only grow.
     Partitions(u32),
-    /// Milliseconds, or `None` to keep for ever.
+    /// Sets the retention time in milliseconds. `None` keeps records for ever.
     RetainMs(Option<u64>),
-    /// Bytes per partition, or `None`.
+    /// Sets how many bytes each partition retains. `None` means no limit.
     RetainBytes(Option<u64>),
-    /// Largest batch, or `None` for the node's default.
+    /// Sets the maximum size of a batch in bytes. `None` means the node's default.
     MaxBytes(Option<u32>),
     /// Whether timestamps are the broker's append time.
     LogAppendTime(bool),
-    /// Milliseconds, or `None` for the default.
+    /// Sets [`Topic::max_ahead_ms`]. `None` means the default.
     MaxAheadMs(Option<u64>),
-    /// Milliseconds, or `None` for no limit.
+    /// Sets [`Topic::max_behind_ms`]. `None` means no limit.
     MaxBehindMs(Option<u64>),
-    /// Replicas, or `None`.
+    /// Sets or removes `min.insync.replicas`.
     MinInSync(Option<u8>),
     /// The cleanup policy, or a setting of compaction.
     Cleanup(CleanupChange),
@@ -80,13 +80,9 @@ pub enum TopicChange {
 /// The scope of a user's role, by name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[allow(missing_docs)]
 pub enum ScopeName {
-    /// Everywhere.
     Store,
-    /// In one namespace.
     Namespace(String),
-    /// In one database.
     Database { namespace: String, name: String },
 }
 
@@ -94,10 +90,9 @@ pub enum ScopeName {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserRef {
-    /// Its name.
     pub name: String,
-    /// The declaration; another user of the same name does not match. `None` for a user that the same proposal
-    /// declares.
+    /// The id of the user, so that a later user with the same name does not match. `None` if the same proposal declares
+    /// the user.
     pub id: Option<UserId>,
 }
 
@@ -114,22 +109,21 @@ impl From<&User> for UserRef {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UserChange {
-    /// A new role; the scope stays.
+    /// Sets the role. The user's scope does not change.
     Role(Role),
-    /// A new password. Ends all sessions that authenticated with an earlier one.
+    /// Replaces the password, and ends all sessions that authenticated with an earlier password.
     Password(PasswordHash),
-    /// A new password. The current one stays valid, as the old one.
+    /// Adds a new password. The current password stays valid, and becomes the old password.
     AddPassword(PasswordHash),
-    /// Ends the old password, and the sessions that authenticated with it.
+    /// Invalidates the old password, and ends the sessions that authenticated with it.
     DiscardOldPassword,
 }
 
 /// The user who requested a command, as of the moment when the permissions were checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[allow(missing_docs)]
 pub enum Requester {
-    /// No user: the store had none.
+    /// An anonymous client of a store that had no users.
     Anonymous,
     /// A user, with its [`User::revision`].
     User { id: UserId, revision: u64 },
@@ -144,17 +138,17 @@ impl From<Option<&User>> for Requester {
     }
 }
 
-/// A declaration. Names are checked by the proposer and again when applied.
+/// A change of the catalog. The proposer checks the names in a command, and each replica checks them again when it
+/// applies the command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
-#[allow(missing_docs)]
 pub enum CatalogCommand {
-    /// Changes nothing. A member that has applied it knows all earlier changes.
+    /// Changes nothing. A member that has applied this command has applied all earlier changes.
     ReadBarrier,
-    /// Gives the store its identity, unless it has one.
+    /// Gives the store its id, unless the store has one already.
     InitializeStore {
         store: Uuid,
-        /// The first producer id to allocate, if it is above the usual one.
+        /// The first producer id to allocate. It is ignored if it is below the default first id.
         producers_from: Option<i64>,
     },
     /// Registers a node and gives it a broker id. A node that is already known keeps its id.
@@ -174,7 +168,8 @@ pub enum CatalogCommand {
         replication: Option<Option<u8>>,
         acknowledge: Option<Acknowledge>,
     },
-    /// Sets the retention of new topics in a namespace, or else in the store. `ms`: at least 1; `None` removes it.
+    /// Sets the default retention of new topics in a namespace, or in the whole store if `namespace` is `None`. `ms`
+    /// must be at least 1, and `None` removes the default.
     SetDefaultRetention { namespace: Option<String>, ms: Option<u64> },
     /// Drops an empty namespace.
     DropNamespace { name: String },
@@ -191,7 +186,7 @@ pub enum CatalogCommand {
         namespace: String,
         database: String,
         name: String,
-        /// Accept an existing one without changing it.
+        /// If the topic exists already, succeed without changing it.
         if_not_exists: bool,
         spec: TopicSpec,
         /// The topic id, generated by the proposer.
@@ -199,7 +194,7 @@ pub enum CatalogCommand {
         /// The proposer's clock, milliseconds since the epoch.
         now_ms: i64,
     },
-    /// Changes a topic: all changes or none.
+    /// Applies all `changes` to a topic atomically.
     AlterTopic { topic: TopicId, changes: Vec<TopicChange> },
     /// Drops a topic with all its data.
     DropTopic { topic: TopicId },
@@ -209,15 +204,15 @@ pub enum CatalogCommand {
         group: String,
         changes: Vec<(GroupSetting, Option<SettingValue>)>,
     },
-    /// Declares a queue. If a share group has one on the topic already, that one stays.
+    /// Declares a queue. If a share group already has a queue on the topic, the existing queue is kept.
     DefineQueue(Box<Queue>),
-    /// Replaces those rules of a message group that are set in `changes`. Its progress stays.
+    /// Replaces the rules of a message group that are set in `changes`. The group keeps its progress.
     AlterQueues {
         topic: TopicId,
         group: String,
         changes: Box<QueueRules>,
     },
-    /// Drops those of the queues that exist.
+    /// Drops the listed queues. Queues that do not exist are ignored.
     DropQueues(Vec<(TopicId, QueueId)>),
     /// A command on behalf of a user whose permissions were checked before. It is refused if those permissions have
     /// changed since.
@@ -225,38 +220,38 @@ pub enum CatalogCommand {
         by: Requester,
         command: Box<CatalogCommand>,
     },
-    /// A command whose new partitions and ranges avoid these members where they can, because they are down or full.
+    /// Applies a command, and places its new partitions and ranges away from `members` if possible. These members are
+    /// down or have full disks.
     Avoiding {
         members: Vec<NodeId>,
-        /// Ranges to avoid, too: they lack voters, although their rows may list enough.
+        /// Ranges that new partitions should avoid because they lack voters, even if their catalog rows list enough
+        /// voters.
         ranges: Vec<RangeId>,
         command: Box<CatalogCommand>,
     },
-    /// A command that is refused if it adds topics, and their database then has more than `max`.
+    /// Applies a command, but refuses it if it adds topics to a database that then has more than `max` topics.
     WithTopicLimit { max: u32, command: Box<CatalogCommand> },
     /// Allocates a block of producer ids. No id is allocated twice.
     AllocateProducerIds { count: u32 },
     /// Declares a user. The first user closes the store to anonymous clients.
     DefineUser {
         name: String,
-        /// Accept an existing one without changing it.
+        /// If the user exists already, succeed without changing it.
         if_not_exists: bool,
         /// Do nothing if any user exists.
         only_first: bool,
-        /// Where the role holds.
+        /// The part of the store in which the role applies.
         scope: ScopeName,
-        /// What the user may do there.
         role: Role,
-        /// The password's hash.
         hash: PasswordHash,
     },
     /// Changes a user.
     AlterUser { user: UserRef, change: UserChange },
-    /// Drops a user. Dropping the last one opens the store again.
+    /// Drops a user. Dropping the last user opens the store to anonymous clients again.
     DropUser { user: UserRef },
     /// Gives a user grants within its scope.
     Grant { user: UserRef, grants: Vec<Grant> },
-    /// Removes those of the grants that the user has.
+    /// Removes grants from a user. Grants that the user does not have are ignored.
     Revoke { user: UserRef, grants: Vec<Grant> },
     /// Sets or removes quotas.
     AlterQuota {
@@ -266,17 +261,18 @@ pub enum CatalogCommand {
     /// Counts a wrong password for a name, whether or not such a user exists.
     CountWrongPassword {
         guess: Guess,
-        /// The name; its first 200 bytes are kept.
+        /// The user name. Only its first 200 bytes are kept.
         name: String,
         /// The proposer's clock, milliseconds since the epoch.
         now_ms: i64,
     },
-    /// Resets the count of wrong passwords after a correct one.
+    /// Resets the count of wrong passwords after a successful authentication.
     ForgetWrongPasswords { name: String },
     /// Records that a user authenticated from an address, and resets the count of wrong passwords from there.
     #[serde(rename = "record_sign_in")]
     RecordAuthentication { name: String, address: IpAddr, now_ms: i64 },
-    /// Counts a wrong password from an address that the user has authenticated from. It delays no other address.
+    /// Counts a wrong password from an address that the user has authenticated from. This count does not delay clients
+    /// at other addresses.
     CountWrongPasswordFrom {
         guess: Guess,
         name: String,
@@ -292,8 +288,8 @@ pub enum CatalogCommand {
 }
 
 impl CatalogCommand {
-    /// Wraps the command in [`CatalogCommand::OnBehalfOf`]. `None`: returns it as it is, and no permissions are checked
-    /// when it is applied.
+    /// Wraps the command in [`CatalogCommand::OnBehalfOf`]. If `by` is `None`, returns the command unchanged, so no
+    /// permissions are checked when it is applied.
     pub fn on_behalf_of(self, by: Option<Requester>) -> Self {
         match by {
             Some(by) => Self::OnBehalfOf {
@@ -325,7 +321,7 @@ impl CatalogCommand {
         }
     }
 
-    /// The command as an entry of the catalog's log.
+    /// Encodes the command as the payload of an entry in the catalog's log.
     ///
     /// # Errors
     /// A value has no JSON encoding.
@@ -336,7 +332,7 @@ impl CatalogCommand {
     }
 }
 
-/// Keeps apart a missing field (`None`) and a null (`Some(None)`).
+/// Deserializes a field so that a missing field (`None`) differs from a null (`Some(None)`).
 fn given<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Option<u8>>, D::Error> {
     Option::deserialize(field).map(Some)
 }
@@ -345,19 +341,19 @@ fn given<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Option<u8>
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CatalogReply {
-    /// Done, or nothing to do.
+    /// The command was applied, or had nothing to do.
     Done,
-    /// The topic declared, or the existing one.
+    /// The topic that the command declared, changed or dropped, or the topic that existed already.
     Topic(Arc<Topic>),
     /// The store's identity.
     Store(Uuid),
     /// The node's broker id in the Kafka protocol.
     Broker(BrokerId),
-    /// First id of the block.
+    /// The first producer id of the allocated block.
     ProducerIds(i64),
-    /// One reply for each command of `Together`.
+    /// One reply for each command of a [`CatalogCommand::Batch`].
     Together(Vec<CatalogReply>),
 }
 
-/// A result as it is encoded from the state machine to the proposer.
+/// The result of a command, which the state machine encodes and returns to the proposer.
 pub(super) type CatalogResult = Result<CatalogReply, CatalogError>;

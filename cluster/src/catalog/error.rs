@@ -8,7 +8,6 @@ use storage::ids::NodeId;
 /// The kind of a named object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 #[display(rename_all = "lowercase")]
 pub enum ObjectKind {
     Namespace,
@@ -23,12 +22,9 @@ pub enum ObjectKind {
 /// Why a command was refused. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum CatalogError {
-    /// The name is taken.
     #[error("{kind} {name} is already defined")]
     NameTaken { kind: ObjectKind, name: String },
-    /// No such object.
     #[error("{kind} {name} is not defined")]
     Unknown { kind: ObjectKind, name: String },
     /// The object is not empty. A drop never cascades.
@@ -46,7 +42,7 @@ pub enum CatalogError {
     /// The partition count is out of bounds or would shrink.
     #[error("{requested} partitions: {why}")]
     InvalidPartitions { requested: u32, why: String },
-    /// The command would add a topic beyond its limit.
+    /// The command would give a database more topics than its limit allows.
     #[error("the database may have at most {max} topics")]
     TooManyTopics { max: u32 },
     /// The tenant has used up its share of the catalog.
@@ -68,7 +64,7 @@ pub enum CatalogError {
     /// role, a new password or fewer permissions.
     #[error("your permissions changed before the command was applied; authenticate again and retry")]
     RequesterChanged,
-    /// A value out of bounds.
+    /// A value is invalid. The text says why.
     #[error("{0}")]
     InvalidValue(String),
 }
@@ -76,7 +72,7 @@ pub enum CatalogError {
 /// Why a proposal to the catalog failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogFailure {
-    /// The command was applied and refused.
+    /// The command was committed, but the state machine refused it.
     #[error(transparent)]
     Refused(#[from] CatalogError),
     /// The command was not applied, or its outcome is unknown.

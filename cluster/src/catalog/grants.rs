@@ -1,5 +1,5 @@
-//! Grants: the permissions of a user on named topics and groups. They are Kafka's ACLs that allow, for any host
-//! (KIP-11, KIP-290). A grant names a name, so it does not depend on the existence of its topic or group.
+//! Grants: the permissions of a user on named topics and groups. They correspond to Kafka's ALLOW ACLs for any host
+//! (KIP-11, KIP-290). A grant refers to a name, so its topic or group need not exist.
 
 use super::error::{CatalogError, ObjectKind};
 use super::names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME};
@@ -25,7 +25,6 @@ use std::collections::BTreeMap;
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case", ascii_case_insensitive)]
 #[repr(i8)]
-#[allow(missing_docs)]
 pub enum Operation {
     All = 2,
     Read = 3,
@@ -51,7 +50,7 @@ impl Operation {
     }
 }
 
-/// What a grant is on, with its code in Kafka's protocol.
+/// The kind of resource that a grant applies to, with its code in Kafka's protocol.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display, strum::FromRepr,
 )]
@@ -63,12 +62,13 @@ pub enum ResourceKind {
     Topic = 2,
     /// Consumer groups, by their ids.
     Group = 3,
-    /// Kafka's cluster. It has no name.
+    /// Kafka's cluster resource, which has no name.
     Store = 4,
 }
 
 impl ResourceKind {
-    /// The operations that can be granted on it. Only the role owner administers the store.
+    /// The operations that can be granted on this kind of resource. Administering the store can't be granted: it needs
+    /// the `owner` role.
     pub fn operations(self) -> &'static [Operation] {
         use Operation::*;
         match self {
@@ -89,15 +89,13 @@ impl ResourceKind {
     }
 }
 
-/// A name, or all names with a prefix. Only objects within the user's scope count.
+/// The target of a grant: one name, or all names with a prefix. It covers only objects within the user's scope.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Resource {
-    /// What has the name.
     pub kind: ResourceKind,
     /// Whether `name` is a prefix. The empty prefix is Kafka's `*`.
     pub is_prefix: bool,
-    /// The name or the prefix.
     pub name: String,
 }
 
@@ -119,31 +117,30 @@ impl Resource {
         }
     }
 
-    /// Whether it covers some name that begins with `prefix`.
+    /// Whether this resource covers some name that begins with `prefix`.
     pub fn overlaps(&self, prefix: &str) -> bool {
         self.name.starts_with(prefix) || self.is_prefix && prefix.starts_with(&self.name)
     }
 
-    /// Whether it covers all names that `other` covers.
+    /// Whether this resource covers all names that `other` covers.
     pub fn contains(&self, other: &Self) -> bool {
         self == other || (self.kind == other.kind && self.is_prefix && other.name.starts_with(&self.name))
     }
 }
 
-/// One operation on one resource.
+/// The permission for one operation on one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Grant {
-    /// What it is on.
     pub resource: Resource,
-    /// What it allows.
     pub operation: Operation,
-    /// Whether a Kafka client named the topics without their database. It reads the grant back in the same form.
+    /// Whether a Kafka client named the topics without their database. The client then reads the grant back in the same
+    /// short form.
     pub has_short_name: bool,
 }
 
 impl Grant {
-    /// A grant by full name.
+    /// Creates a grant whose resource is given by its full name.
     pub fn new(operation: Operation, resource: Resource) -> Self {
         Self {
             resource,
@@ -152,7 +149,8 @@ impl Grant {
         }
     }
 
-    /// Whether it allows reading some groups, but not all. That closes them to other viewers.
+    /// Whether this grant allows reading specific groups instead of all groups. Such a grant *closes* these groups: the
+    /// `viewer` role alone no longer gives access to them.
     pub fn closes_groups(&self) -> bool {
         self.resource.kind == ResourceKind::Group
             && !self.resource.name.is_empty()
@@ -200,7 +198,7 @@ fn implies(granted: &Operations, wanted: Operation) -> bool {
 }
 
 impl Grants {
-    /// All grants, by resource.
+    /// All grants, sorted by resource.
     pub fn iter(&self) -> impl Iterator<Item = Grant> {
         self.0.iter().flat_map(|(resource, operations)| {
             operations.iter().map(|(&operation, &has_short_name)| Grant {
@@ -243,7 +241,7 @@ impl Grants {
             .insert(grant.operation, grant.has_short_name);
     }
 
-    /// Removes a grant, whatever the form of its name. Returns it as it was stored.
+    /// Removes a grant, whether it was stored with a short or a full name. Returns the stored grant.
     pub(super) fn remove(&mut self, grant: Grant) -> Option<Grant> {
         let operations = self.0.get_mut(&grant.resource)?;
         let has_short_name = operations.remove(&grant.operation)?;
@@ -271,7 +269,7 @@ impl From<Grants> for Vec<Grant> {
     }
 }
 
-/// Whether the entry for the name in `key`, or one for a prefix of it, meets a condition.
+/// Whether `holds` is true for the entry with the name in `key`, or for a prefix entry that covers this name.
 pub(super) fn any_covering<V>(
     map: &OrdMap<Resource, V>,
     mut key: Resource,
@@ -281,7 +279,8 @@ pub(super) fn any_covering<V>(
         return true;
     }
     key.is_prefix = true;
-    // All prefixes of the name sort before it. Those before the nearest entry are prefixes of that entry, too.
+    // All prefixes of the name sort before the name. A prefix that sorts before `nearest` is also a prefix of
+    // `nearest`, so the search continues with the common prefix of both.
     while let Some((nearest, value)) = map.get_prev(&key).filter(|(at, _)| at.is_prefix && at.kind == key.kind) {
         let common = key.name.chars().zip(nearest.name.chars()).take_while(|(a, b)| a == b);
         key.name

@@ -28,7 +28,7 @@ pub enum GroupSetting {
     MaxLocks,
     /// Whether members may renew their locks.
     AllowsRenewal,
-    /// Without effect, because there are no transactions.
+    /// Kafka's isolation level of a share group. It has no effect, because there are no transactions.
     IsolationLevel,
     /// See [`QueueRules::dead_letters`].
     DeadLetters,
@@ -39,7 +39,6 @@ pub enum GroupSetting {
 /// The value of a setting. `Display` prints it as Kafka's tools show it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display, derive_more::From)]
 #[serde(untagged)]
-#[allow(missing_docs)]
 pub enum SettingValue {
     Number(u32),
     Flag(bool),
@@ -48,7 +47,7 @@ pub enum SettingValue {
     Topic(DeadLetterTopic),
 }
 
-/// The settings that a group has.
+/// The settings that are set explicitly for a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Deref)]
 pub struct GroupSettings(pub(super) BTreeMap<GroupSetting, SettingValue>);
 

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 /// How long a proposal waits for the system range to have a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a proposal that the leader has applied waits until this node has applied it, too.
+/// How long a proposal waits for this node to apply its command, after the leader has applied it.
 const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle to the catalog. Cheap to clone.
@@ -33,7 +33,7 @@ pub struct Catalog {
 pub struct CatalogSource(Arc<PublishedCatalog>);
 
 impl CatalogMachine {
-    /// The reading side of this state machine.
+    /// Returns the handle through which a [`Catalog`] reads the state that this machine publishes.
     pub fn source(&self) -> CatalogSource {
         CatalogSource(self.shared.clone())
     }
@@ -65,8 +65,8 @@ impl Catalog {
         self.shared.view.load_full()
     }
 
-    /// Calls `on_users` when users or their permissions change, and then `on_any` when those or topics do. Other
-    /// changes don't concern connections. Returns when the catalog is closed.
+    /// Calls `on_users` when users or their permissions change. Then calls `on_any` when users, permissions or topics
+    /// change. Other changes don't affect connections. Returns when the catalog is closed.
     pub async fn watch_access(&self, on_users: impl Fn(&CatalogState), on_any: impl Fn()) {
         let mut versions = self.changed();
         let mut before = self.view();
@@ -88,8 +88,8 @@ impl Catalog {
         self.shared.version.subscribe()
     }
 
-    /// From now on, commands are forwarded to the leader through `forward`. Before, they succeed only where this node
-    /// leads.
+    /// Makes the catalog forward commands to its leader through `forward`. Until this call, commands succeed only if
+    /// this node is the leader.
     pub fn forward_through(&self, forward: &Forward) {
         self.forward.store(Arc::new(forward.downgrade()));
     }
@@ -100,7 +100,7 @@ impl Catalog {
         self.propose_at(command).await.map(|(_, reply)| reply)
     }
 
-    /// The same, and returns the command's index in the catalog's log.
+    /// Like [`Self::propose`], but also returns the command's index in the catalog's log.
     pub async fn propose_at(&self, command: CatalogCommand) -> Result<(LogIndex, CatalogReply), CatalogFailure> {
         let command = command.encode()?;
         let Applied { index, response } = match self.forward.load().upgrade() {
@@ -129,7 +129,7 @@ impl Catalog {
     /// Resolves once [`Catalog::view`] contains the entry at `index` of the catalog's log.
     pub async fn wait_applied(&self, index: LogIndex) {
         let mut applied = self.shared.applied.subscribe();
-        // This handle keeps the sender alive.
+        // The wait can't fail, because this handle keeps the sender alive.
         let _ = applied.wait_for(|applied| *applied >= index.0).await;
     }
 
@@ -140,7 +140,7 @@ impl Catalog {
             if let Some(found) = find(&self.view()) {
                 return found;
             }
-            // This handle keeps the sender alive.
+            // The wait can't fail, because this handle keeps the sender alive.
             let _ = changed.changed().await;
         }
     }

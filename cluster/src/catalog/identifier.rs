@@ -1,4 +1,4 @@
-//! TessariQL identifiers: which names are plain words, and how to write the others.
+//! TessariQL identifiers: which names are plain words, and how to quote all other names.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,4 +1,4 @@
-//! Tells whether this node's catalog is behind that of the catalog's leader, which reports its versions.
+//! Detects whether this node's catalog lags behind the leader's catalog, from the versions that the leader reports.
 
 use super::handle::Catalog;
 use super::state::CatalogState;
@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A catalog lags if it lacks a change for this long. A working member gets one within a heartbeat.
+/// A catalog lags if it lacks a change for this long. A healthy member receives each change within one heartbeat.
 const MAX_LAG: Duration = Duration::from_secs(5);
 
-/// How long a request waits for a change of the users.
+/// How long a request waits for this node to apply a change of users or permissions.
 const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far a copy of the catalog is.
+/// The versions that a replica of the catalog has reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CatalogProgress {
     /// See [`CatalogState::version`].
@@ -22,21 +22,22 @@ pub struct CatalogProgress {
     pub permissions_version: u64,
 }
 
-/// Rejected: this node does not know the current permissions. Another member may.
+/// Rejected: this node does not know the current permissions. Another member may be able to serve the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this member's catalog lags behind, so it does not know the current permissions; use another member")]
 pub struct CatalogLags;
 
-/// What the leader has reported.
+/// The versions that the catalog's leader has reported to this node.
 #[derive(Default)]
 pub(super) struct CatalogLag {
     permissions_version: AtomicU64,
-    /// The first version that this node lacked, and since when.
+    /// A version that the leader has reported, and the time of the report. It is replaced only after this node has
+    /// reached it.
     awaited: Mutex<Option<(u64, Instant)>>,
 }
 
 impl CatalogState {
-    /// How far this copy is.
+    /// The versions that this replica has reached.
     pub fn progress(&self) -> CatalogProgress {
         CatalogProgress {
             version: self.version(),
@@ -46,7 +47,7 @@ impl CatalogState {
 }
 
 impl Catalog {
-    /// Takes a report of the catalog's leader.
+    /// Records the versions that the catalog's leader has reported.
     pub fn hear(&self, leader: CatalogProgress) {
         let lag = &self.shared.lag;
         let own = self.view().version();
@@ -57,17 +58,17 @@ impl Catalog {
         }
     }
 
-    /// Whether this node has lacked a change for several seconds.
+    /// Whether this node has lacked a change of the catalog for several seconds.
     pub fn lags(&self) -> bool {
         let awaited = *self.shared.lag.awaited.lock();
         awaited.is_some_and(|(version, since)| self.view().version() < version && since.elapsed() >= MAX_LAG)
     }
 
-    /// Waits until [`Catalog::view`] has every change of users and permissions that the leader has reported. Call it
-    /// before each request of a client. Cheap if there is none to wait for.
+    /// Waits until [`Catalog::view`] has every change of users and permissions that the leader has reported. Call this
+    /// before each client request. It is cheap if no change is missing.
     ///
     /// # Errors
-    /// That takes too long.
+    /// This node does not catch up in time.
     pub async fn wait_for_permissions(&self) -> Result<(), CatalogLags> {
         let wanted = self.shared.lag.permissions_version.load(Relaxed);
         if self.shared.view.load().version() >= wanted {

@@ -38,7 +38,7 @@ pub struct CatalogMachine {
     meta: Arc<MetaStore>,
     marker: Option<Vec<u8>>,
     last: u64,
-    /// The version last made durable, if known. An unchanged catalog is not written again.
+    /// The catalog version of the last checkpoint, if known. An unchanged catalog is not written again.
     stored: Option<u64>,
 }
 
@@ -46,8 +46,9 @@ fn encode_state(state: &CatalogState) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&Rows::from(state))
 }
 
-/// Decodes the JSON of a checkpoint or a snapshot. Checks the store version first: this build would ignore the new
-/// fields of a later one, and hold other data than the other members. The outer error means damage.
+/// Decodes the JSON of a checkpoint or a snapshot. The store version is checked first. Otherwise this build would
+/// ignore the new fields of a later version, and diverge from the other members. The outer error means that the JSON is
+/// damaged.
 fn decode_state(json: &[u8]) -> serde_json::Result<Result<CatalogState, NewerVersion>> {
     #[derive(Deserialize)]
     struct Versioned {
@@ -97,7 +98,8 @@ impl Machine for CatalogMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let command = CatalogCommand::decode(&command.head)?;
         let outcome: CatalogResult = self.state.apply(command);
-        // Only a raise that takes effect stops this build. The log of a held store may have a refused one.
+        // Stop only if the store version has really risen beyond this build. While an operator holds the version, the
+        // log may contain a `RaiseVersion` that was refused.
         if let Err(newer) = check_supported("the catalog", self.state.store_version()) {
             self.state = CatalogState::clone(&self.shared.view.load());
             return Err(newer);
@@ -106,8 +108,8 @@ impl Machine for CatalogMachine {
         if outcome.is_ok() {
             self.shared.view.store(Arc::new(self.state.clone()));
         }
-        // Encoding strings and numbers does not fail. If it did, the proposer would get `Unknown` from the empty
-        // answer.
+        // Encoding strings and numbers does not fail. If it did, the empty result would give the proposer the outcome
+        // `Unknown`.
         Ok(serde_json::to_vec(&outcome).unwrap_or_default().into())
     }
 
@@ -145,7 +147,7 @@ impl Machine for CatalogMachine {
     }
 
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
-        // `apply` must not do this: the checks of a start also apply entries that are not committed.
+        // Raise the required store version here, not in `apply`: the checks at startup also apply uncommitted entries.
         self.meta.version().require(self.state.store_version());
         let meta = self.meta.clone();
         let stop = self.shared.stop.clone();
@@ -278,7 +280,7 @@ mod tests {
             .unwrap();
         files.set_capacity(files.used());
         meta.write(vec![Change::put(TABLE, *b"filler", vec![0; 1 << 20])])
-            .expect_err("no room");
+            .expect_err("no space");
         let job = machine.checkpoint(b"marker".to_vec());
         let waiting = std::thread::spawn(job);
         files.set_capacity(u64::MAX);
@@ -296,7 +298,7 @@ mod tests {
         let mut machine = CatalogMachine::open(meta.clone()).unwrap();
         files.set_capacity(files.used());
         meta.write(vec![Change::put(TABLE, *b"filler", vec![0; 1 << 20])])
-            .expect_err("no room");
+            .expect_err("no space");
         let job = machine.checkpoint(vec![0; 1 << 20]);
         machine.shared.stop.cancel();
         assert!(storage::fs::is_full(&job().unwrap_err()));

@@ -8,10 +8,11 @@ use storage::ids::{BrokerId, NodeId, RangeId};
 use storage::machine::LogIndex;
 use uuid::Uuid;
 
-/// Most named listeners of a member.
+/// The maximum number of named listeners of a member.
 pub const MAX_LISTENERS: usize = 16;
 
-/// The duties of a member. Every member holds the catalog and forwards any request to the member that must answer it.
+/// The duties of a member. Whatever its roles, every member holds the catalog, and forwards each request to the member
+/// that must serve it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Roles {
@@ -72,69 +73,69 @@ pub enum KafkaAddress {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberPhase {
-    /// Declared, without the catalog yet.
+    /// The member is declared, but has no replica of the catalog yet.
     Declared,
-    /// Holds the catalog.
+    /// The member has a replica of the catalog.
     #[default]
     Joined,
-    /// Dropped: its replicas are being moved away, then the row is removed.
+    /// The member was dropped. Its row is removed once its replicas are reassigned.
     Leaving,
 }
 
-/// Where a running node is, as it reports itself.
+/// The addresses and the rack that a running node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReportedAddresses {
     /// Host and port for Kafka clients: `--kafka-advertise`, else the listening address unless that is a wildcard.
     pub kafka: Option<(String, u16)>,
-    /// The same for its named listeners.
+    /// Host and port of each named Kafka listener, by listener name.
     pub listeners: BTreeMap<String, (String, u16)>,
-    /// The address where it serves TessariQL.
+    /// The address where the node serves TessariQL.
     pub serve: Option<String>,
-    /// `--rack`.
+    /// The value of the node's `--rack` flag.
     pub rack: Option<String>,
 }
 
-/// A node that belongs to the store, or is about to.
+/// The catalog row of a node that belongs to the store, or is about to join it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its broker id in the Kafka protocol. Assigned with the row and never reused.
+    /// The broker id in the Kafka protocol. It is assigned when the row is created, and never reused.
     pub broker: BrokerId,
-    /// Its node id. `None` if the row does not name one and the node at `at` has not reported it yet.
+    /// The id of the member's node. `None` if the declaration names no node, and the node at `at` has not reported its
+    /// id yet.
     pub node: Option<NodeId>,
-    /// Whether that node was found at the row's address, rather than named by a statement.
+    /// Whether `node` was discovered at the member's address, rather than named by a statement.
     pub was_found: bool,
-    /// Whether a forced recovery has declared its node lost. The row waits for a new node, or to be dropped.
+    /// Whether a forced recovery has declared the member's node lost. The row stays until it gets a new node or is
+    /// dropped.
     pub is_lost: bool,
-    /// The peer address that it had in the store's previous incarnation, which may still run there. Removed when the
+    /// The member's peer address in the store's previous incarnation, which may still run there. It is cleared when the
     /// operator declares that address again, or when the row gets another node.
     pub inherited_at: Option<String>,
-    /// The row's name; `None` for the first node of a store before a row names it.
+    /// The member's name. `None` for the first node of a store, until `DEFINE REPLICA` names it.
     pub name: Option<String>,
-    /// Its peer address, `HOST:PORT`.
+    /// The address for other members, `HOST:PORT`.
     pub at: Option<String>,
-    /// Its address for clients of TessariQL, `HOST:PORT`.
+    /// The address for TessariQL clients, `HOST:PORT`.
     pub clients_at: Option<String>,
-    /// Its URL for HTTP clients.
+    /// The URL for HTTP clients.
     pub http_at: Option<String>,
-    /// Its address for Kafka clients.
+    /// The address for Kafka clients of the unnamed listener.
     pub kafka: KafkaAddress,
-    /// The same for named listeners, as far as it is declared. At most [`MAX_LISTENERS`].
+    /// The declared addresses of named Kafka listeners, by listener name. At most [`MAX_LISTENERS`].
     pub listeners: BTreeMap<String, KafkaAddress>,
-    /// `RACK`. See [`Member::rack`].
+    /// The rack that was declared with `RACK`. See [`Member::rack`].
     pub declared_rack: Option<String>,
-    /// Its roles.
     pub roles: Roles,
-    /// Number of ranges it should lead; `None`: an equal share.
+    /// The number of ranges that the member should lead. `None` means an equal share.
     pub leads: Option<u32>,
-    /// Its lifecycle state.
     pub phase: MemberPhase,
     /// The addresses that the node reports.
     pub reported: ReportedAddresses,
 }
 
 impl Member {
-    /// What the row declares for a Kafka listener; `None` is the unnamed one.
+    /// The declared address of a Kafka listener. `None` selects the unnamed listener.
     pub fn declared_kafka(&self, listener: Option<&str>) -> &KafkaAddress {
         match listener {
             None => &self.kafka,
@@ -142,7 +143,7 @@ impl Member {
         }
     }
 
-    /// Host and port for the Kafka clients of a listener, if there is one.
+    /// Host and port for the Kafka clients of a listener. `None` if the member is hidden or has reported no address.
     pub fn kafka_address(&self, listener: Option<&str>) -> Option<&(String, u16)> {
         match self.declared_kafka(listener) {
             KafkaAddress::Reported => match listener {
@@ -154,17 +155,18 @@ impl Member {
         }
     }
 
-    /// Its rack or zone: the declared one, else the one that the node reports. Members of a rack may fail together.
+    /// The member's rack or zone. A declared rack overrides the rack that the node reports. Members of a rack may fail
+    /// together.
     pub fn rack(&self) -> Option<&str> {
         self.declared_rack.as_deref().or(self.reported.rack.as_deref())
     }
 
-    /// Whether it may hold data ranges: it has joined, serves, and is not leaving.
+    /// Whether the member may hold data ranges: it has joined, has the `serving` role, and is not leaving.
     pub fn holds_data(&self) -> bool {
         self.phase == MemberPhase::Joined && self.roles.serving && self.node.is_some()
     }
 
-    /// Whether it may lead ranges and vote on the catalog.
+    /// Whether the member may lead ranges and vote on the catalog.
     pub fn coordinates(&self) -> bool {
         self.phase != MemberPhase::Leaving && self.roles.coordinating && self.node.is_some()
     }
@@ -173,7 +175,7 @@ impl Member {
 /// Checks the name of a rack.
 ///
 /// # Errors
-/// It is empty, longer than 255 bytes, or has a control character.
+/// The name is empty, is longer than 255 bytes, or has a control character.
 pub fn check_rack(rack: &str) -> Result<(), CatalogError> {
     if !(1..=255).contains(&rack.len()) || rack.contains(char::is_control) {
         let why = "a rack name must have 1 to 255 bytes, and no control characters";
@@ -186,7 +188,6 @@ pub fn check_rack(rack: &str) -> Result<(), CatalogError> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberSpec {
-    /// The row's name.
     pub name: String,
     /// Peer address, `HOST:PORT`.
     pub at: String,
@@ -194,66 +195,63 @@ pub struct MemberSpec {
     pub clients_at: Option<String>,
     /// See [`Member::http_at`].
     pub http_at: Option<String>,
-    /// Kafka address, `HOST:PORT`. Without it, the address that the node reports.
+    /// The Kafka address, `HOST:PORT`. `None` means the address that the node reports.
     pub kafka_at: Option<String>,
     /// Whether the member is hidden from Kafka clients.
     pub hidden: bool,
     /// The addresses of named listeners. `None` hides the member from that listener's clients.
     pub listeners: BTreeMap<String, Option<String>>,
-    /// The node id. Without it, the node found at `at`.
+    /// The node id. `None` means the node that is found at `at`.
     pub node: Option<NodeId>,
-    /// Its roles. Without them, all.
+    /// `None` means all roles.
     pub roles: Option<Roles>,
-    /// Its rack. Without it, the rack that the node reports.
+    /// `None` means the rack that the node reports.
     pub rack: Option<String>,
 }
 
-/// One change of a replica row. `None` removes an address.
+/// One change of a member's row. `None` removes an address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum MemberChange {
     At(String),
     ClientsAt(Option<String>),
     HttpAt(Option<String>),
     KafkaAt(Option<String>),
-    /// The same for the listener with this name.
+    /// Sets the Kafka address of the named listener. `None` hides the member from that listener's clients.
     ListenerAt(String, Option<String>),
     Roles(Roles),
     Leads(Option<u32>),
-    /// Its rack.
     Rack(Option<String>),
 }
 
 /// A change of members, of the placement of ranges, or of the store version.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
-#[allow(missing_docs)]
 pub enum MemberCommand {
-    /// Creates a row, or completes the row of a known node.
+    /// Creates a member's row, or completes the unnamed row of a node that has joined already.
     Define {
         spec: MemberSpec,
-        /// Accept an existing one without changing it.
+        /// If a member with this name exists already, succeed without changing it.
         if_not_exists: bool,
     },
-    /// Changes a row.
+    /// Changes a member's row.
     Alter { name: String, change: MemberChange },
-    /// Bans the row's node for ever. The row is removed once the node holds no data.
+    /// Drops a member, and bans its node for ever. The row is removed once the node holds no data.
     Drop { name: String },
     /// Sets the roles of a node.
     NodeRoles { node: NodeId, roles: Roles },
     /// Stores the addresses that a node reports about itself.
     ReportAddresses { node: NodeId, addresses: ReportedAddresses },
-    /// Binds a row to the node found at its address.
+    /// Binds a member's row to the node that was found at the member's address.
     Bind { broker: BrokerId, node: NodeId },
     /// Unbinds a row from its node, which lost its disk. The node is banned for ever, and the row waits for the new
     /// node at its address.
     Unbind {
         broker: BrokerId,
-        /// The node that the row names.
+        /// The node that the row is bound to now.
         node: NodeId,
     },
-    /// Bans nodes that a forced recovery continues without. Their rows stay.
+    /// Bans the nodes that a forced recovery has given up. Their rows stay in the catalog.
     DeclareLost { nodes: Vec<NodeId> },
     /// Begins a new [incarnation](super::CatalogState::incarnation). Forgets all Kafka addresses, because the old
     /// incarnation may still serve there.
@@ -272,16 +270,17 @@ pub enum MemberCommand {
     MarkLost { range: RangeId },
     /// Removes a range that holds nothing, and that has lost its majority for good.
     RemoveRange { range: RangeId },
-    /// Removes a range that holds nothing, and that the pool does not need. `term`: its last one.
+    /// Removes an empty range that its pool does not need. `term` is the range's last Raft term.
     RetireRange { range: RangeId, term: u64 },
-    /// Creates a child of a range, and chooses so many partitions for it. Until the split is complete, both keep these
-    /// voters, which must be those of the range.
+    /// Creates a child of a range, and chooses `partitions` partitions for the child. `voters` must be the range's
+    /// current voters. Parent and child keep these voters until the split is complete.
     BeginSplit {
         range: RangeId,
         voters: Vec<NodeId>,
         partitions: u32,
     },
-    /// Gives the partitions to the child. `index`: see [`RangeRow::split_index`](super::RangeRow::split_index).
+    /// Completes a split by giving the chosen partitions to the child. For `index`, see
+    /// [`RangeRow::split_index`](super::RangeRow::split_index).
     FinishSplit {
         range: RangeId,
         child: RangeId,
@@ -295,7 +294,7 @@ pub enum MemberCommand {
     /// Raises the store version, unless it is higher already.
     RaiseVersion {
         to: u32,
-        /// The nodes that support it. The command is refused if the store has another member that is not leaving.
+        /// The nodes that support version `to`. The command is refused if a member is missing here and is not leaving.
         members: Vec<NodeId>,
     },
 }

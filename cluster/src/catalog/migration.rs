@@ -1,4 +1,4 @@
-//! What the catalog knows of topics that move in from Kafka. docs/internals/move-in.md has the design.
+//! The catalog's state of topics that are migrated from Kafka. docs/internals/move-in.md has the design.
 
 use super::backup::BackupCommand;
 use super::command::{CatalogCommand, TopicSpec};
@@ -7,7 +7,8 @@ use std::ops::Range;
 use storage::ids::TopicId;
 use uuid::Uuid;
 
-/// Where a topic comes from. It is part of the topic's row, so it is charged with the topic and ends with it.
+/// The Kafka topic that a migrated topic comes from. This value is part of the topic's row, so it is charged and
+/// dropped with the topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KafkaSource {
@@ -17,24 +18,24 @@ pub struct KafkaSource {
     pub uuid: Uuid,
     /// The start of the last complete round, or else of the first round, in milliseconds since the epoch.
     pub round_ms: i64,
-    /// The highest start and end that a migrator has declared for each partition. No migrator trims or writes beyond
-    /// them.
+    /// The highest start offset and end offset that a migrator has declared for each partition. No migrator trims or
+    /// writes beyond these offsets.
     pub offsets: Vec<Range<i64>>,
 }
 
-/// A topic as a round of a migrator has found it in Kafka.
+/// A Kafka topic, as a migrator has found it in one round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MigratingTopic {
-    /// Its namespace, database and name in the store.
+    /// The topic's namespace, database and name in the store.
     pub path: [String; 3],
-    /// Its settings. No default retention applies.
+    /// The topic's settings. The default retention of the namespace or store does not apply.
     pub spec: TopicSpec,
-    /// Where it comes from.
     pub source: KafkaSource,
-    /// The hidden topic that must have this name, if the migrator has seen one.
+    /// The id of the hidden topic that the migrator has seen under this name, if any. The command is refused if that
+    /// topic no longer has the name.
     pub known: Option<TopicId>,
-    /// Whether an empty topic replaces the `known` one.
+    /// Whether to replace the `known` topic with an empty topic.
     pub starts_anew: bool,
     /// A random id: for a new restore, and for a new topic that can't have Kafka's id.
     pub spare_uuid: Uuid,
@@ -42,10 +43,10 @@ pub struct MigratingTopic {
     pub now_ms: i64,
 }
 
-/// A change of hidden topics. Those from one cluster belong to one restore, which ends with the last of them.
+/// A change of the hidden topics of a migration. The topics from one Kafka cluster belong to one restore, which ends
+/// when its last topic is finished or discarded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[allow(missing_docs)]
 pub enum MigrationCommand {
     /// Adds, changes or replaces a topic.
     Declare(Box<MigratingTopic>),
@@ -53,7 +54,8 @@ pub enum MigrationCommand {
     NoteRound { topic: TopicId, started_ms: i64 },
     /// Drops a topic.
     Discard(TopicId),
-    /// Serves a topic whose partitions have these offsets. It is refused if other offsets were declared meanwhile.
+    /// Starts serving a migrated topic whose partitions have these offsets. The command is refused if other offsets
+    /// were declared meanwhile.
     Finish { topic: TopicId, offsets: Vec<Range<i64>> },
 }
 

@@ -15,57 +15,46 @@ use uuid::Uuid;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Acknowledge {
-    /// Durable on a majority of the range's voters.
+    /// Once the write is durable on a majority of the range's voters.
     #[default]
     Majority,
-    /// Durable on the leader.
+    /// Once the write is durable on the leader.
     Leader,
 }
 
 /// A namespace: the unit of replication, of acknowledgement and of group coordination.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Namespace {
-    /// Identity.
     pub id: NamespaceId,
-    /// Name.
     pub name: String,
-    /// Replication factor. `None`: the default.
+    /// The replication factor. `None` means the default.
     pub replication: Option<u8>,
-    /// When its writes are acknowledged.
     pub acknowledge: Acknowledge,
-    /// Milliseconds that its new topics keep their records. `None`: the store's default.
+    /// The retention of new topics in this namespace, in milliseconds. `None` means the store's default.
     pub default_retain_ms: Option<u64>,
-    /// The range whose leader coordinates the namespace's groups and holds its reader positions.
+    /// The range that stores the namespace's committed offsets, and whose leader coordinates its groups.
     pub coordinator: RangeId,
 }
 
 /// A database within a namespace.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Database {
-    /// Identity.
     pub id: DatabaseId,
-    /// The namespace it is in.
     pub namespace: NamespaceId,
-    /// Name.
     pub name: String,
 }
 
-/// One incarnation of a topic.
+/// A topic. A topic that is dropped and declared again is a new *incarnation*, with a new row and a new id.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Topic {
-    /// Identity of this incarnation.
     pub id: TopicId,
     /// The topic id Kafka clients see (KIP-516); never zero.
     pub uuid: Uuid,
-    /// The namespace it is in.
     pub namespace: NamespaceId,
-    /// The database it is in.
     pub database: DatabaseId,
-    /// Namespace name, kept here so that a full name needs no look-up.
+    /// The name of the namespace, kept here so that building the topic's full name needs no lookup.
     pub namespace_name: String,
-    /// Database name.
     pub database_name: String,
-    /// Name.
     pub name: String,
     /// The range of each partition, by partition number.
     pub partitions: Vec<RangeId>,
@@ -73,7 +62,7 @@ pub struct Topic {
     pub by: Option<String>,
     /// Messages older than this many milliseconds may be deleted; `None` keeps them.
     pub retain_ms: Option<u64>,
-    /// A partition's bytes beyond this limit may be deleted; `None` keeps them.
+    /// The oldest records of a partition may be deleted once it has more bytes than this. `None` means no limit.
     pub retain_bytes: Option<u64>,
     /// Largest batch accepted, in bytes as sent; `None` is the node's default.
     pub max_bytes: Option<u32>,
@@ -81,26 +70,28 @@ pub struct Topic {
     pub log_append_time: bool,
     /// How far the timestamps of records may lie ahead of a member's clock, in milliseconds; `None` is the default.
     pub max_ahead_ms: Option<u64>,
-    /// How far they may lie behind it; `None`: any time.
+    /// How far the timestamps of records may lie behind a member's clock, in milliseconds; `None` means no limit.
     pub max_behind_ms: Option<u64>,
     /// `min.insync.replicas` as set by the client. See [`CatalogState::min_in_sync`](super::CatalogState::min_in_sync).
     pub min_in_sync: Option<u8>,
     /// Whether the topic is compacted, and how.
     pub cleanup: Cleanup,
-    /// The settings that Kafka clients have made, under Kafka's names, so that they read back as set. For display only:
-    /// the fields above are in effect.
+    /// The settings that Kafka clients have made, under Kafka's names, so that clients read back what they have set.
+    /// This map is only for display: the other fields decide how the topic behaves.
     pub kafka_configs: BTreeMap<String, String>,
-    /// Time of its declaration, milliseconds since the epoch.
+    /// When the topic was declared, in milliseconds since the epoch.
     pub created_ms: i64,
-    /// The dropped topic of this name that clients continue from; `None` if none is remembered.
+    /// The dropped topic that had the same name, and whose clients may continue with this topic. `None` if the catalog
+    /// remembers no such topic.
     pub previous: Option<PreviousTopic>,
-    /// Set while a restore fills it. Its name is taken, but it can be found only by [`Self::id`].
+    /// Set while a restore fills the topic. The topic's name is taken, but the topic can be found only by [`Self::id`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restoring: bool,
-    /// Set if it was restored from this store's backup. The backup then uses the saved objects for this topic, too.
+    /// Set if the topic was restored from this store's backup. The backup then reuses the saved objects for the
+    /// restored topic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<RestoreSource>,
-    /// Set if it moves in from Kafka, or has done so.
+    /// Set if the topic is being migrated from Kafka, or has been.
     #[serde(rename = "moved_from", default, skip_serializing_if = "is_default")]
     pub migrated_from: Option<Arc<KafkaSource>>,
 }
@@ -108,20 +99,20 @@ pub struct Topic {
 /// A topic in a restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreSource {
-    /// The number of the point's manifest.
+    /// The number of the restore point's manifest.
     pub manifest: u64,
-    /// The checksum of that manifest.
+    /// The checksum of the restore point's manifest.
     pub checksum: u32,
-    /// The id of the topic in the point.
+    /// The id of the topic in the restore point.
     pub topic: TopicId,
 }
 
 /// A dropped topic whose clients continue with the next topic of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousTopic {
-    /// Its identity.
     pub topic: TopicId,
-    /// Producers with ids below this one may have written to the dropped topic; they continue their sequence numbers.
+    /// Producers with lower ids may have written to the dropped topic. They continue their sequence numbers in the new
+    /// topic.
     pub producers: i64,
 }
 
@@ -153,60 +144,61 @@ impl Topic {
 /// A data range: one Raft group of the pool.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeRow {
-    /// Identity.
     pub id: RangeId,
-    /// The initial voters, the same on every member that creates the range. Empty once the voters have changed: from
-    /// then on no member may create the range anew. Otherwise founders that lost it could elect each other over an
-    /// empty log.
+    /// The initial voters, which are the same on every member that creates the range. The list is emptied when the
+    /// voters change, and no member may create the range after that. Otherwise founders that have lost their replicas
+    /// could elect a leader with an empty log.
     pub founders: Vec<NodeId>,
-    /// Whether its voters were ever changed from its founders.
+    /// Whether the range was ever reassigned to other voters than its founders.
     pub moved: bool,
-    /// The members that should hold it.
+    /// The members that should hold the range.
     pub voters: Vec<NodeId>,
-    /// The member that should lead it, once chosen.
+    /// The preferred leader, once the controller has chosen one.
     pub leader: Option<NodeId>,
-    /// The replication factor it was created for; `None`: the default.
+    /// The replication factor that the range was created for. `None` means the default.
     pub replication: Option<u8>,
-    /// Whether all its voters were dropped: it gets no new partitions. Unset when a voter returns and hands the data
-    /// over.
+    /// Whether all voters of the range were dropped. A lost range gets no new partitions. The flag is cleared when a
+    /// voter returns and hands the data over.
     pub lost: bool,
-    /// Number of partitions on it, for even placement.
+    /// The number of partitions in the range, used to place partitions evenly.
     pub partitions: u32,
-    /// Number of namespaces whose coordinator range it is.
+    /// The number of namespaces that use this range as their coordinator range.
     pub coordinated_namespaces: u32,
-    /// Whether it is the coordinator range of the groups whose group scope is the store.
+    /// Whether this range is the coordinator range of the store-wide groups.
     pub coordinates_store: bool,
-    /// The ranges that its first partitions came through by splits, the oldest first.
+    /// The ranges that this range descends from by splits, the oldest first. The last entry is the parent.
     pub ancestors: Vec<RangeId>,
-    /// Its split, while that is in progress.
+    /// The split in progress, if this range is its parent.
     pub split: Option<Split>,
-    /// The index in its log at which its last split was complete; 0 if it never split.
+    /// The index in the range's log at which its last split was completed; 0 if the range was never split.
     pub split_index: LogIndex,
-    /// Its term must be above this one, because clients have seen such a leader epoch for one of its partitions.
+    /// The range's term must exceed this value, because clients may have seen this leader epoch for one of its
+    /// partitions.
     pub min_term: u64,
 }
 
-/// A split in progress. The partitions belong to the parent until it is complete.
+/// A split in progress. The partitions belong to the parent until the split is complete.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Split {
     /// The new range.
     pub child: RangeId,
-    /// The partitions that it gets.
+    /// The partitions that the child gets.
     pub partitions: Vec<PartitionId>,
 }
 
-/// Leaves a field out of the encoding: one that few rows need, or one that a later store version has added.
+/// For `skip_serializing_if`: omits a field that has its default value. Use it for fields that few rows need, or that a
+/// later store version has added.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
 impl RangeRow {
-    /// Whether it has no partitions, and coordinates no groups.
+    /// Whether the range has no partitions, and coordinates no groups.
     pub fn is_empty(&self) -> bool {
         self.partitions == 0 && self.coordinated_namespaces == 0 && !self.coordinates_store
     }
 
-    /// Whether more than half of its voters meet a condition.
+    /// Whether `counts` is true for more than half of the range's voters.
     pub fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         self.voters.iter().filter(|node| counts(**node)).count() * 2 > self.voters.len()
     }
@@ -215,23 +207,20 @@ impl RangeRow {
 /// A user of the store and its permissions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct User {
-    /// Name; unique over the whole store.
+    /// The name is unique in the whole store.
     pub name: String,
-    /// Identity of this declaration. A user that is dropped and declared again gets a new one.
+    /// A user that is dropped and declared again gets a new id.
     pub id: UserId,
-    /// Where the role holds.
+    /// The part of the store in which the role applies.
     pub scope: Scope,
-    /// What the user may do there.
     pub role: Role,
-    /// The password's hash.
     pub hash: PasswordHash,
-    /// The hash of the password before, while that is still valid.
+    /// The hash of the previous password, as long as that password is still valid.
     pub old_hash: Option<PasswordHash>,
-    /// The number of the password. It grows with each change.
+    /// The sequence number of the current password. It grows with each change of the password.
     pub credential: u64,
-    /// Grows with each change that may take a right away.
+    /// Grows with each change that may remove a permission.
     pub revision: u64,
-    /// Its grants.
     pub grants: Grants,
 }
 
@@ -248,21 +237,19 @@ impl User {
     }
 }
 
-/// A part of the store: where a user's permissions hold, or where a consumer group lives.
+/// A part of the store. A user's permissions apply in a scope, and each consumer group belongs to a scope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
-    /// Everywhere.
     #[default]
     Store,
-    /// In one namespace.
     Namespace(NamespaceId),
-    /// In one database.
     Database(DatabaseId),
 }
 
 impl Scope {
-    /// The storage id of the store. Those of namespaces follow it, and the ids of databases stay below it.
+    /// The storage id of the store scope. Namespaces get the storage ids above this value, and databases get the ids
+    /// below it.
     pub(super) const STORE_STORAGE_ID: u32 = 1 << 31;
 
     /// The id under which a coordinator range stores the readers of this scope. A database uses its own id. The store
@@ -284,7 +271,7 @@ impl Scope {
         }
     }
 
-    /// The database, if it is one.
+    /// The id of the database, if this scope is a database.
     pub fn database(self) -> Option<DatabaseId> {
         match self {
             Self::Database(id) => Some(id),
@@ -293,7 +280,7 @@ impl Scope {
     }
 }
 
-/// A user's permissions. Each role includes the permissions of those before it.
+/// A user's permissions. Each role includes the permissions of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "lowercase")]
@@ -302,9 +289,9 @@ pub enum Role {
     None,
     /// May read.
     Viewer,
-    /// May also write and declare.
+    /// May read, write and declare.
     Editor,
-    /// May also manage users, and in the store scope its members.
+    /// May do all that an editor may, and manage users. An owner of the whole store may also manage members.
     Owner,
 }
 
@@ -315,12 +302,12 @@ pub enum Role {
 pub struct PasswordHash(Arc<str>);
 
 impl PasswordHash {
-    /// Takes a hash unchecked; the proposer has validated it.
+    /// Wraps a hash without checking it. The proposer has validated the hash.
     pub fn new(phc: impl Into<Arc<str>>) -> Self {
         Self(phc.into())
     }
 
-    /// The hash.
+    /// Returns the secret hash in PHC form.
     pub fn expose(&self) -> &str {
         &self.0
     }

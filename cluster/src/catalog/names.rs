@@ -2,16 +2,16 @@
 
 use super::error::{CatalogError, ObjectKind};
 
-/// Most bytes in a name.
+/// The maximum length of a name, in bytes.
 pub const MAX_NAME: usize = 200;
-/// Most bytes in a topic's name, as in Kafka.
+/// The maximum length of a topic's name in bytes, as in Kafka.
 pub const MAX_TOPIC_NAME: usize = 249;
-/// Most bytes in the id of a consumer group.
+/// The maximum length of a consumer group's id, in bytes.
 pub const MAX_GROUP_ID: usize = 1024;
 
 impl ObjectKind {
-    /// Whether names of this kind may contain the character. Separators are excluded: `.` before a topic's name, `/`
-    /// and `:` after names.
+    /// Whether names of this kind may contain the character. Separators are excluded: `.` separates the parts of a
+    /// topic's full name, and `/` and `:` may follow a name.
     pub fn allows(self, character: char) -> bool {
         match character {
             '_' | '-' => true,
@@ -23,8 +23,8 @@ impl ObjectKind {
     }
 }
 
-/// Checks a name that is to be declared or looked up: 1 to [`MAX_NAME`] bytes, all allowed for its kind. A topic may
-/// have every name that Kafka allows.
+/// Checks a name that is to be declared or looked up. It must have 1 to [`MAX_NAME`] bytes, and only characters that
+/// its kind allows. A topic may have every name that Kafka allows.
 ///
 /// # Errors
 /// [`CatalogError::BadName`], with the name.

@@ -10,26 +10,25 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::{QueueId, TopicId};
 
-/// One group on one topic.
+/// A queue: one group that consumes one topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Queue {
-    /// Its identity. The catalog assigns it.
+    /// The catalog assigns the id when the queue is declared.
     pub id: QueueId,
-    /// The topic. The queue ends with it.
+    /// The queue is dropped together with this topic.
     pub topic: TopicId,
     /// The name of the group.
     pub group: Arc<str>,
-    /// Which clients use it.
     pub kind: QueueKind,
-    /// The first offset in each partition. Partitions beyond the list begin at 0, so added ones skip nothing
-    /// (KAFKA-20742).
+    /// The first offset in each partition. Partitions beyond the list begin at 0, so the queue skips no records in
+    /// partitions that are added later (KAFKA-20742).
     pub starts: Vec<i64>,
-    /// Set if a Redis client has created it.
+    /// Set if a Redis client has created the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_start: Option<StreamStart>,
-    /// Who pays for the declaration, and for the unfinished records. Propose the creator's account: the catalog moves
-    /// it into the database of the topic.
+    /// The account that is charged for the declaration and for the unfinished records. Propose the creator's account:
+    /// the catalog replaces it with the creator's account in the topic's database.
     pub account: Account,
 }
 
@@ -37,25 +36,24 @@ pub struct Queue {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StreamStart {
-    /// The partition that they apply to.
+    /// The partition that the arguments apply to.
     pub partition: u32,
-    /// The two numbers of the id after which the group begins.
+    /// The two numbers of the stream entry id after which the group begins.
     pub last_id: (u64, u64),
     /// The value of ENTRIESREAD.
     pub entries_read: Option<i64>,
 }
 
-/// Which clients use a queue. The two kinds have separate names.
+/// Which clients use a queue. A share group and a message group may have the same name without conflict.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum QueueKind {
-    /// A share group of Kafka (KIP-932) with this group scope. The group's settings are its rules.
+    /// A Kafka share group (KIP-932) in the given group scope. The queue's rules come from the group's settings.
     Share(Scope),
     /// A message group, for TessariQL and Redis clients.
     Message {
-        /// Its only partition; `None`: it has all.
+        /// The only partition that the queue consumes. `None` means all partitions.
         partition: Option<u32>,
-        /// Its rules.
         rules: QueueRules,
     },
 }
@@ -66,37 +64,39 @@ pub enum QueueKind {
 pub struct QueueRules {
     /// How long a worker may hold a record, in milliseconds.
     pub lock_ms: Option<u64>,
-    /// How often a record is delivered.
+    /// The maximum number of deliveries of a record.
     pub max_deliveries: Option<u32>,
-    /// Most records of a partition that were delivered, and are not finished. Delayed ones count only if it is 1.
+    /// The maximum number of records per partition that are delivered but not finished. Delayed records count only if
+    /// this limit is 1.
     pub max_unfinished: Option<u32>,
-    /// Where rejected and exhausted records go. `None`: they are only counted.
+    /// The topic for records that were rejected or have used up their deliveries. With `None`, such records are only
+    /// counted.
     pub dead_letters: Option<DeadLetterTopic>,
 }
 
-/// The topic for dead letters. It need not exist. Permissions are checked only when it is chosen.
+/// The topic for dead letters. The topic need not exist. Permissions on it are checked only when it is configured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeadLetterTopic {
     /// Namespace, database and name.
     pub path: [String; 3],
-    /// The name as it was given.
+    /// The topic's name in the form that the client used.
     pub name: String,
 }
 
 /// Why a topic can't take the dead letters of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeadLetterFault {
-    /// It was dropped, or never declared.
+    /// The topic was dropped, or never declared.
     #[error("the dead-letter topic does not exist")]
     Missing,
-    /// It would lose dead letters, or deliver them again.
+    /// A compacted topic would lose dead letters, and the queue's own topic would deliver them again.
     #[error("the dead-letter topic is compacted, or is the queue's own topic")]
     Unfit,
 }
 
 impl DeadLetterTopic {
-    /// The topic, for the dead letters of a queue on `source`.
+    /// Looks up the topic, and checks that it can take the dead letters of a queue on the topic `source`.
     ///
     /// # Errors
     /// See [`DeadLetterFault`].
@@ -123,18 +123,18 @@ impl QueueRules {
 }
 
 impl Queue {
-    /// The first offset in a partition.
+    /// The offset at which the queue begins in partition `index`.
     pub fn start(&self, index: u32) -> i64 {
         self.starts.get(index as usize).copied().unwrap_or(0)
     }
 
-    /// The partitions that it has of its topic.
+    /// The partitions of `topic` that the queue consumes.
     pub fn partitions(&self, topic: &Topic) -> Range<u32> {
         self.only_partition()
             .map_or(0..topic.partitions.len() as u32, |index| index..index + 1)
     }
 
-    /// Its partition, if it is limited to one.
+    /// The queue's partition, if the queue consumes only one.
     pub fn only_partition(&self) -> Option<u32> {
         match self.kind {
             QueueKind::Share(_) => None,
@@ -142,12 +142,12 @@ impl Queue {
         }
     }
 
-    /// `share` or `message`.
+    /// The kind of the queue as text: `share` or `message`.
     pub fn type_name(&self) -> &'static str {
         self.share_group_scope().map_or("message", |_| "share")
     }
 
-    /// The group scope of its share group; `None` for a message group.
+    /// The group scope of the queue's share group; `None` for a message group.
     pub fn share_group_scope(&self) -> Option<Scope> {
         match self.kind {
             QueueKind::Share(group_scope) => Some(group_scope),

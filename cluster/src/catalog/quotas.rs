@@ -9,9 +9,9 @@ use super::state::CatalogState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Most entities with quotas.
+/// The maximum number of entities with quotas.
 const MAX_ENTITIES: usize = 10_000;
-/// Most bytes of a client id in a quota.
+/// The maximum length of a client id in a quota, in bytes.
 const MAX_CLIENT_ID: usize = 255;
 
 /// What a quota limits.
@@ -22,7 +22,7 @@ pub enum QuotaKind {
     Write,
     /// Kafka's `consumer_byte_rate`.
     Read,
-    /// The bytes of records in a database or namespace. One copy of each partition counts.
+    /// The bytes of records in a database or namespace. Only one replica of each partition counts.
     Storage,
 }
 
@@ -30,29 +30,30 @@ pub enum QuotaKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaName {
-    /// Each one that has no quota of its own. They do not share the rate.
+    /// Every user or client id that has no quota of its own. Each gets the full rate for itself.
     Default,
-    /// The one with this name. It need not exist.
+    /// The user or client id with this name, which need not exist.
     Named(String),
 }
 
-/// The clients that a quota is for. They share the rate across a part that is `None`. At least one part is set.
+/// The clients that a quota applies to. At least one field is set. Clients that differ only in a field that is `None`
+/// share one rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
-    /// Their database or namespace, without another part. It is a name, so a drop and a new declaration keep the quota.
-    /// As the first field, it sorts these entities behind all others.
+    /// The database or namespace of the clients. If it is set, the other fields are `None`. The scope is stored by
+    /// name, so the quota survives if the scope is dropped and declared again. This field comes first, so that entities
+    /// with a scope sort after all other entities.
     pub scope: Option<ScopeName>,
-    /// Their user.
     pub user: Option<QuotaName>,
-    /// Their client id.
     pub client: Option<QuotaName>,
 }
 
-/// The quotas of an entity: rates in bytes per second on each member, storage in bytes. Each is at least 1.
+/// The quotas of an entity. Rates are in bytes per second on each member, and storage is in bytes. Each value is at
+/// least 1.
 pub type QuotaRates = BTreeMap<QuotaKind, u64>;
 
 impl QuotaEntity {
-    /// All users of a database or namespace together.
+    /// The entity for all users of a database or namespace together.
     pub fn of_scope(scope: ScopeName) -> Self {
         Self {
             scope: Some(scope),
@@ -109,13 +110,13 @@ impl CatalogState {
         self.quotas.get(&QuotaEntity::of_scope(name))?.get(&kind).copied()
     }
 
-    /// The database or namespace of an entity, if it has one and that is declared.
+    /// The database or namespace of an entity. `None` if the entity has no scope, or if its scope is not declared.
     pub fn quota_scope(&self, entity: &QuotaEntity) -> Option<Scope> {
         self.find_scope(entity.scope.as_ref()?).ok()
     }
 
-    /// The most specific quota of a client, and its entity. The user decides before the client id, and a name before
-    /// the default (KIP-55). `client`: `None` if the protocol has no client ids.
+    /// The most specific quota of a client, and the entity that has this quota. The user takes precedence over the
+    /// client id, and a name over the default (KIP-55). `client` is `None` if the protocol has no client ids.
     pub fn quota(&self, kind: QuotaKind, user: &str, client: Option<&str>) -> Option<(QuotaEntity, u64)> {
         fn candidates(name: Option<&str>) -> impl Iterator<Item = Option<QuotaName>> {
             let names = name.map(|name| [QuotaName::Named(name.to_owned()), QuotaName::Default]);

@@ -1,19 +1,21 @@
-//! The settings of reassignments: how fast copies go to other members, and when they leave a member that is away.
+//! The settings of reassignments: how fast replicas are copied to other members, and when the replicas of an absent
+//! member are replaced.
 
 use super::error::CatalogError;
 use serde::{Deserialize, Serialize};
 
-/// The least time after which copies are replaced. A restart must fit into it.
+/// The lowest allowed value of `replace_after_ms`. It must be long enough for a member to restart.
 const MIN_REPLACE_AFTER_MS: u64 = 10_000;
 
 /// The settings of reassignments, for the whole store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReassignmentSettings {
-    /// No range is split or gets other members, and new replicas fetch no records.
+    /// While this is set, no range is split or reassigned, and new replicas fetch no records.
     pub is_paused: bool,
-    /// Most bytes per second that each member fetches for its new replicas; `None`: no limit. Default 100 MB.
+    /// The maximum bytes per second that each member fetches for its new replicas. `None` means no limit. Default 100
+    /// MB.
     pub bytes_per_second: Option<u64>,
-    /// The replicas of a member that is away for this many milliseconds are made again on others; `None`: never.
+    /// If a member is absent for this many milliseconds, its replicas are rebuilt on other members. `None` means never.
     /// Default 15 minutes.
     pub replace_after_ms: Option<u64>,
 }
@@ -31,7 +33,6 @@ impl Default for ReassignmentSettings {
 /// A new value for the field of [`ReassignmentSettings`] with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum ReassignmentChange {
     IsPaused(bool),
     BytesPerSecond(Option<u64>),
@@ -39,7 +40,7 @@ pub enum ReassignmentChange {
 }
 
 impl ReassignmentSettings {
-    /// The limit that applies now, in bytes per second.
+    /// The current limit on fetching for new replicas, in bytes per second. It is 0 while reassignments are paused.
     pub(crate) fn rate(&self) -> Option<u64> {
         if self.is_paused { Some(0) } else { self.bytes_per_second }
     }
@@ -48,7 +49,7 @@ impl ReassignmentSettings {
         let invalid = |why: &str| Err(CatalogError::InvalidValue(why.to_owned()));
         match change {
             ReassignmentChange::BytesPerSecond(Some(0)) => {
-                return invalid("the move rate must be above 0; to stop moves, use PAUSE MOVES");
+                return invalid("MOVE RATE must be above 0; to stop reassignments, use PAUSE MOVES");
             }
             ReassignmentChange::ReplaceAfterMs(Some(..MIN_REPLACE_AFTER_MS)) => {
                 return invalid("the time after which replicas are replaced must be at least 10s");

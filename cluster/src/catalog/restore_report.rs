@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A report lists at most so many ranges of offsets, and so many other differences. It counts further ones.
+/// The maximum number of missing offset ranges that a report lists. Further ranges are only counted.
 const MAX_LACKS: usize = 10_000;
+/// The maximum number of other differences that a report lists. Further differences are only counted.
 const MAX_DIFFERENCES: usize = 1000;
 
 /// Consecutive offsets whose records a restored partition does not have.
@@ -12,13 +13,12 @@ const MAX_DIFFERENCES: usize = 1000;
 pub struct LackingOffsets {
     /// The full name of the topic in the backup.
     pub topic: String,
-    /// The number of the partition.
     pub partition: u32,
-    /// The first offset.
+    /// The first missing offset.
     pub from: i64,
-    /// The offset after the last. `None` if the backup does not know the end of the partition.
+    /// The offset after the last missing offset. `None` if the backup does not know the end of the partition.
     pub to: Option<i64>,
-    /// The cause. After a merge of adjacent ranges, it is that of the first.
+    /// Why the offsets are missing. Adjacent ranges are merged, and keep the reason of the first range.
     pub why: String,
 }
 
@@ -36,19 +36,20 @@ impl fmt::Display for LackingOffsets {
     }
 }
 
-/// What a restore does not bring back as it was. The report ends when its restore leaves the catalog's list.
+/// How the restored state differs from the saved state. The report is deleted when the catalog stops listing its
+/// restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreReport {
-    /// The missing records, by topic, partition and offset.
+    /// The missing records, sorted by topic, partition and offset.
     pub lacks: Vec<LackingOffsets>,
-    /// A sentence for each declaration or position that differs.
+    /// A sentence for each declaration or committed offset that differs from the saved store.
     pub differences: Vec<String>,
-    /// The number of entries for which the lists had no room.
+    /// The number of entries that were left out because the lists were full.
     pub unlisted: u64,
 }
 
 impl RestoreReport {
-    /// A report within the limits. Entries that do not fit are written to the log.
+    /// Creates a report whose lists stay within their limits. Entries that do not fit are logged instead.
     pub fn new(lacks: Vec<LackingOffsets>, differences: Vec<String>) -> Self {
         let mut report = Self {
             lacks,
@@ -85,7 +86,7 @@ impl RestoreReport {
     }
 }
 
-/// Moves the entries beyond `limit` to the log, and returns their number.
+/// Logs and removes the entries beyond `limit`, and returns their number.
 fn truncate(entries: &mut Vec<impl fmt::Display>, limit: usize) -> u64 {
     let rest = entries.split_off(limit.min(entries.len()));
     for entry in &rest {

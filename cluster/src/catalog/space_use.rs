@@ -1,11 +1,12 @@
-//! What the catalog's commands use disk space for. It decides which of them a full disk takes.
+//! Classifies the catalog's commands by what they use disk space for. The class decides whether a member with a full
+//! disk still accepts a command.
 
 use super::backup::BackupCommand;
 use super::command::{CatalogCommand, TopicChange};
 use super::migration::MigrationCommand;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
-/// The need of an encoded command.
+/// Estimates how much disk space an encoded command needs, and for which purpose.
 pub(super) fn estimate(command: &Payload) -> SpaceNeed {
     let decoded = CatalogCommand::decode(&command.head);
     SpaceNeed::of(command, decoded.map_or(SpaceUse::Growth, |decoded| decoded.space_use()))
@@ -61,7 +62,8 @@ impl CatalogCommand {
     }
 }
 
-/// Kafka's AlterConfigs resets the settings that it leaves out. So other changes may come with one of retention.
+/// Classifies the changes of a topic. A change of retention counts as a deletion even if other settings change with it,
+/// because Kafka's AlterConfigs resets all settings that it leaves out.
 fn topic_space_use(changes: &[TopicChange]) -> SpaceUse {
     use TopicChange::{Cleanup, Partitions, RetainBytes, RetainMs};
     if changes.iter().any(|change| matches!(change, Partitions(_))) {

@@ -46,18 +46,18 @@ pub(crate) use racks::Candidate;
 pub(super) use rows::Rows;
 pub use saved::{SavedCatalog, SavedRows};
 
-/// Most partitions one topic may have.
+/// The maximum number of partitions of a topic.
 pub const MAX_PARTITIONS: u32 = 100_000;
 
-/// Everything that is declared.
+/// The content of the catalog: all declarations of the store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CatalogState {
     store: Option<Uuid>,
-    /// Set by a forced recovery.
+    /// The id of the store's current incarnation. It is `None` until a forced recovery sets it.
     incarnation: Option<Uuid>,
     pub(super) store_version: u32,
     pub(super) is_version_held: bool,
-    /// Milliseconds that new topics keep their records, unless they or their namespace have another setting.
+    /// The default retention of new topics in milliseconds, unless the topic or its namespace has its own setting.
     default_retain_ms: Option<u64>,
     members: OrdMap<BrokerId, Arc<Member>>,
     banned: OrdSet<NodeId>,
@@ -77,9 +77,10 @@ pub struct CatalogState {
     queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
-    /// How many closing grants each user has on a group or a prefix, by the scope of the users.
+    /// An index of the grants that close groups (see `Grant::closes_groups`). It counts these grants by the grantee's
+    /// scope, the group or prefix, and the grantee's name.
     pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, OrdMap<String, i32>>>,
-    /// What the declarations cost.
+    /// The memory that each tenant's declarations use.
     pub(super) charges: Charges,
     /// Whether a statement has declared or changed a user. The first owner from a node's settings does not count.
     has_changed_users: bool,
@@ -92,11 +93,11 @@ pub struct CatalogState {
     pub(super) permissions_version: u64,
     /// The members that new partitions avoid. Set only while [`CatalogCommand::Avoiding`] is applied.
     avoided: Vec<NodeId>,
-    /// The same for ranges.
+    /// The ranges that new partitions avoid. Set only while [`CatalogCommand::Avoiding`] is applied.
     avoided_ranges: Vec<RangeId>,
 }
 
-/// The next number of each kind of identity. Numbers are never reused.
+/// The next id for each kind of object. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct NextIds {
     namespace: u32,
@@ -123,49 +124,45 @@ impl Default for NextIds {
 }
 
 impl CatalogState {
-    /// Grows with every change. It is not the [store version](Self::store_version).
+    /// The catalog's version, which grows with every change. It is not the [store version](Self::store_version).
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// All producer ids allocated so far are below this one.
+    /// An exclusive upper bound on all producer ids that were allocated so far.
     pub fn next_producer_id(&self) -> i64 {
         self.next.producer_id
     }
 
-    /// This store allocates no producer id below this one. Lower ids belong to an earlier store whose clients still
-    /// run.
+    /// The lowest producer id that this store allocates. Lower ids belong to an earlier store whose clients still run.
     pub fn first_producer_id(&self) -> i64 {
         self.first_producer_id
     }
 
-    /// The store's identity, once it has one.
+    /// The store's id. `None` until the store is initialized.
     pub fn store(&self) -> Option<Uuid> {
         self.store
     }
 
-    /// The id by which members know their store: that of [`Self::store`], until a forced recovery begins a new
+    /// The id by which members recognise their store. It equals [`Self::store`] until a forced recovery begins a new
     /// incarnation. Members of different incarnations treat each other as members of different stores.
     pub fn incarnation(&self) -> Option<Uuid> {
         self.incarnation.or(self.store)
     }
 
-    /// The namespaces, by name.
+    /// All namespaces, sorted by name.
     pub fn namespaces(&self) -> impl Iterator<Item = &Arc<Namespace>> {
         self.namespaces.values()
     }
 
-    /// One namespace.
     pub fn namespace(&self, name: &str) -> Option<&Arc<Namespace>> {
         self.namespaces.get(name)
     }
 
-    /// One namespace, by identity.
     pub fn namespace_by_id(&self, id: NamespaceId) -> Option<&Arc<Namespace>> {
         self.namespaces.get(self.namespace_names.get(&id)?)
     }
 
-    /// One database, by identity.
     pub fn database_by_id(&self, id: DatabaseId) -> Option<&Arc<Database>> {
         self.databases_by_id.get(&id)
     }
@@ -176,7 +173,7 @@ impl CatalogState {
         name.unwrap_or_else(|| node.to_string())
     }
 
-    /// The databases of a namespace, by name.
+    /// The databases of a namespace, sorted by name.
     pub fn databases(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Database>> {
         self.databases
             .range((namespace, String::new())..)
@@ -184,13 +181,12 @@ impl CatalogState {
             .map(|(_, d)| d)
     }
 
-    /// One database.
     pub fn database(&self, namespace: &str, name: &str) -> Option<&Arc<Database>> {
         let namespace = self.namespaces.get(namespace)?;
         self.databases.get(&(namespace.id, name.to_owned()))
     }
 
-    /// The commands that declare a database and its namespace, as far as they are missing.
+    /// The commands that declare a database and its namespace. Commands for objects that exist already are left out.
     pub fn commands_to_define(&self, namespace: &str, database: &str) -> Vec<CatalogCommand> {
         let mut commands = Vec::new();
         if self.namespace(namespace).is_none() {
@@ -211,22 +207,22 @@ impl CatalogState {
         commands
     }
 
-    /// All topics, by database and name.
+    /// All served topics, sorted by database and name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.values().filter(is_served)
     }
 
-    /// All topics, oldest first.
+    /// All served topics, the oldest first.
     pub fn topics_by_age(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics_by_id.values().filter(is_served)
     }
 
-    /// The topics of a database, by name.
+    /// The served topics of a database, sorted by name.
     pub fn topics_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<Topic>> {
         self.declared_topics_in(database).filter(is_served)
     }
 
-    /// The same, with those that are being restored.
+    /// Like [`Self::topics_in`], but includes the topics that are being restored.
     fn declared_topics_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics
             .range((database, String::new())..)
@@ -234,23 +230,23 @@ impl CatalogState {
             .map(|(_, t)| t)
     }
 
-    /// One topic, by its three names.
+    /// Looks up a topic by name. A topic that is being restored is not found.
     pub fn topic(&self, namespace: &str, database: &str, name: &str) -> Option<&Arc<Topic>> {
         let database = self.database(namespace, database)?;
         self.topics.get(&(database.id, name.to_owned())).filter(is_served)
     }
 
-    /// One incarnation of a topic.
+    /// Looks up a topic by id, even if the topic is being restored.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics_by_id.get(&id)
     }
 
-    /// Whether this incarnation existed and was dropped. False for an incarnation that this state has not seen yet.
+    /// Whether the topic with this id existed and was dropped. False for a new topic that this state has not seen yet.
     pub fn was_dropped(&self, id: TopicId) -> bool {
         id.0 < self.next.topic && !self.topics_by_id.contains_key(&id)
     }
 
-    /// One incarnation of a topic, by the topic id that Kafka clients know.
+    /// Looks up a topic by the topic id that Kafka clients know. A topic that is being restored is not found.
     pub fn topic_by_uuid(&self, uuid: Uuid) -> Option<&Arc<Topic>> {
         self.topics_by_uuid.get(&uuid).filter(is_served)
     }
@@ -260,30 +256,30 @@ impl CatalogState {
         self.ranges.values()
     }
 
-    /// The settings of reassignments.
     pub fn reassignments(&self) -> ReassignmentSettings {
         self.reassignments
     }
 
-    /// Whether both views have the same topics. The check is cheap: it compares pointers. It never misses a change
-    /// between two views of which one was derived from the other, but may report a change where there is none.
+    /// Whether both views have the same topics. The check is cheap, because it compares pointers. If one view was
+    /// derived from the other, the check never misses a change, but it may report a change where there is none.
     pub fn has_topics_of(&self, other: &CatalogState) -> bool {
         self.topics.ptr_eq(&other.topics)
     }
 
-    /// The same check for databases.
+    /// Like [`Self::has_topics_of`], but for databases.
     pub fn has_databases_of(&self, other: &CatalogState) -> bool {
         self.databases.ptr_eq(&other.databases)
     }
 
-    /// The same check for users and their permissions.
+    /// Like [`Self::has_topics_of`], but for users and their permissions.
     pub fn has_users_of(&self, other: &CatalogState) -> bool {
         self.users.ptr_eq(&other.users)
     }
 
     /// Applies one command. If it is refused, the state does not change.
     pub fn apply(&mut self, command: CatalogCommand) -> Result<CatalogReply, CatalogError> {
-        // A new version would wake all readers, and make the next checkpoint write the whole catalog.
+        // A read barrier must not raise the version. That would wake all watchers of the catalog, and make the next
+        // checkpoint write the whole catalog.
         if let CatalogCommand::ReadBarrier = command {
             return Ok(CatalogReply::Done);
         }
@@ -507,7 +503,7 @@ impl CatalogState {
     }
 }
 
-/// The id after that of a namespace or a database. See [`Scope::storage_id`] for the limit.
+/// The namespace id or database id that follows `id`. See [`Scope::storage_id`] for the limit.
 fn next_scope_id(id: u32) -> Result<u32, CatalogError> {
     if id >= Scope::STORE_STORAGE_ID {
         return Err(CatalogError::InvalidValue(

@@ -10,17 +10,16 @@ use std::sync::Arc;
 use storage::ids::UserId;
 
 impl CatalogState {
-    /// The users, by name.
+    /// All users, sorted by name.
     pub fn users(&self) -> impl Iterator<Item = &Arc<User>> {
         self.users.values()
     }
 
-    /// One user.
     pub fn user(&self, name: &str) -> Option<&Arc<User>> {
         self.users.get(name)
     }
 
-    /// Whether no user is declared. Everything is then allowed to everybody.
+    /// Whether no user is declared. Every client then has all permissions.
     pub fn is_open(&self) -> bool {
         self.users.is_empty()
     }
@@ -30,7 +29,7 @@ impl CatalogState {
         self.users.values().filter(move |u| u.scope == scope).map(|u| &u.name)
     }
 
-    /// Whether the user still has the identity, password and permissions of the moment when they were checked.
+    /// Whether the requester still has the same identity, password and permissions as when its request was authorized.
     pub(super) fn has_same_permissions(&self, by: Requester) -> bool {
         match by {
             Requester::Anonymous => self.is_open(),
@@ -83,7 +82,8 @@ impl CatalogState {
                 row.revision += 1;
                 self.authentication_history.forget(&user.name);
             }
-            // A repeated statement would end the password that the clients still use.
+            // Refuse a third password. Otherwise a repeated statement would invalidate the password that the clients
+            // still use.
             UserChange::AddPassword(_) if row.old_hash.is_some() => {
                 let why = format!(
                     "{} has two passwords already; run DISCARD OLD PASSWORD first",
@@ -143,7 +143,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Whether a `read` grant names the group, and its user has exactly this scope and meets the condition.
+    /// Whether a user with exactly this scope has a `read` grant that names the group, and meets `condition`.
     pub fn is_group_granted(&self, scope: Scope, group: &str, condition: impl Fn(&User) -> bool) -> bool {
         self.closed_groups.get(&scope).is_some_and(|closed| {
             any_covering(closed, Resource::named(ResourceKind::Group, group), |_, grantees| {
@@ -155,7 +155,8 @@ impl CatalogState {
         })
     }
 
-    /// Keeps the index of [`Self::is_group_granted`] up to date, for a grant that comes or goes.
+    /// Updates the index behind [`Self::is_group_granted`]. `change` is 1 for an added grant, and -1 for a removed
+    /// grant.
     pub(super) fn count_closing_grant(&mut self, scope: Scope, user: &str, grant: &Grant, change: i32) {
         if !grant.closes_groups() {
             return;

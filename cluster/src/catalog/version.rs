@@ -10,8 +10,9 @@
 //!
 //! An operator can hold the version, so that members can return to the previous build.
 //!
-//! The version is never lowered. A build that is too old is not adopted into the store. If it is a member already, it
-//! stops when it reads the version in its data directory, in the log, in a snapshot or in the response to Hello.
+//! The version is never lowered. A node whose build is too old is not adopted into the store. If the node is a member
+//! already, it stops when it reads the version in its data directory, in the log, in a snapshot or in the response to
+//! Hello.
 
 use super::error::CatalogError;
 use super::member::{MemberCommand, MemberPhase};
@@ -29,8 +30,8 @@ impl CatalogState {
         self.is_version_held
     }
 
-    /// The command that raises the store version to the newest that all members support; `None` if it must stay.
-    /// `supported`: the version that a node supports, if it has reported one recently.
+    /// The command that raises the store version to the newest version that all members support. `None` if the version
+    /// can't rise. `supported` returns the version that a node supports, if the node has reported recently.
     pub fn version_to_raise(&self, supported: impl Fn(NodeId) -> Option<u32>) -> Option<MemberCommand> {
         if self.is_version_held {
             return None;
@@ -41,7 +42,7 @@ impl CatalogState {
             let node = member.node?;
             match supported(node) {
                 Some(version) => to = to.min(version),
-                // The row of a dropped member stays for ever if a range was lost with it.
+                // Don't wait for a dropped member: its row stays for ever if a range was lost with it.
                 None if member.phase == MemberPhase::Leaving => continue,
                 None => return None,
             }

@@ -1,7 +1,7 @@
 //! A forwarding stream: the commands of one range on their way to one leader, in order.
 //!
 //! ```text
-//!   submit --> waiting --sent--> unanswered --> answers, in order
+//!   submit --> waiting --sent--> in flight ---> responses, in order
 //!                 |                  |
 //!                 +--> Rejected      +--> Rejected if the leader closed the stream, else Unknown        when the stream ends
 //! ```
@@ -25,9 +25,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc, onesho
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Bytes that each command counts in addition to its own size.
+/// The bytes of a stream's capacity that each command uses in addition to its own size.
 const COMMAND_OVERHEAD: usize = 1 << 10;
-/// Most commands that are passed to the connection before it can send them. They count as sent.
+/// The maximum number of commands that are queued in the connection but not yet transmitted. These commands count as
+/// sent.
 const MAX_QUEUED_COMMANDS: usize = 4;
 
 /// The caller that waits for a command's response.
@@ -39,7 +40,7 @@ struct Waiter {
 
 impl Waiter {
     fn resolve(self, outcome: Result<Applied, ProposeError>) {
-        // The caller may be gone.
+        // Ignore the error: the caller may have stopped waiting.
         let _ = self.to.send(outcome);
     }
 }
@@ -47,12 +48,13 @@ impl Waiter {
 type OutcomeReceiver = oneshot::Receiver<Result<Applied, ProposeError>>;
 type Commands = mpsc::UnboundedReceiver<(Payload, Waiter)>;
 
-/// A forwarding stream. Its task ends with its connection, with the lease from the leader, shortly after another member
-/// has become the leader, or when this is dropped.
+/// A forwarding stream. Its task ends when the connection breaks, when the lease from the leader expires, shortly after
+/// another member has become the leader, or when this handle is dropped.
 pub(super) struct ForwardStream {
     pub leader: NodeId,
     commands: mpsc::UnboundedSender<(Payload, Waiter)>,
-    /// A permit for each byte. Commands hold theirs until they are answered. Closed when the stream ends.
+    /// One permit for each byte of capacity. A command holds its permits until it has an outcome. The semaphore is
+    /// closed when the stream ends.
     capacity: Arc<Semaphore>,
 }
 
@@ -80,7 +82,8 @@ impl ForwardStream {
         }
     }
 
-    /// Whether a command is unanswered. A caller that then takes another route knows which commands were refused.
+    /// Whether any command is in flight. Once this is false, all refusals have been delivered, so the caller may take
+    /// another route.
     pub fn is_busy(&self) -> bool {
         self.capacity.available_permits() < STREAM_BYTES
     }
@@ -89,8 +92,8 @@ impl ForwardStream {
         self.leader == leader && !self.capacity.is_closed()
     }
 
-    /// Closes the stream if all commands are answered, and returns whether they are. If not, later ones must follow
-    /// them.
+    /// Closes the stream if no command is in flight, and returns whether the stream is idle. If it is not, later
+    /// commands must use this stream, too.
     pub fn close_if_idle(&self) -> bool {
         // Takes all permits, so that no command is submitted in between.
         match self.capacity.try_acquire_many(STREAM_BYTES as u32) {
@@ -106,9 +109,9 @@ impl ForwardStream {
     /// Appends a command once there is capacity for it. Returns the command if the stream has ended.
     pub async fn submit(&self, command: Payload, ticket: Ticket) -> Result<PendingOutcome, Payload> {
         match self.enqueue(command, ticket.id()).await {
-            Ok(response) => Ok(Box::pin(async move {
+            Ok(receiver) => Ok(Box::pin(async move {
                 let closed = ProposeError::Unknown("the connection to the leader was closed");
-                let outcome = response.await.unwrap_or(Err(closed));
+                let outcome = receiver.await.unwrap_or(Err(closed));
                 if !matches!(outcome, Err(ProposeError::Unknown(_))) {
                     ticket.close();
                 }
@@ -126,10 +129,10 @@ impl ForwardStream {
         let Ok(_bytes) = self.capacity.clone().acquire_many_owned(size).await else {
             return Err(command);
         };
-        let (to, response) = oneshot::channel();
+        let (to, receiver) = oneshot::channel();
         let sent = self.commands.send((command, Waiter { ticket, to, _bytes }));
         sent.map_err(|mpsc::error::SendError((command, _))| command)?;
-        Ok(response)
+        Ok(receiver)
     }
 }
 
@@ -154,7 +157,7 @@ async fn run(
     {
         let sent = in_flight.len();
         let waiting = waiting.len();
-        tracing::info!(%range, %leader, sent, waiting, %error, "a forwarding stream ended with unanswered commands");
+        tracing::info!(%range, %leader, sent, waiting, %error, "a forwarding stream ended with commands in flight");
     }
     let refused = || ProposeError::NotLeader { range, leader: None };
     for waiter in in_flight {
@@ -168,7 +171,8 @@ async fn run(
     }
 }
 
-/// Sends commands and hands out their responses. `Ok`: the leader has proposed none of the unanswered commands.
+/// Sends commands, and passes each response to its waiter. `Ok` means that the leader has proposed none of the commands
+/// that remain in flight.
 async fn drive(
     open: OpenForwardStream,
     leader: NodeId,
@@ -184,7 +188,8 @@ async fn drive(
         message: Some(message),
         ticket,
     };
-    // The channel is empty. No command follows before the leader has accepted the stream: it might get lost.
+    // This send can't fail, because the channel is empty. Commands are sent only after the leader has accepted the
+    // stream, because an earlier command might get lost.
     let _ = outgoing.try_send(request(Request::Open(open), None));
     let mut responses = client.propose(ReceiverStream::new(requests)).await?.into_inner();
     let mut more = true;
@@ -218,7 +223,8 @@ async fn drive(
     Ok(())
 }
 
-/// Resolves `grace` after another member has become the leader. A leader that has handed over answers within that time.
+/// Resolves `grace` after another member has become the leader. A former leader that has transferred its leadership
+/// responds within that time.
 async fn leader_changed(routes: &Routes, range: RangeId, leader: NodeId, grace: Duration) {
     let moved = || routes.table().range(range).is_some_and(|now| now.node != leader);
     let mut changed = routes.changed();

@@ -9,11 +9,11 @@ use storage::ids::{NodeId, RangeId};
 use storage::tasks;
 use tokio::time::timeout;
 
-/// Time limit for a transfer. A failed one ends after two elections.
+/// The time limit for a leader transfer. It covers the two elections of a failed transfer.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Forward {
-    /// Makes the leader of a range hand over to the voter `to`.
+    /// Transfers the leadership of a range to the voter `to`.
     ///
     /// # Errors
     /// The range has no leader, or the transfer failed or took too long.
@@ -38,10 +38,11 @@ impl Forward {
             .map_err(|_| ForwardError::late())?
     }
 
-    /// The error is for operators.
+    /// Transfers the leadership of a range that this node leads. The error is a message for operators.
     pub(super) async fn hand_over_local(&self, range: RangeId, to: NodeId) -> Result<(), String> {
         let host = self.inner.parts.host.clone();
-        // It must outlive its caller: a leader whose transfer has failed takes no commands until it resigns.
+        // The transfer runs in its own task, so that it completes even if the caller is dropped. After a failed
+        // transfer, the leader accepts no commands until it resigns.
         let transfer = tasks::spawn("leader-transfer", async move { host.transfer_leader(range, to).await });
         let outcome = transfer.await.map_err(|error| error.to_string())?;
         outcome.map_err(|error| error.to_string())

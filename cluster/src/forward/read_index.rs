@@ -1,4 +1,4 @@
-//! Gets a read index from a range's leader, on this member or on another one.
+//! Gets a read index from a range's leader, which may be this member or a remote member.
 
 use super::{Forward, RETRY_DELAY};
 use crate::peer::Class;
@@ -9,17 +9,17 @@ use storage::machine::LogIndex;
 use tokio::time::sleep;
 
 impl Forward {
-    /// An index that covers all entries that were committed before this call. It waits for elections, so the caller
-    /// must set a deadline. `None`: this member has no majority.
+    /// Returns an index that covers all entries that were committed before this call. The call waits for elections, so
+    /// the caller must set a deadline. Returns `None` if this member can't reach a majority.
     pub(crate) async fn read_index(&self, range: RangeId) -> Option<LogIndex> {
         let routes = &self.inner.parts.leaders;
         let mut changed = routes.changed();
         let leader = || routes.table().range(range).map(|leader| (leader.node, leader.epoch));
         while self.has_majority() {
-            let asked = leader();
-            let responded = async {
+            let queried_leader = leader();
+            let query = async {
                 loop {
-                    if let Some((node, _)) = asked
+                    if let Some((node, _)) = queried_leader
                         && let Some(index) = self.read_index_at(node, range).await
                     {
                         return index;
@@ -28,21 +28,22 @@ impl Forward {
                 }
             };
             let replaced = async {
-                while leader() == asked && self.has_majority() {
+                while leader() == queried_leader && self.has_majority() {
                     changed.changed().await.ok()?;
                 }
                 Some(())
             };
             tokio::select! {
                 biased;
-                index = responded => return Some(index),
+                index = query => return Some(index),
                 replaced = replaced => replaced?,
             }
         }
         None
     }
 
-    /// `None`: the node can't be reached, or no majority confirms it as the leader.
+    /// Requests a read index from `node`. Returns `None` if the node can't be reached, or if no majority confirms it as
+    /// the leader.
     pub(super) async fn read_index_at(&self, node: NodeId, range: RangeId) -> Option<LogIndex> {
         let parts = &self.inner.parts;
         if node == parts.node {

@@ -1,10 +1,11 @@
-//! Requests to the member that must answer them.
+//! Forwards requests to the member that must serve them.
 //!
 //! ```text
 //!   Forward::request(node, request) --Request--> the handler of its endpoint --> parts of the response, as it produces them
 //! ```
 //!
-//! `proto/` defines the requests and answers. A handler that can't answer says so; it never forwards a request again.
+//! `proto/` defines the requests and responses. A handler that can't serve a request returns an error. It never
+//! forwards the request again.
 //!
 //! A request that may change data has a [ticket](crate::lease), so that it is not executed after its sender has given
 //! up.
@@ -27,11 +28,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// For how many renewals a request waits for a lease. A member that has just started or returned grants it at the
-/// first.
+/// The number of renewal intervals that a request waits for a lease. A member that has just started or returned grants
+/// the lease at the first renewal.
 const LEASE_WAIT_RENEWALS: u32 = 2;
 
-/// The module that answers a request.
+/// The module that serves a forwarded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ForwardEndpoint {
     /// The broker: reads from the member's ranges.
@@ -40,7 +41,6 @@ pub enum ForwardEndpoint {
     Kafka,
     /// The coordinator of consumer groups.
     Groups,
-    /// The backup.
     Backup,
     /// The queues of the partitions that the member leads.
     Queues,
@@ -58,11 +58,11 @@ impl ForwardEndpoint {
     }
 }
 
-/// Answers the requests for an endpoint. Dropped when the caller no longer waits.
+/// Serves the requests for an endpoint. The returned future is dropped when the caller no longer waits.
 pub(super) type Handler =
     Arc<dyn Fn(Request, ResponseSender) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
 
-/// The handler can't answer. The text is for operators.
+/// A handler can't serve a request. The text is a message for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct HandlerError(pub String);
@@ -74,14 +74,15 @@ pub struct ResponseSender(mpsc::Sender<Result<PeerResponse, Status>>);
 impl ResponseSender {
     /// Sends a part, once the connection has capacity for it.
     pub async fn send(&self, part: Part) {
-        // The handler may itself have forwarded a change, and given it up.
+        // The handler may itself have forwarded a change and abandoned it. Respond only once that change can no longer
+        // be executed.
         Origin::current().wait_for_fences().await;
         // If the caller is gone, the handler will be dropped.
         let _ = self.0.send(Ok(PeerResponse { part: Some(part) })).await;
     }
 }
 
-/// Why a request got no complete answer.
+/// Why a request got no complete response.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ForwardError {
     /// Rejected: the request surely did not reach the handler.
@@ -93,7 +94,8 @@ pub enum ForwardError {
 }
 
 impl ForwardError {
-    /// The response is not one to the request. A newer member may have sent it.
+    /// The error for a response that does not match its request. A member with a newer version may have sent such a
+    /// response.
     pub fn unexpected_response() -> Self {
         Self::Unknown("the response can't be read".into())
     }
@@ -116,7 +118,7 @@ impl From<PeerError> for ForwardError {
     }
 }
 
-/// What ends the wait for a response.
+/// The limits on the wait for a response: a deadline, and the expiry of the lease.
 struct ResponseLimit {
     deadline: Instant,
     lease_expiry: CancellationToken,
@@ -157,7 +159,8 @@ impl ResponseStream {
 }
 
 impl Forward {
-    /// Opens an endpoint of this node: `handler` answers its requests from now on. Replaces an earlier handler.
+    /// Opens an endpoint of this node: `handler` serves the endpoint's requests from now on. Replaces an earlier
+    /// handler.
     pub fn open<F>(
         &self,
         endpoint: ForwardEndpoint,
@@ -169,16 +172,17 @@ impl Forward {
         self.inner.handlers.write().insert(endpoint, handler);
     }
 
-    /// Sends a request and waits for its response of one part.
+    /// Sends a request whose response has a single part, and waits for that part.
     pub async fn request(&self, to: NodeId, request: Request, within: Duration) -> Result<Part, ForwardError> {
         let mut response = self.request_stream(to, request, within).await?;
         let part = response.next().await?.ok_or_else(ForwardError::unexpected_response)?;
-        // Reads the end, too. Otherwise the call would be cancelled instead of completed.
+        // Read the end of the stream, too. Otherwise the gRPC call would be cancelled instead of completed.
         let _ = response.next().await;
         Ok(part)
     }
 
-    /// Sends a request. The whole answer must arrive `within` this time, and before the lease from `to` expires.
+    /// Sends a request, and returns its response as a stream. The whole response must arrive `within` this time, and
+    /// before the lease from `to` expires.
     pub async fn request_stream(
         &self,
         to: NodeId,
@@ -194,7 +198,8 @@ impl Forward {
             _ => None,
         };
         let lease_expiry = match request {
-            // No client waits for an upload, and it would be costly to repeat.
+            // A backup upload continues after the lease has expired: no client waits for it, and it would be costly to
+            // repeat.
             Request::Backup(_) => CancellationToken::new(),
             _ => self.inner.leases.expiry(to),
         };
@@ -224,7 +229,7 @@ impl Forward {
         }
     }
 
-    /// Answers a request of another member.
+    /// Serves a request that another member has forwarded.
     pub(super) fn respond(
         &self,
         from: NodeId,
@@ -247,14 +252,14 @@ impl Forward {
         let response = ResponseSender(sender.clone());
         tokio::spawn(async move {
             let responding = origin.scope(async {
-                let responded = handler(request, response).await;
+                let result = handler(request, response).await;
                 Origin::current().wait_for_fences().await;
-                responded.map_err(|HandlerError(why)| Status::aborted(why))
+                result.map_err(|HandlerError(why)| Status::aborted(why))
             });
             tokio::select! {
                 () = sender.closed() => {}
-                responded = responding => if let Err(status) = responded {
-                    // The caller may be gone.
+                result = responding => if let Err(status) = result {
+                    // Ignore the error: the caller may have disconnected.
                     let _ = sender.send(Err(status)).await;
                 }
             }

@@ -1,6 +1,7 @@
-//! Reads records from a member that can't open its data directory. It may have the last healthy copy of a batch.
+//! Reads records from a member that can't open its data directory. That member may have the last intact copy of a
+//! batch.
 //!
-//! Such a member has given up its id and waits under a new one, so it is called by its address.
+//! Such a member has given up its node id and waits under a new id, so callers reach it by its address.
 
 use super::{Forward, ForwardError, MAX_MESSAGE};
 use crate::peer::proto::salvage_client::SalvageClient;
@@ -16,10 +17,10 @@ use storage::threads;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// Reads a chunk from a damaged data directory, for a member of the given store. It may block.
+/// Reads a chunk from a damaged data directory, for a member of the given store. The function may block.
 pub type SalvageSource = Arc<dyn Fn(Uuid, ChunkQuery) -> io::Result<Bytes> + Send + Sync>;
 
-/// Registers the service that answers [`Forward::salvage`].
+/// Registers the service that serves [`Forward::salvage`].
 pub fn serve_salvage(server: PeerServer, source: SalvageSource) -> PeerServer {
     let service = SalvageServer::new(Service(source)).max_encoding_message_size(MAX_MESSAGE);
     server.for_other_stores(|server| server.with(service))

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Most unanswered commands of one forwarding stream. The range limits their bytes.
+/// The maximum number of commands in flight in one forwarding stream. The range limits their bytes.
 const MAX_IN_FLIGHT: usize = 8 << 10;
 
 /// The service that receives forwarded commands and requests.
@@ -111,12 +111,13 @@ pub(super) struct ForwardSession {
     number: u64,
     /// Cancelled when no further command may be proposed.
     stop: CancellationToken,
-    /// Locked by the stream that may propose, of all streams of the same member and range.
+    /// Shared by all streams of the same member and range. Only the stream that holds this lock may propose.
     propose_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Forward {
-    /// Submits a command of another member, if its ticket is open. [`ProposeError::Late`]: only this ticket is revoked.
+    /// Submits a command of another member, if the command's ticket is open. [`ProposeError::Late`] means that this
+    /// ticket is revoked, while the lease is still valid.
     async fn submit_forwarded(
         &self,
         from: NodeId,
@@ -132,13 +133,15 @@ impl Forward {
             .scope(self.submit_local(local, command))
             .await
         {
-            // The sender may still wait, and commands with its next lease must not overtake this one.
+            // Refuse the command, which also ends the stream. The sender may still wait for it, and commands under the
+            // sender's next lease must not overtake it.
             Err(ProposeError::Late) if leases.ticket_state(from, ticket) == TicketState::Expired => Err(refused()),
             submitted => submitted,
         }
     }
 
-    /// Accepts a stream and stops the previous one. `None` if a later stream of the same run was already accepted.
+    /// Accepts a stream, and stops the previous stream of the same member and range. Returns `None` if a later stream
+    /// of the same process was accepted already.
     fn accept(&self, from: NodeId, open: &OpenForwardStream) -> Option<ForwardSession> {
         let mut sessions = self.inner.sessions.lock();
         let last = sessions.get(&(from, RangeId(open.range)));
@@ -149,7 +152,7 @@ impl Forward {
             last.stop.cancel();
         }
         let session = ForwardSession {
-            // A replica, so that the received message can be freed.
+            // Copy the bytes, so that the received message can be freed.
             run: Bytes::copy_from_slice(&open.run),
             number: open.number,
             stop: CancellationToken::new(),
@@ -160,8 +163,8 @@ impl Forward {
     }
 }
 
-/// Proposes commands in order until one is refused, the session is stopped, or the caller ends the stream. Then sends
-/// `None`.
+/// Proposes commands in order until a command is refused, the session is stopped, or the caller ends the stream. Then
+/// sends `None` to `responses`.
 async fn propose(
     forward: Forward,
     from: NodeId,
@@ -173,7 +176,7 @@ async fn propose(
     let proposing = async {
         // Waits until the previous stream has proposed its last command.
         let _guard = session.propose_lock.lock().await;
-        // The caller may know of an election before its winner takes commands.
+        // The caller may learn of an election before the winner accepts commands, so wait for the leadership to settle.
         if let Some(range) = forward.inner.parts.host.range(id) {
             let mut leadership = range.leadership();
             let me = forward.inner.parts.node;
@@ -186,13 +189,13 @@ async fn propose(
         })) = commands.message().await
         {
             let Ok(slot) = responses.reserve().await else { return };
-            let response = forward
+            let submitted = forward
                 .submit_forwarded(from, ticket, id, Payload::new(head, parts))
                 .await;
-            // The stream carries the commands of many clients. One that has given up must not disturb the others.
-            let refused = response.as_ref().is_err_and(|error| *error != ProposeError::Late);
+            // The stream carries the commands of many clients, so a late command of one client must not end the stream.
+            let refused = submitted.as_ref().is_err_and(|error| *error != ProposeError::Late);
             slot.send(Some(
-                response.unwrap_or_else(|error| std::future::ready(Err(error)).boxed()),
+                submitted.unwrap_or_else(|error| std::future::ready(Err(error)).boxed()),
             ));
             if refused {
                 return;
@@ -205,7 +208,7 @@ async fn propose(
         () = session.stop.cancelled() => {}
         () = proposing => {}
     }
-    // The caller may be gone.
+    // Ignore the error: the caller may have disconnected.
     let _ = responses.send(None).await;
 }
 
@@ -218,12 +221,12 @@ fn outcomes(
     stream::unfold(open, |open| async move {
         let (mut proposed, stop) = open?;
         let (message, open) = match proposed.recv().await {
-            Some(Some(response)) => (encode_outcome(response.await), Some((proposed, stop))),
+            Some(Some(pending)) => (encode_outcome(pending.await), Some((proposed, stop))),
             Some(None) => (ResponseMessage::Closed(proto::Closed {}), None),
             None => return Some((Err(Status::aborted("the forwarding stream broke")), None)),
         };
         if let (ResponseMessage::NotLeader(_) | ResponseMessage::NoSpace(_), Some((_, stop))) = (&message, &open) {
-            // Commands already proposed behind it are answered. No further ones are proposed.
+            // Stop proposing. Later commands that were proposed already still get their responses.
             stop.token().cancel();
         }
         Some((Ok(ProposeResponse { message: Some(message) }), open))
@@ -239,9 +242,10 @@ fn encode_outcome(outcome: Result<Applied, ProposeError>) -> ResponseMessage {
         }),
         Err(ProposeError::NoSpace) => ResponseMessage::NoSpace(proto::NoSpace {}),
         Err(ProposeError::Late) => ResponseMessage::Revoked(proto::Revoked {}),
-        // The sender checks the size itself.
+        // `TooLarge` should not occur here, because the sender checks the size before it forwards a command.
         Err(ProposeError::Unknown(_) | ProposeError::TooLarge(_)) => ResponseMessage::Unknown(proto::OutcomeUnknown {}),
-        // The last two are returned before anything was proposed. This node can't write, but another may lead.
+        // `Stalled` and `Fatal` are returned before anything is proposed. This node can't write, but another member may
+        // become the leader.
         Err(ProposeError::NotLeader { .. } | ProposeError::Stalled(_) | ProposeError::Fatal(_)) => {
             ResponseMessage::NotLeader(proto::NotLeader {})
         }

@@ -25,7 +25,7 @@ fn forward(cluster: &RaftCluster, id: u128) -> Forward {
 fn handing_over(cluster: &RaftCluster, leader: u128, to: u128) -> impl Future<Output = ()> + use<> {
     let host = cluster.host(leader).clone();
     async move {
-        // This node may not lead any more, or the other may lag too far.
+        // The transfer may fail: this node may not lead any more, or the target may lag too far.
         let _ = host.transfer_leader(RANGE, NodeId(to)).await;
     }
 }
@@ -52,7 +52,7 @@ fn fate(outcome: Result<Applied, ProposeError>) -> Fate {
 /// A command that was sent.
 struct Sent {
     number: u64,
-    /// Earlier commands that were still unanswered when this one got its position.
+    /// The earlier commands that were still in flight when the order of this command was fixed.
     ahead: Vec<u64>,
     response: PendingOutcome,
     fate: Option<Fate>,
@@ -67,7 +67,8 @@ impl Sent {
     }
 }
 
-/// Sends numbers to one member, several in flight. Returns the outcome of each, and the numbers that were ahead of it.
+/// Sends numbered commands to one member, with several in flight. Returns each command's outcome, and the commands that
+/// were in flight ahead of it.
 async fn client(forward: Forward, first: u64, bulk: usize, stop: CancellationToken) -> BTreeMap<u64, (Fate, Vec<u64>)> {
     let mut fates = BTreeMap::new();
     let mut on_their_way = VecDeque::<Sent>::new();
@@ -133,9 +134,9 @@ async fn no_command_overtakes_another_while_leaders_change() {
     let mut fates = BTreeMap::new();
     for (n, client) in clients {
         let ended = tokio::time::timeout(Duration::from_secs(60), client).await;
-        fates.insert(n, ended.expect("every command is answered").unwrap());
+        fates.insert(n, ended.expect("every command gets an outcome").unwrap());
     }
-    // Once a later command is applied everywhere, all earlier ones have arrived.
+    // Once a later command is applied on all members, all earlier commands have arrived.
     let one = forward(&cluster, 1);
     let long = soon() + Duration::from_secs(60);
     one.propose(RANGE, command(7 << 32, 0), long).await.unwrap();
@@ -170,7 +171,7 @@ async fn no_command_overtakes_another_while_leaders_change() {
     cluster.kill(1).await;
 }
 
-/// Timeouts so long that no election happens by itself.
+/// A configuration whose timeouts are so long that no election starts by itself.
 fn still() -> HostConfig {
     HostConfig {
         lease: Duration::from_secs(200),
@@ -245,7 +246,7 @@ async fn a_broken_stream_leaves_sent_commands_unknown_and_rejects_the_rest() {
     let sent = fates.iter().take_while(|fate| **fate == Fate::Unknown).count();
     assert!(fates[sent..].iter().all(|fate| *fate == Fate::Rejected), "{fates:?}");
     assert!((1..15).contains(&sent), "{fates:?}");
-    // Nothing is sent again automatically. New commands go behind all that may still arrive.
+    // No command is resent automatically. New commands are ordered after all commands that may still arrive.
     way.send_replace(Relayed::Open);
     cut_replication(&cluster, 1, Relayed::Open);
     forward.propose(RANGE, command(100, 0), soon()).await.unwrap();
@@ -309,7 +310,7 @@ async fn commands_are_not_forwarded_while_local_ones_are_in_flight() {
     let earlier = forward.submit(RANGE, command(1, 4 << 20), soon()).await.unwrap();
     let ForwardParts { leaders, peers, .. } = &forward.inner.parts;
     leaders.hear(RANGE, 99, Some(NodeId(2)));
-    // Opened by a command that found the range idle, just before the earlier one was submitted.
+    // Simulate a stream that a command opened while the range was still idle, just before `earlier` was submitted.
     let open = OpenForwardStream {
         range: RANGE.0,
         ..OpenForwardStream::default()
@@ -340,7 +341,8 @@ async fn a_command_finds_the_leader_once_there_is_one() {
     forward.propose(RANGE, command(0, 0), soon()).await.unwrap();
     cluster.kill(leader).await;
     let long = Instant::now() + Duration::from_secs(60);
-    // The connection to the killed leader may break with the command on it. Then only the client may send it again.
+    // The connection to the killed leader may break while the command is in flight. Then only the client may resend the
+    // command.
     let outcome = forward.propose(RANGE, command(1, 0), long).await;
     assert!(matches!(fate(outcome), Fate::Applied | Fate::Unknown));
     forward.propose(RANGE, command(2, 0), long).await.unwrap();
@@ -350,7 +352,8 @@ async fn a_command_finds_the_leader_once_there_is_one() {
     assert!(log == [0, 1, 2] || log == [0, 2], "{log:?}");
 }
 
-/// Answers with the request's body and the number of its version; or only with half of that, or never completely.
+/// Opens a handler that responds with the request's body and API version. For the body `no`, it fails halfway. For the
+/// body `never`, it never completes the response.
 fn echo(forward: &Forward, stopped: &Arc<watch::Sender<bool>>) {
     let stopped = stopped.clone();
     forward.open(ForwardEndpoint::Kafka, move |request, response| {
@@ -395,7 +398,7 @@ fn kafka(body: &'static [u8]) -> Request {
     })
 }
 
-/// All parts of the response of member 1 to member 2.
+/// Sends a request from member 2 to member 1, and returns all parts of the response.
 async fn ask(two: &Forward, request: Request, within: Duration) -> Result<Vec<Part>, ForwardError> {
     let mut response = two.request_stream(NodeId(1), request, within).await?;
     let mut parts = Vec::new();

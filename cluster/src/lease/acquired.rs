@@ -1,5 +1,5 @@
-//! The sender's side: the lease that this node holds from one member, and the tickets of the changes that it sends
-//! there.
+//! The sender's side: the lease that this node holds from one member, and the tickets of the changes that this node
+//! forwards to that member.
 
 use super::{Origin, validity};
 use crate::peer::proto::{self, RenewRequest, RenewResponse};
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct AcquiredLease {
     duration: Duration,
     state: Mutex<AcquiredLeaseState>,
-    /// The sequence of the last renewal that the grantor has confirmed.
+    /// The sequence number of the last renewal that the grantor has confirmed.
     confirmed: watch::Sender<u64>,
     hurry: Notify,
 }
@@ -23,17 +23,18 @@ pub(super) struct AcquiredLease {
 #[derive(Default)]
 struct AcquiredLeaseState {
     last: Option<Renewal>,
-    /// Whether the expiry of `last` is still to come.
+    /// True from a confirmed renewal until `check_expiry` notices that the lease has expired.
     is_valid: bool,
     expiry: CancellationToken,
-    /// The sequence of the last renewal that was sent.
+    /// The sequence number of the last renewal that was sent.
     sequence: u64,
     next_ticket: u64,
-    /// One entry for each forwarded change that has no outcome yet. The limits of requests in flight bound them.
+    /// One entry for each forwarded change that has no outcome yet. The limits on requests in flight bound the size of
+    /// this map.
     open: BTreeMap<u64, Origin>,
 }
 
-/// A renewal that was answered.
+/// A renewal that the grantor has confirmed.
 #[derive(Clone, Copy)]
 struct Renewal {
     sent: Instant,
@@ -47,10 +48,10 @@ pub(crate) struct Ticket {
     lease: Arc<AcquiredLease>,
 }
 
-/// Tells when the grantor surely refuses the tickets that were revoked so far.
+/// The moment from which the grantor is certain to refuse the tickets that were revoked so far.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fence {
-    /// The last renewal that may list them as open.
+    /// The sequence number of the last renewal that may list the revoked tickets as open.
     sequence: u64,
     /// When the lease expires at the grantor, unless a later renewal arrives.
     expires: Instant,
@@ -107,7 +108,8 @@ impl AcquiredLease {
         }
     }
 
-    /// Whether much more time has passed at the grantor than here. A suspended virtual machine sees no other sign.
+    /// Whether much more time has passed at the grantor than on this node. This is the only way to notice that a
+    /// virtual machine was suspended with its clock stopped.
     pub fn shows_stopped_clock(&self, reply: RenewResponse) -> bool {
         let last = self.state.lock().last.filter(|last| last.reply.run == reply.run);
         last.is_some_and(|last| {
@@ -126,12 +128,13 @@ impl AcquiredLease {
         self.confirmed.send_modify(|last| *last = sequence.max(*last));
     }
 
-    /// When the last renewal was sent that got a reply.
+    /// When this node sent the last renewal that the grantor has confirmed.
     pub fn renewed_at(&self) -> Option<Instant> {
         self.state.lock().last.map(|last| last.sent)
     }
 
-    /// Returns when the lease expires. If that has happened, it cancels [`Self::expiry`] and returns `None`.
+    /// Returns the time at which the lease expires. If the lease has expired already, cancels [`Self::expiry`] and
+    /// returns `None`.
     pub fn check_expiry(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         let expires = state.last.map(|last| last.sent + self.duration);
@@ -146,7 +149,8 @@ impl AcquiredLease {
         self.state.lock().expiry.clone()
     }
 
-    /// Passes all fences, and issues no tickets until a new process grants a lease.
+    /// Reports that the grantor's process has ended. This releases all waits for fences, and no tickets are issued
+    /// until a new process grants a lease.
     pub fn grantor_ended(&self) {
         let mut state = self.state.lock();
         state.last = None;
@@ -154,7 +158,7 @@ impl AcquiredLease {
         self.confirmed.send_replace(state.sequence);
     }
 
-    /// Starts the next renewal as soon as the earlier ones are answered.
+    /// Starts the next renewal as soon as no earlier renewal is in flight.
     pub fn hurry(&self) {
         self.hurry.notify_one();
     }
@@ -163,7 +167,8 @@ impl AcquiredLease {
         self.hurry.notified().await;
     }
 
-    /// Takes one round trip if the grantor answers, and otherwise a little more than the lease's duration at most.
+    /// Waits until `fence` has passed. This takes one round trip if the grantor responds, and otherwise at most a
+    /// little more than the lease's duration.
     pub async fn wait_for(&self, fence: Fence) {
         let mut confirmed = self.confirmed.subscribe();
         // After the time limit, the grantor refuses all tickets of this lease.
@@ -172,12 +177,12 @@ impl AcquiredLease {
 }
 
 impl Ticket {
-    /// What the change carries.
+    /// The id that is sent with the forwarded change.
     pub fn id(&self) -> proto::Ticket {
         self.id
     }
 
-    /// Reports that the receiver has dealt with the change, or that it was never sent. No fence is needed then.
+    /// Reports that the receiver has handled the change, or that the change was never sent. No fence is needed then.
     pub fn close(self) {
         self.lease.state.lock().open.remove(&self.id.number);
     }

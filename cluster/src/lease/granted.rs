@@ -8,7 +8,7 @@ use storage::ids::NodeId;
 use storage::planted::{self, Bug};
 use tokio::time::Instant;
 
-/// Whether a forwarded change may be executed. Only `Open` can change to another state.
+/// Whether a forwarded change may be executed. A ticket that is revoked or expired never becomes open again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TicketState {
     /// The sender still waits for the outcome.
@@ -26,9 +26,9 @@ struct GrantedLease {
     renewal: RenewRequest,
 }
 
-/// The last lease of each other member.
+/// The latest lease that this node has granted to each other member.
 pub(super) struct GrantedLeases {
-    /// The zero of the clock in the replies.
+    /// The instant from which `clock_ms` in the responses is counted.
     started: Instant,
     leases: RwLock<BTreeMap<NodeId, GrantedLease>>,
 }
@@ -41,7 +41,8 @@ impl GrantedLeases {
         }
     }
 
-    /// Extends a lease, or grants a new one if it has expired. Returns its id, and this node's clock in milliseconds.
+    /// Extends the holder's lease, or grants a new lease if the old lease has expired. Returns the lease's id, and this
+    /// node's clock in milliseconds.
     pub fn renew(&self, holder: NodeId, renewal: RenewRequest) -> (u64, u64) {
         let mut leases = self.leases.write();
         let now = Instant::now();
@@ -83,7 +84,7 @@ impl GrantedLeases {
         }
     }
 
-    /// Ends all tickets that a member has issued so far.
+    /// Invalidates all tickets that a member has issued so far.
     pub fn end_tickets(&self, holder: NodeId) {
         self.leases
             .write()
@@ -105,7 +106,8 @@ impl GrantedLeases {
         leases.values().map(|lease| lease.expires).filter(|at| *at > now).min()
     }
 
-    /// A valid lease stays, because its holder may be a new member that this node's catalog does not show yet.
+    /// Forgets the expired leases of nodes that are not members. A valid lease stays, because its holder may be a new
+    /// member that this node's catalog does not show yet.
     pub fn forget_expired_unless(&self, is_member: impl Fn(NodeId) -> bool) {
         let mut leases = self.leases.write();
         let now = Instant::now();

@@ -1,6 +1,6 @@
 //! The origin of a task's work: a client connection, or a change that another member has forwarded.
 //!
-//! It is a task-local value, so that every proposal is checked without a handler having to remember it. A handler that
+//! The origin is a task-local value, so every proposal is checked without any code in the handlers. A handler that
 //! moves a change to another task passes the origin on with [`Origin::scope`].
 
 use super::Tenure;
@@ -17,7 +17,8 @@ tokio::task_local! {
     static ORIGIN: Origin;
 }
 
-/// Who has requested the work of a task. The default is the node itself, whose work is never late. Cheap to clone.
+/// The client connection or member that has requested the work of a task. The default is the node itself, whose work is
+/// never late. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Origin(Option<Arc<OriginState>>);
 
@@ -61,7 +62,8 @@ impl Origin {
         ORIGIN.scope(self, work)
     }
 
-    /// Whether the client may have given up and continued elsewhere. Its requests must change nothing then.
+    /// Whether the client may have given up and continued at another member. The requests of a late origin must change
+    /// nothing.
     pub fn is_late(&self) -> bool {
         self.0.as_ref().is_some_and(|state| match &state.source {
             RequestSource::Client(tenure) => state.is_abandoned.load(Relaxed) || tenure.has_ended(),
@@ -86,8 +88,8 @@ impl Origin {
 
     /// Reports that the client has disconnected after it had `waited` for a response.
     ///
-    /// Its requests become late in two cases. If it has waited for a lease or more, it has timed out. If this node has
-    /// just failed a health check, a load balancer may have closed the connection.
+    /// The client's requests become late in two cases. If the client has waited for a lease's duration or longer, it
+    /// has timed out. If this node has just failed a health check, a load balancer may have closed the connection.
     ///
     /// Otherwise the requests still run: the client wants no response, or has only closed its sending side.
     pub fn note_disconnect(&self, waited: Duration) {
@@ -108,10 +110,11 @@ impl Origin {
         }
     }
 
-    /// Waits until no other member can still propose a change that this node has given up. Call it before each response
-    /// and before the connection closes, because the client continues then.
+    /// Waits until no other member can still propose a change that this node has abandoned. Call this before each
+    /// response and before closing the connection, because the client then continues with newer changes.
     ///
-    /// It returns at once if all changes got an outcome, and otherwise within a little more than a lease. Cancel safe.
+    /// Returns at once if all changes got an outcome, and otherwise within a little more than a lease's duration.
+    /// Cancel safe.
     pub async fn wait_for_fences(&self) {
         let Some(state) = &self.0 else { return };
         let next = || {
@@ -120,7 +123,7 @@ impl Origin {
             pending.find_map(|(index, (lease, fence))| fence.map(|fence| (index, lease.clone(), fence)))
         };
         while let Some((index, lease, fence)) = next() {
-            // The box keeps this rare wait out of the size of every connection.
+            // Box this rare wait, so that it does not enlarge the future of every connection.
             Box::pin(lease.wait_for(fence)).await;
             state.receivers.lock()[index].1.take_if(|pending| *pending == fence);
         }

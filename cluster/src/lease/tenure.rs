@@ -1,6 +1,7 @@
 //! Tenures: the periods in which a member was neither frozen nor cut off for as long as a lease.
 //!
-//! A period without a majority is a tenure, too. The member then still serves the partitions that have one.
+//! A period without a majority is a tenure, too. The member then still serves the partitions whose ranges do have a
+//! majority.
 
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
@@ -11,7 +12,8 @@ use storage::planted::{self, Bug};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Gives the client ports the node's current tenure. That of a node without other members never ends. Clones share it.
+/// Gives the client ports the node's current tenure. The tenure of a store's only member never ends. All clones share
+/// their state.
 #[derive(Clone, Default)]
 pub struct Tenures(Arc<ArcSwap<TenureState>>);
 
@@ -21,10 +23,10 @@ pub struct Tenure(Arc<TenureState>);
 
 #[derive(Default)]
 struct TenureState {
-    /// `None` while the node is alone or starting.
+    /// When the tenure expires unless it is extended. `None` while the node is starting, or is the only member.
     limit: RwLock<Option<TenureLimit>>,
     ended: CancellationToken,
-    /// When the node last told a health check that it is not ready.
+    /// When the node last responded to a health check with "not ready".
     not_ready_at: RwLock<Option<Instant>>,
 }
 
@@ -40,15 +42,16 @@ impl Tenures {
         Tenure(self.0.load_full())
     }
 
-    /// Reports that the node has failed a health check. A load balancer may now close its connections at once, and
-    /// their clients continue elsewhere.
+    /// Reports that the node has failed a health check. A load balancer may now close the node's client connections at
+    /// once, and the clients then continue at other members.
     pub fn note_not_ready(&self) {
         *self.0.load().not_ready_at.write() = Some(Instant::now());
     }
 }
 
 impl Tenure {
-    /// Reads the clock, so it is right in the first moment after a freeze, before any timer has fired.
+    /// Whether the tenure has expired. This reads the clock, so the result is correct even right after a freeze, before
+    /// any timer has fired.
     pub(super) fn has_ended(&self) -> bool {
         self.0.limit.read().is_some_and(|limit| limit.expires <= Instant::now())
     }
@@ -58,7 +61,8 @@ impl Tenure {
         self.0.ended.cancelled().await;
     }
 
-    /// Whether a disconnect means that the client continues at another member. It has `waited` for a response.
+    /// Whether a disconnect means that the client continues at another member. `waited` is how long the client had
+    /// waited for a response.
     pub(super) fn is_failover(&self, waited: Duration) -> bool {
         let not_ready_at = *self.0.not_ready_at.read();
         self.0.limit.read().is_some_and(|TenureLimit { lease, .. }| {
@@ -73,7 +77,7 @@ pub(super) struct TenureKeeper {
     pub voters: Vec<NodeId>,
     tenures: Tenures,
     lease: Duration,
-    /// Whether the current tenure began without a majority, and has had none since.
+    /// Whether the current tenure began without a majority, and has not had a majority since.
     lacks_majority: bool,
 }
 
@@ -87,14 +91,15 @@ impl TenureKeeper {
         }
     }
 
-    /// Lifts the limit of the tenure: the clients of the only member can't continue elsewhere.
+    /// Removes the expiry of the tenure, because the clients of a store's only member can't continue at another member.
     pub fn continue_alone(&mut self) {
         self.replace_expired();
         self.lacks_majority = false;
         *self.tenures.current().0.limit.write() = None;
     }
 
-    /// `renewed_at`: when this node sent the last renewal that a voter has answered.
+    /// Extends the tenure if a majority of the voters has confirmed recent renewals. `renewed_at` returns when this
+    /// node sent the last renewal that a voter has confirmed.
     pub fn update(&mut self, renewed_at: impl Fn(NodeId) -> Option<Instant>) {
         if planted::has(Bug::KeepsTenure) {
             return;
@@ -108,14 +113,14 @@ impl TenureKeeper {
                 self.lacks_majority = false;
                 self.extend_from(at);
             }
-            // Only a freeze or the return of a member ends this tenure.
+            // A tenure without a majority ends only with a freeze, or when a member returns.
             None if self.lacks_majority => self.extend_from(Instant::now()),
             None => {}
         }
     }
 
-    /// Reports that a member answers again. Without a majority, that may be the end of a fault which also held back the
-    /// bytes of clients.
+    /// Reports that a member responds again. This ends a tenure without a majority, because the same network fault may
+    /// have delayed the requests of clients.
     pub fn note_return(&mut self) {
         if self.lacks_majority {
             self.begin_next("it had lost its majority, and a member is reachable again");
@@ -129,7 +134,8 @@ impl TenureKeeper {
         }
     }
 
-    /// The expiry never moves back, so a new voter has time for its first response.
+    /// Extends the tenure to one lease after `renewed`. The expiry never moves to an earlier time, so a new voter has
+    /// time for its first response.
     fn extend_from(&self, renewed: Instant) {
         let tenure = self.tenures.current();
         let lease = self.lease;

@@ -1,4 +1,4 @@
-//! Leases between members whose messages the tests deliver by hand.
+//! Tests of leases between members. The tests deliver each message by hand.
 
 use super::*;
 use futures::FutureExt;
@@ -8,7 +8,7 @@ const LEASE: Duration = Duration::from_secs(1);
 const SENDER: NodeId = NodeId(1);
 const RECEIVER: NodeId = NodeId(2);
 
-/// Two of three voters.
+/// Two members of a store that has three voters.
 struct Pair {
     sender: Leases,
     receiver: Leases,

@@ -6,7 +6,7 @@
 //!     belongs to another with declarations:  a join error
 //!     has no store, or an empty one:         Adopt; it restarts as a member of this store
 //!       and the row's node was a member:     that node lost its disk: Unbind first
-//!     has a damaged data directory:                  the same, if the data directory is the row's, and may be given up
+//!     has a damaged data directory:          Adopt, if the directory is this member's and may be given up
 //! ```
 //!
 //! A node that lost its disk has forgotten its votes, so it must never return under its old id.
@@ -28,7 +28,7 @@ use uuid::Uuid;
 /// Pause before a node is contacted again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Nodes that were contacted, and the problems with others. Cheap to clone; all clones share their state.
+/// Tracks the nodes that were contacted, and why other nodes can't join. Cheap to clone; all clones share their state.
 #[derive(Clone)]
 pub(super) struct Adoptions {
     gossip: Gossip,
@@ -39,25 +39,27 @@ pub(super) struct Adoptions {
 struct AdoptionState {
     met: BTreeSet<NodeId>,
     join_errors: BTreeMap<BrokerId, String>,
-    /// Rows being checked, or checked a moment ago.
+    /// The members that are being checked, or were checked less than `RETRY_DELAY` ago.
     busy: BTreeSet<BrokerId>,
 }
 
-/// The action for the node found at a row's address.
+/// What to do with the node that was found at a member's address.
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {
-    /// It belongs to this store and is the row's node.
+    /// The node belongs to this store, and is the node that the member's row names.
     Met(NodeId),
-    /// It belongs to this store, and the row does not name a node yet.
+    /// The node belongs to this store, and the member's row names no node yet.
     Bind(NodeId),
-    /// It has no declarations of its own.
+    /// The node has no declarations of its own, so the store can adopt it.
     Adopt(NodeId),
-    /// It has no declarations of its own, and it replaces the row's node, which was a member.
+    /// A node without declarations replaces the member's previous node. The value is the previous node, which must be
+    /// unbound first.
     Unbind(NodeId),
 }
 
-/// What to do with the node that sent `greeting`, or why it can't be adopted. `was_member`: the row's node has taken
-/// part in the store. `may_replace` says whether the store can do without a node.
+/// Decides what to do with the node that sent `greeting`, or returns why it can't be adopted. `was_member` is true if
+/// the node in the member's row has taken part in the store. `may_replace` checks whether the store can do without a
+/// node.
 fn judge(
     member: &Member,
     was_member: bool,
@@ -66,7 +68,8 @@ fn judge(
     may_replace: impl Fn(NodeId, Loss) -> Result<(), String>,
 ) -> Result<Finding, String> {
     let node = greeting.node;
-    // A restore drill has banned the members of the original. It must not advise emptying them.
+    // A store that was recovered as a drill has banned the members of the original store. Its error must not advise
+    // emptying their data directories.
     let is_in_other_store = greeting.data_dir == DataDirState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
@@ -116,7 +119,8 @@ fn judge(
     }
     let may_replace = |old| may_replace(old, loss).map_err(|why| format!("{} and can't replace it: {why}", stranger()));
     match (member.node, greeting.data_dir.former_ids()) {
-        // The row may have been unbound long ago.
+        // The member's previous node may have been unbound long ago, so check the node that owned the damaged
+        // directory.
         (None, Some(ids)) => may_replace(ids.node.unwrap_or(node)).map(|()| Finding::Adopt(node)),
         (None, None) => Ok(Finding::Adopt(node)),
         (Some(wanted), _) if wanted == node => Ok(Finding::Adopt(node)),
@@ -132,7 +136,8 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     }
     let is_own = |node: NodeId| match state.member(node) {
         Some(owner) => owner.broker == member.broker,
-        // An earlier node of this store, or one that has not been bound yet.
+        // The id belongs to no member. Accept it if it is an earlier node of this store, or a node that has not been
+        // bound yet.
         None => member.node.is_none() && (ids.store.is_some() || state.is_banned(node)),
     };
     let owner = match (ids.store, ids.node) {
@@ -146,8 +151,9 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     ))
 }
 
-/// Checks that a recovered store may adopt the node at an address that it has inherited. A restore drill has the
-/// addresses of the original, and differs from a real recovery only in that its survivor runs elsewhere.
+/// Checks that a recovered store may adopt the node at an address that the store has inherited. A recovery drill
+/// inherits the addresses of the original store. The drill differs from a real recovery only in that its surviving
+/// member runs at another address.
 async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, member: &Member) -> Result<(), String> {
     if member.inherited_at != member.at {
         return Ok(());
@@ -180,19 +186,20 @@ impl Adoptions {
         self.known.lock().met.clone()
     }
 
-    /// Why declared members can't join, by row.
+    /// Why declared members can't join, by broker id.
     pub fn join_errors(&self) -> BTreeMap<BrokerId, String> {
         self.known.lock().join_errors.clone()
     }
 
-    /// Checks rows that have not joined and members that are silent. Returns at once; the checks run in the background.
+    /// Checks the members that have not joined or are silent. Returns at once; the checks run in the background.
     pub fn check_members(&self, store: &StoreHandles, me: NodeId, state: &CatalogState, seen: &ClusterView) {
         let Some(id) = state.incarnation() else { return };
         for member in state.members().filter(|member| member.phase != MemberPhase::Leaving) {
             let Some(at) = member.at.clone() else { continue };
             let known = &mut *self.known.lock();
             let joined = |node| member.phase == MemberPhase::Joined || seen.replica(SYSTEM_RANGE, node).is_some();
-            // A node that was found may lose its disk before it has joined.
+            // A node that was found at the member's address counts as a former member, because it may lose its disk
+            // before it has joined.
             let former = member.node.filter(|node| joined(*node) || member.was_found);
             let is_there =
                 |node| (former.is_none() || seen.live.contains(&node)) && (joined(node) || known.met.contains(&node));
@@ -260,8 +267,8 @@ impl Adoptions {
                 MemberCommand::Unbind { broker, node }
             }
         };
-        let made = store.catalog.propose(CatalogCommand::Member(change)).await;
-        made.map(drop).map_err(|error| error.to_string())
+        let proposed = store.catalog.propose(CatalogCommand::Member(change)).await;
+        proposed.map(drop).map_err(|error| error.to_string())
     }
 }
 

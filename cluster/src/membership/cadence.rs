@@ -1,4 +1,5 @@
-//! Halves the rounds of the control loop while nothing changes. They are a large part of what an idle member costs.
+//! Halves the rate of the control loop while nothing changes. The loop's rounds are a large part of an idle member's
+//! cost.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -25,7 +26,7 @@ impl Cadence {
         self.last_change = Instant::now();
     }
 
-    /// Whether this tick goes without a round. Never two in a row do.
+    /// Whether to skip the round at this tick. Two consecutive ticks are never skipped.
     pub fn skips_tick(&mut self) -> bool {
         self.has_skipped = !self.has_skipped && self.last_change.elapsed() >= SETTLED_AFTER;
         self.has_skipped

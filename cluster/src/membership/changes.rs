@@ -1,4 +1,4 @@
-//! The changes of ranges that this node leads: at most one per range at a time.
+//! Runs membership changes and leader transfers for the ranges that this node leads, at most one per range at a time.
 
 use super::steps::Step;
 use crate::raft::{ChangeError, RangeHost};
@@ -12,12 +12,13 @@ use storage::tasks;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-/// A change that takes longer is reconsidered. Raft may still complete it.
+/// The time limit for a change. After this time the next step is chosen anew, although Raft may still complete the
+/// change.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause of a range after a refused or failed change.
+/// The pause before the next change of a range, after a change was refused or has failed.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
-/// Pause before a planned transfer is repeated. A failed one has cost the range an election, and a drain tries even a
-/// member that is held down.
+/// The pause before a failed leader transfer is repeated. Each failed transfer costs the range an election. A hold-down
+/// is not enough, because a drain also tries members that are held down.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
@@ -26,18 +27,18 @@ pub(super) struct Changes {
     failed_transfers: FailedTransfers,
 }
 
-/// When the last transfer of a range has failed.
+/// The time of the last failed leader transfer of each range.
 type FailedTransfers = Arc<Mutex<BTreeMap<RangeId, Instant>>>;
 
 impl Changes {
-    /// Whether a planned transfer of the range must wait, because one has just failed.
+    /// Whether a planned leader transfer of the range must wait, because a transfer has failed recently.
     pub fn delays_transfer(&self, range: RangeId) -> bool {
         let mut failed = self.failed_transfers.lock();
         failed.retain(|_, at| at.elapsed() < TRANSFER_BACKOFF);
         failed.contains_key(&range)
     }
 
-    /// Starts a step, unless another one is in progress. Returns whether it has started.
+    /// Starts a step, unless another step of the range is in progress. Returns whether the step was started.
     pub fn consider(&mut self, host: &RangeHost, range: RangeId, step: &Step) -> bool {
         self.running.retain(|_, change| !change.is_finished());
         let Entry::Vacant(idle) = self.running.entry(range) else {
@@ -66,7 +67,7 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
     };
     match timeout(CHANGE_TIMEOUT, change).await {
         Ok(Ok(())) => tracing::info!(%range, ?step, "changed the {subject} of a range"),
-        // The new leader continues, or this one does once it can.
+        // Not an error: the new leader continues the work, or this leader retries once it can.
         Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}
         Ok(Err(error)) => {
             tracing::warn!(%range, ?step, %error, "cannot change the {subject} of a range");

@@ -1,5 +1,5 @@
-//! The recent commit indexes of the ranges that this node leads. They measure in time how far a replica lags: a replica
-//! may answer every heartbeat and lack only a few entries, but never get them.
+//! The recent commit indexes of the ranges that this node leads. They measure a replica's lag in time. Counting entries
+//! is not enough: a replica may respond to every heartbeat and lack only a few entries, but never receive them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,21 +9,22 @@ use tokio::time::Instant;
 /// A replica is out of sync if it lacks an entry that was committed this long ago.
 const MAX_LAG_TIME: Duration = Duration::from_secs(5);
 
-/// Earlier commit indexes of a range. `None`: no entry.
+/// Earlier commit indexes of a range. A field is `None` if no entry is known to have been committed at that time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EarlierCommits {
-    /// At the previous report.
+    /// The commit index at the previous status report.
     pub previous: Option<u64>,
-    /// [`MAX_LAG_TIME`] ago.
+    /// The commit index [`MAX_LAG_TIME`] ago.
     pub overdue: Option<u64>,
 }
 
-/// One sample for each report in the last [`MAX_LAG_TIME`], and the one before.
+/// The recent commit indexes of each range: one sample for each status report in the last [`MAX_LAG_TIME`], and one
+/// older sample.
 #[derive(Default)]
 pub(super) struct CommitHistory(BTreeMap<RangeId, VecDeque<(Instant, Option<u64>)>>);
 
 impl CommitHistory {
-    /// Adds the commit index of a report.
+    /// Records the commit index of a new status report, and returns the earlier commit indexes.
     pub fn record(&mut self, range: RangeId, committed: Option<u64>) -> EarlierCommits {
         let samples = self.0.entry(range).or_default();
         let previous = samples.back().map_or(committed, |(_, index)| *index);

@@ -1,11 +1,11 @@
-//! What a member derives from the reports about broken links.
+//! Derives which members can reach each other from their reports about broken links.
 
 use super::gossip::ClusterView;
 use crate::routes::BrokenLink;
 use std::collections::BTreeSet;
 use storage::ids::NodeId;
 
-/// Whether `from` reports that it can't call `to`, not even through others.
+/// Whether `from` reports that it can't call `to`, not even through other members.
 fn lacks_path(seen: &ClusterView, from: NodeId, to: NodeId) -> bool {
     seen.recent(from)
         .is_some_and(|report| report.broken_links.cut_off.contains(&to))
@@ -16,9 +16,11 @@ pub(super) fn are_connected(seen: &ClusterView, one: NodeId, other: NodeId) -> b
     !lacks_path(seen, one, other) && !lacks_path(seen, other, one)
 }
 
-/// Whether a majority of `voters` may go on without `me`: it can call none of them, or none of them can call it.
+/// Whether a majority of `voters` may continue without `me`. That is the case if `me` can't call a majority, or if a
+/// majority can't call `me`.
 ///
-/// Paths are transitive, so a connected majority is never partly one and partly the other.
+/// Paths are transitive, so the members of a connected majority all lack the same direction. The two directions can
+/// therefore be counted separately.
 pub(super) fn is_isolated(seen: &ClusterView, me: NodeId, voters: &[NodeId]) -> bool {
     let outgoing = voters.iter().filter(|voter| lacks_path(seen, me, **voter));
     let incoming = voters.iter().filter(|voter| lacks_path(seen, **voter, me));

@@ -10,15 +10,16 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::time::Instant;
 
-/// Most voters of the catalog. The other members are learners, so a declaration does not wait for more of them.
+/// The maximum number of voters of the catalog. Further members are learners, so that a declaration need not wait for
+/// them.
 const MAX_CATALOG_VOTERS: usize = 5;
-/// Interval of the placement while nothing changes but the sizes of the ranges.
+/// The interval at which the placement is recomputed while only the sizes of the ranges change.
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The state of the controller, for as long as this node leads the catalog.
 pub struct Controller {
     since: Instant,
-    /// When the placement had nothing to do.
+    /// The time and the inputs of the last placement, if that placement had nothing to do.
     idle: Option<(Instant, PlacementInputs)>,
 }
 
@@ -33,7 +34,8 @@ impl Controller {
         }
     }
 
-    /// The members that were away for longer than the store allows. `started`: when this node began to listen.
+    /// The members that have been silent for longer than `replace_after_ms`. `started` is when this node began to
+    /// receive status reports.
     pub fn absent(
         &self,
         state: &CatalogState,
@@ -42,7 +44,7 @@ impl Controller {
         started: Instant,
     ) -> BTreeSet<NodeId> {
         let limit = state.reassignments().replace_after_ms.map(Duration::from_millis);
-        // This node may have been the one that was cut off.
+        // A new controller waits before it judges other members, because this node itself may have been cut off.
         let Some(limit) = limit.filter(|limit| started.elapsed() >= *limit && self.since.elapsed() >= HIDDEN_AFTER)
         else {
             return BTreeSet::new();
@@ -55,7 +57,7 @@ impl Controller {
             .collect()
     }
 
-    /// The next commands. Empty once everything is up to date.
+    /// The commands that the controller should propose next. Empty once the catalog needs no change.
     pub fn commands(&mut self, state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
         let mut commands = commands(state, seen);
         let led = state.ranges().filter(|row| seen.range(row.id).is_some()).count();
@@ -64,7 +66,7 @@ impl Controller {
         if !self.idle.as_ref().is_some_and(is_idle) {
             let placement = placement(state, seen);
             self.idle = placement.is_empty().then(|| (Instant::now(), inputs));
-            // Before a range is removed.
+            // The placement commands come first, because a later command may remove a range that they refer to.
             commands.splice(0..0, placement);
         }
         commands
@@ -72,14 +74,14 @@ impl Controller {
 }
 
 /// The desired members of the system range. Every node that may have the catalog holds a replica, and some of the
-/// coordinating members vote. `known`: nodes that were contacted and belong to this store.
+/// coordinating members vote. `known` has the nodes that were contacted and belong to this store.
 pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &ClusterView) -> Goal {
     let mut goal = Goal::default();
     let mut candidates = Vec::new();
     for member in state.members() {
         let Some(node) = member.node else { continue };
-        // A leaving member keeps its replica until it holds no other range: it may lead one, and learns from the
-        // catalog who replaces it there.
+        // A leaving member keeps its replica of the catalog until it holds no other range. It may still lead a range,
+        // and must learn its successor from the catalog.
         let has = match member.phase {
             MemberPhase::Declared => known.contains(&node),
             MemberPhase::Joined => true,
@@ -99,7 +101,7 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
         }
     }
     let chosen = state.choose(candidates, MAX_CATALOG_VOTERS);
-    // Fewer voters, if only they survive the loss of any rack.
+    // Use fewer voters if only a smaller set keeps its majority after the loss of any rack.
     let mut counts = (3..=chosen.len()).rev();
     let count = counts.find(|count| state.crowded_rack(&chosen[..*count]).is_none());
     goal.voters = chosen[..count.unwrap_or(chosen.len())].iter().copied().collect();
@@ -138,8 +140,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
             }
-            // A member that should vote on the catalog does so before it gets data. Complete ranges then imply a
-            // complete catalog.
+            // A member that should vote on the catalog must do so before it gets data. Once all data ranges have their
+            // voters, the catalog then has its voters, too.
             let holds_catalog = |replica: &ReplicaReport| {
                 replica.is_caught_up() && (replica.voter || !is_due_to_vote(state, seen, node))
             };
@@ -147,8 +149,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
                 commands.push(MemberCommand::Joined { node });
             }
         }
-        // The leader of every range that it may have held confirms that it is gone. A lost range has no leader, so it
-        // keeps only those members that may hold its remains.
+        // A leaving member is removed once the leader of every range that it may have held confirms its removal. A lost
+        // range has no leader, so it blocks only the members that may still hold its data.
         let is_empty = || holds_no_range(state, seen, node) && is_without(seen, SYSTEM_RANGE, node);
         if member.phase == MemberPhase::Leaving && is_empty() {
             commands.push(MemberCommand::Left { node });
@@ -164,8 +166,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     commands
 }
 
-/// Ranges that were lost with dropped members: they have no leader, and all their voters are silent and leaving. If one
-/// of the voters returns, it hands the range over like any leaving member.
+/// The ranges that were lost with dropped members. Such a range has no leader, and all its voters are silent and
+/// leaving. If a voter returns, it hands the range over like any leaving member.
 fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let is_gone = |node: &NodeId| {
         let row = state.member(*node);
@@ -184,11 +186,11 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
 /// disks.
 fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
-    // A range that was being moved may still be on a member that its row no longer names.
+    // A range that was being reassigned may still be on a member that the range's row no longer names.
     let mut leaving = state.members().filter(|member| member.phase == MemberPhase::Leaving);
     let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
     let is_stranded = move |row: &RangeRow| match seen.range(row.id) {
-        // A leader reports for a while after it has lost its majority.
+        // A leader keeps reporting for a while after it has lost its majority, so check the reported voters.
         Some(report) => {
             let voters = report.members.iter().filter(|(_, member)| member.voter);
             let (back, gone): (Vec<_>, Vec<_>) = voters.partition(|(node, _)| may_return(**node));
@@ -203,7 +205,7 @@ fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = Ran
     state.ranges().filter(is_useless).map(|row| row.id)
 }
 
-/// Whether no range has `node` as a member, nor is to have it. The catalog's own range does not count.
+/// Whether `node` holds no data range, and is assigned to none. The system range does not count.
 fn holds_no_range(state: &CatalogState, seen: &ClusterView, node: NodeId) -> bool {
     let never_had = |row: &RangeRow| !row.moved && !row.founders.contains(&node);
     state
@@ -211,7 +213,7 @@ fn holds_no_range(state: &CatalogState, seen: &ClusterView, node: NodeId) -> boo
         .all(|row| !row.voters.contains(&node) && (never_had(row) || is_without(seen, row.id, node)))
 }
 
-/// Whether the leader of a range reports that `node` is no member of it.
+/// Whether the leader of a range reports that `node` holds no replica of the range.
 fn is_without(seen: &ClusterView, range: RangeId, node: NodeId) -> bool {
     let report = seen.range(range);
     report.is_some_and(|report| !report.members.contains_key(&node))

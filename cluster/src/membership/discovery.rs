@@ -1,4 +1,5 @@
-//! Finds members whose addresses have changed. If all have, the catalog can't be changed until they find each other.
+//! Finds members whose addresses have changed. If all addresses have changed, the catalog can't be updated until the
+//! members find each other.
 
 use super::identity::Identity;
 use crate::peer::Peers;

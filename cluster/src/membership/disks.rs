@@ -7,7 +7,8 @@ use crate::raft::DiskState;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{NodeId, RangeId};
 
-/// The voter that takes over a range from `me`, if the disk of `me` is not healthy.
+/// The voter that should take over the leadership of a range from `me`. `None` if the disk of `me` is healthy, or if no
+/// voter is ready.
 pub(super) fn successor(
     state: &CatalogState,
     seen: &ClusterView,
@@ -24,12 +25,12 @@ pub(super) fn successor(
     let candidates = ready.map(|(node, _)| *node).filter(may_lead);
     let (held_down, others): (Vec<NodeId>, _) = candidates.partition(|node| replicas[node].is_held_down);
     let candidates = if others.is_empty() { held_down } else { others };
-    // All ranges are handed over at once, so their ids spread them.
+    // All leaderships are transferred at once, so use the range id to spread them over the candidates.
     let spread = || candidates.get(range.0 as usize % candidates.len().max(1)).copied();
     preferred.filter(|node| candidates.contains(node)).or_else(spread)
 }
 
-/// Whether full disks cost a range the majority that could store records.
+/// Whether full disks leave a range without a majority that can store records.
 pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
     let Some(report) = seen.range(range) else { return false };
     let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
@@ -39,14 +40,16 @@ pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
     report.voters().any(|node| is_full(&node)) && writable.count() * 2 <= report.voters().count()
 }
 
-/// The free bytes that a majority of a range's voters has, if the range [`lacks_space`].
+/// The free disk space that a majority of a range's voters has at least, in bytes. `None` unless the range
+/// [`lacks_space`].
 pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     if !lacks_space(seen, range) {
         return None;
     }
     let report = seen.range(range)?;
     let heard = report.voters().filter(|node| report.members[node].heard);
-    // Until a member has measured its load, only the leader's budget protects it.
+    // A member that has not measured its load yet counts as having unlimited space. Only the leader's budget protects
+    // its disk until then.
     let mut free: Vec<u64> = heard
         .map(|node| seen.load(node).map_or(u64::MAX, |load| load.disk_free))
         .collect();
@@ -55,8 +58,8 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
 }
 
-/// The same for a range with these `voters` that no leader reports on. A new leader reports only after its first
-/// commit, and members with full disks may have to take its log for that.
+/// Like [`shortage`], but for a range with these `voters` that no leader reports on. A new leader reports only after
+/// its first commit, and members with full disks may have to accept its log entries for that commit.
 pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters: &[NodeId]) -> Option<u64> {
     let live = voters.iter().filter(|node| seen.live.contains(node));
     let (full, writable): (Vec<NodeId>, _) = live.partition(|node| seen.disk(**node) == DiskState::Full);
@@ -68,7 +71,7 @@ pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters
         .min()
 }
 
-/// Whether clients should leave `me` alone: its disk is not healthy, and those of most members are.
+/// Whether clients should avoid `me`, because its disk is full or slow while most members have healthy disks.
 pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
     let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();
     let is_healthy = |node: NodeId| {
@@ -78,14 +81,14 @@ pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -
     seen.disk(me) != DiskState::Healthy && members.iter().filter(|node| is_healthy(**node)).count() * 2 > members.len()
 }
 
-/// The replicas whose digest is not that of most copies at the same index.
+/// The replicas whose digest differs from the digest that most replicas have at the same index.
 pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
     let mut hashes: BTreeMap<_, Vec<(NodeId, u64)>> = BTreeMap::new();
     for (node, report) in seen.live.iter().filter_map(|node| Some((*node, seen.recent(*node)?))) {
         for (range, digest) in &report.digests {
             // Builds of other store versions may hash other fields.
-            let place = (*range, digest.index, report.supported_store_version);
-            hashes.entry(place).or_default().push((node, digest.hash));
+            let key = (*range, digest.index, report.supported_store_version);
+            hashes.entry(key).or_default().push((node, digest.hash));
         }
     }
     let mut diverged = BTreeSet::new();
@@ -105,7 +108,7 @@ mod tests {
 
     const RANGE: RangeId = RangeId(1);
 
-    /// Nodes 1 to 3 with these reports. The first leads the range.
+    /// A view of nodes 1 to 3 with these reports. Node 1 leads the range.
     fn seen(mut reports: [StatusReport; 3]) -> ClusterView {
         let voter = ReplicaReport {
             voter: true,

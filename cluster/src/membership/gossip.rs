@@ -16,33 +16,33 @@ use tokio::time::Instant;
 
 /// A member without a report for this long counts as silent.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(3);
-/// A member silent for this long is hidden from clients. Longer than an election, so that a busy leader stays visible.
+/// A member that is silent for this long is hidden from clients. The time is longer than an election, so that a busy
+/// leader stays visible.
 pub(super) const HIDDEN_AFTER: Duration = Duration::from_secs(6);
-/// Interval between a member's reports. Twice as long while nothing changes.
+/// The interval between a member's status reports. It doubles while nothing changes.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replication status of a range's member, as the range's leader reports it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaReport {
-    /// Whether it votes.
     pub voter: bool,
-    /// Number of entries it lacks.
+    /// The number of log entries that the replica lacks.
     pub lag_entries: u64,
-    /// Bytes it lacks, as far as the leader knows.
+    /// The bytes of log entries that the replica lacks, as far as the leader knows.
     pub lag_bytes: u64,
-    /// Whether the leader receives answers from it.
+    /// Whether the replica has responded to the leader recently.
     pub heard: bool,
-    /// Whether it lacks entries that the leader has purged. It then starts from a snapshot and copies record data from
-    /// other members. `lag_bytes` does not include that data.
+    /// Whether the replica lacks entries that the leader has purged. The replica then starts from a snapshot, and
+    /// copies the records from other members. `lag_bytes` does not include these records.
     pub is_copying: bool,
-    /// Whether it lacks entries that were committed at the leader's previous report.
+    /// Whether the replica lacks entries that were already committed at the leader's previous report.
     pub lacks_committed: bool,
-    /// Whether it lacks entries that were committed several seconds ago.
+    /// Whether the replica lacks entries that were committed several seconds ago.
     pub is_stalled: bool,
 }
 
 impl ReplicaReport {
-    /// Whether it is close enough to the end of the log to become a voter or leader.
+    /// Whether the replica is close enough to the end of the log to become a voter or the leader.
     pub fn is_caught_up(&self) -> bool {
         !self.is_copying && self.lag_entries <= super::steps::NEAR_ENTRIES && self.lag_bytes <= super::steps::NEAR_BYTES
     }
@@ -55,12 +55,12 @@ pub struct RangeReport {
     pub term: u64,
     /// All members, including the leader.
     pub members: BTreeMap<NodeId, ReplicaReport>,
-    /// What the leader's replica stores and serves.
+    /// The stored bytes and the traffic of the leader's replica.
     pub usage: RangeUsage,
 }
 
 impl RangeReport {
-    /// The report of the range's leader, without the usage.
+    /// Builds the report of a range that this node leads. `usage` is left at its default.
     pub fn of(progress: &RangeProgress, committed: EarlierCommits) -> Self {
         let last = progress.last.map_or(0, |last| last + 1);
         let member = |member: &MemberProgress| ReplicaReport {
@@ -79,7 +79,6 @@ impl RangeReport {
         }
     }
 
-    /// The voters.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
         self.members
             .iter()
@@ -87,7 +86,7 @@ impl RangeReport {
             .map(|(node, _)| *node)
     }
 
-    /// Voters that answer the leader and are close to the end of its log, in entries, bytes and time.
+    /// The voters that respond to the leader and are close to the end of its log, measured in entries, bytes and time.
     pub fn in_sync(&self) -> BTreeSet<NodeId> {
         let members = self.members.iter();
         let in_sync =
@@ -109,39 +108,38 @@ impl RangeReport {
 /// The status report of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatusReport {
-    /// Its client addresses.
     pub client_addresses: ReportedAddresses,
-    /// The ranges it leads.
+    /// The ranges that the member leads.
     pub led: BTreeMap<RangeId, RangeReport>,
-    /// Whether it is stopping. It then must not get ranges or leadership.
+    /// Whether the member is stopping. A stopping member must not get replicas or leaderships.
     pub stopping: bool,
-    /// The newest store version that its build supports.
+    /// The newest store version that the member's build supports.
     pub supported_store_version: u32,
-    /// The time of its clock, milliseconds since the epoch; 0 if not reported.
+    /// The time on the member's clock, in milliseconds since the epoch; 0 if not reported.
     pub clock_ms: i64,
-    /// Why declared members can't join. Reported by the catalog's leader, which adopts them.
+    /// Why declared members can't join. Only the catalog's leader reports this, because it adopts new members.
     pub join_errors: BTreeMap<BrokerId, String>,
-    /// What it does and uses; `None` while it starts.
+    /// The member's activity and resource usage; `None` while the member starts.
     pub load: Option<MemberLoad>,
-    /// Unless it is healthy, the member must not get leadership.
+    /// The state of the member's disk. A member must not get leaderships unless its disk is healthy.
     pub disk: DiskState,
-    /// How far its catalog is.
+    /// The versions that the member's replica of the catalog has reached.
     pub catalog: CatalogProgress,
-    /// Recent digests of its replicas.
+    /// Recent digests of the member's replicas.
     pub digests: Vec<(RangeId, StateDigest)>,
-    /// The bytes that its new replicas have so far, and those that install a snapshot.
+    /// The bytes copied so far, for each of the member's replicas that has no vote yet or is installing a snapshot.
     pub copied: BTreeMap<RangeId, u64>,
-    /// Bytes per second that it has fetched from other replicas recently.
+    /// The rate at which the member has recently fetched from other replicas, in bytes per second.
     pub fetch_rate: u64,
     /// See [`NodeStatus::process`](crate::peer::NodeStatus::process).
     pub process: u64,
-    /// The durable end of its write-ahead log; 0 while it starts.
+    /// The durable end of the member's write-ahead log; 0 while the member starts.
     pub log_end: u64,
-    /// The ranges in which it knows of damaged records.
+    /// The ranges in which the member has found damaged records.
     pub damaged_ranges: BTreeSet<RangeId>,
-    /// Whether it could not start from its files as they are now.
+    /// Whether the member's files are so damaged that it could not restart from them.
     pub has_damaged_data_dir: bool,
-    /// The members that it can't call directly.
+    /// The peers that the member can't call directly.
     pub broken_links: BrokenLinks,
 }
 
@@ -157,16 +155,17 @@ pub struct Gossip {
     one_ended: Arc<Notify>,
 }
 
-/// A snapshot of the reports.
+/// A snapshot of the status reports of all members.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     /// The last report of every member that sent one.
     pub reports: BTreeMap<NodeId, Arc<StatusReport>>,
     /// Members with a recent report.
     pub live: BTreeSet<NodeId>,
-    /// Members that are away for so long that others take their place. Only the controller sets them.
+    /// The members that have been silent for so long that their replicas are replaced. Only the controller fills this
+    /// set.
     pub absent: BTreeSet<NodeId>,
-    /// For each range, the latest term in which a live member reports to lead it, and that member.
+    /// For each range, the latest term for which a live member reports that it is the leader, and that member.
     leaders: BTreeMap<RangeId, (u64, NodeId)>,
 }
 
@@ -183,7 +182,7 @@ impl Gossip {
         self.one_ended.notify_one();
     }
 
-    /// Resolves after a call of [`Self::set_ended`]. For one task only.
+    /// Resolves after a call of [`Self::set_ended`]. Only one task may wait here.
     pub async fn until_one_ends(&self) {
         self.one_ended.notified().await;
     }
@@ -198,7 +197,7 @@ impl Gossip {
         &self.reporting_within(SILENT_AFTER) - &*self.ended.lock()
     }
 
-    /// Members with a report within `silence`.
+    /// The members whose last report is more recent than `silence`.
     pub fn reporting_within(&self, silence: Duration) -> BTreeSet<NodeId> {
         let reported = self.reported.lock();
         let lately = reported.iter().filter(|(_, (_, at))| at.elapsed() < silence);
@@ -211,7 +210,8 @@ impl Gossip {
         self.ended.lock().retain(|node| members(*node));
     }
 
-    /// The current clock times of the other members, from recent reports. Milliseconds since the epoch.
+    /// The current times on the other members' clocks, estimated from their recent reports. Milliseconds since the
+    /// epoch.
     ///
     /// A former member does not count. Its successor may run on the same machine, whose clock would get two votes.
     pub fn clocks(&self, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Vec<i64> {
@@ -223,17 +223,17 @@ impl Gossip {
             .collect()
     }
 
-    /// The current snapshot.
+    /// A snapshot of the reports, in which members with a recent report count as live.
     pub fn seen(&self) -> ClusterView {
         self.seen_within(SILENT_AFTER)
     }
 
-    /// The same; members with a report within `silence` count as live.
+    /// Like [`Self::seen`], but a member counts as live if its last report is more recent than `silence`.
     pub fn seen_within(&self, silence: Duration) -> ClusterView {
         self.view(self.reporting_within(silence))
     }
 
-    /// The same; only [running](Self::running) members count as live.
+    /// Like [`Self::seen`], but only [running](Self::running) members count as live.
     pub fn seen_running(&self) -> ClusterView {
         self.view(self.running())
     }
@@ -246,7 +246,7 @@ impl Gossip {
 }
 
 impl ClusterView {
-    /// The view with these reports, of which those of `live` are recent.
+    /// Builds a view from the last report of each member. `live` has the members whose reports are recent.
     pub fn new(reports: BTreeMap<NodeId, Arc<StatusReport>>, live: BTreeSet<NodeId>) -> Self {
         let mut leaders = BTreeMap::new();
         for (node, report) in reports.iter().filter(|(node, _)| live.contains(node)) {
@@ -264,7 +264,7 @@ impl ClusterView {
         }
     }
 
-    /// The latest leader's report of a range, if it is recent.
+    /// The report on a range from its latest leader, if that leader has reported recently.
     pub fn range(&self, range: RangeId) -> Option<&RangeReport> {
         self.reports.get(&self.leading(range)?)?.led.get(&range)
     }
@@ -274,12 +274,13 @@ impl ClusterView {
         self.reports.get(&self.leading(SYSTEM_RANGE)?)?.join_errors.get(&member)
     }
 
-    /// The member that has sent [`Self::range`].
+    /// The leader of a range: the live member whose report [`Self::range`] returns.
     pub fn leading(&self, range: RangeId) -> Option<NodeId> {
         self.leaders.get(&range).map(|(_, node)| *node)
     }
 
-    /// Members that this node or any range's leader hears. A single broken link hides no member.
+    /// The members that this node or the leader of any range has heard from recently. So a single broken link does not
+    /// make a member seem down.
     pub fn heard(&self) -> BTreeSet<NodeId> {
         let live = self.live.iter().filter_map(|node| self.reports.get(node));
         let reports = live.flat_map(|report| report.led.values());
@@ -307,12 +308,12 @@ impl ClusterView {
         self.reports.get(self.live.get(&node)?).map(Arc::as_ref)
     }
 
-    /// What a live member does and uses.
+    /// The activity and resource usage of a live member.
     pub fn load(&self, node: NodeId) -> Option<&MemberLoad> {
         self.recent(node)?.load.as_ref()
     }
 
-    /// The state of a member's disk. That of a silent member counts as healthy.
+    /// The state of a member's disk. The disk of a silent member counts as healthy.
     pub fn disk(&self, node: NodeId) -> DiskState {
         self.recent(node).map(|report| report.disk).unwrap_or_default()
     }
@@ -362,8 +363,8 @@ mod tests {
         assert_eq!(gossip.clocks(NodeId(1), |node| node != NodeId(2)), [30]);
     }
 
-    /// Regression test: a learner without gigabytes of purged data counted as caught up, became a voter, and lost its
-    /// sources.
+    /// Regression test: a learner that still lacked gigabytes of records from purged entries counted as caught up. It
+    /// became a voter, and the replicas that it was copying from were removed.
     #[test]
     fn a_member_that_fetches_data_is_not_caught_up() {
         let member = |matched| MemberProgress {

@@ -1,11 +1,12 @@
-//! Keeps leaderships away from a member that has lost one unasked. Each such loss makes clients wait for an election.
+//! Keeps leaderships away from a member that has lost a leadership unexpectedly. Each such loss makes clients wait for
+//! an election.
 //!
 //! The cause does not matter: the member was cut off or frozen, its link or disk is too slow, or a transfer to it
-//! failed. It must stay connected for some time before it gets leaderships back, and each relapse doubles that time. A
-//! restart ends the hold-down, so a rolling restart does not wait for it.
+//! failed. The member must stay connected for some time before it gets leaderships back, and each further loss doubles
+//! that time. A restart ends the hold-down, so that a rolling restart is not delayed.
 //!
-//! A member is also held down until it has started its ranges. After a quick restart, their leaders still count it as
-//! caught up, but a transfer to it would fail.
+//! A member is also held down until it has started its ranges. After a quick restart, the leaders of these ranges still
+//! count the member as caught up, but a transfer to it would fail.
 
 use super::connectivity::are_connected;
 use super::gossip::ClusterView;
@@ -16,10 +17,10 @@ use tokio::time::Instant;
 
 const FIRST_PERIOD: Duration = Duration::from_secs(15);
 const MAX_PERIOD: Duration = Duration::from_secs(8 * 60);
-/// After this time without a fault, the periods start anew.
+/// After this time without a fault, a member's next hold-down starts again at `FIRST_PERIOD`.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 60);
 
-/// The hold-downs that this node derives from the status reports. It has at most one entry per range and per member.
+/// The hold-downs that this node derives from the status reports. There is at most one entry per range and per member.
 #[derive(Default)]
 pub(super) struct HoldDowns {
     expected: BTreeMap<RangeId, ExpectedLeader>,
@@ -27,7 +28,8 @@ pub(super) struct HoldDowns {
     starting: BTreeSet<NodeId>,
 }
 
-/// A member that should go on leading a range: it leads as the preferred one, or it is the target of a transfer.
+/// A member that is expected to lead a range, because it is the preferred leader and leads already, or because it is
+/// the target of a transfer.
 #[derive(Clone, Copy)]
 struct ExpectedLeader {
     node: NodeId,
@@ -39,13 +41,13 @@ struct ExpectedLeader {
 struct HoldDown {
     process: u64,
     last_loss: Instant,
-    /// When the member has last lost a leadership or was away. The period counts from here.
+    /// When the member last lost a leadership or was unreachable. The hold-down period counts from this time.
     last_fault: Instant,
     period: Duration,
 }
 
 impl HoldDowns {
-    /// Finds lost leaderships. Call it in each round, with all ranges and their preferred leaders.
+    /// Detects lost leaderships. Call this in each round, with all ranges and their preferred leaders.
     pub fn observe(
         &mut self,
         seen: &ClusterView,
@@ -77,7 +79,8 @@ impl HoldDowns {
         }
     }
 
-    /// Notes that `node` should lead a range from `term` on. Call it for a transfer, whose target may never report.
+    /// Notes that `node` should lead a range from `term` on. Call this when a transfer starts, because the target of a
+    /// failed transfer never reports itself as the leader.
     pub fn expect(&mut self, seen: &ClusterView, range: RangeId, node: NodeId, term: u64) {
         if let Some(process) = process_of(seen, node) {
             let since = Instant::now();
@@ -101,7 +104,7 @@ impl HoldDowns {
         let period = match self.members.get(&node) {
             None => FIRST_PERIOD,
             Some(hold_down) if leader.since > hold_down.last_loss => MAX_PERIOD.min(2 * hold_down.period),
-            // One fault costs a member several leaderships.
+            // One fault can cost a member several leaderships, and must lengthen the period only once.
             Some(hold_down) => hold_down.period,
         };
         tracing::debug!(%range, %node, ?period, "a member has lost a leadership, and is held down");
@@ -178,7 +181,7 @@ mod tests {
             self.observe(leader)
         }
 
-        /// Lets the hold-down of the other member pass, and returns its seconds.
+        /// Advances the time until the hold-down of the other member has ended, and returns the elapsed seconds.
         async fn remaining(&self) -> u64 {
             let start = Instant::now();
             while self.hold_downs.applies_to(OTHER) {

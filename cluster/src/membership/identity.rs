@@ -1,4 +1,4 @@
-//! What the peer code knows of this node and the others, published from the catalog.
+//! Publishes this node's status and the other members' addresses from the catalog to the `peer` module.
 
 use super::discovery;
 use super::gossip::Gossip;
@@ -23,24 +23,24 @@ pub type Addresses = Arc<BTreeMap<NodeId, String>>;
 #[derive(Clone)]
 pub struct Identity {
     pub(super) node: NodeId,
-    /// The store that adopted the node, until its catalog arrives.
+    /// The store that adopted the node. It identifies the store until the store's catalog arrives.
     adopted: Option<Uuid>,
     node_status: watch::Sender<NodeStatus>,
     addresses: watch::Sender<Addresses>,
-    /// The catalog with the node's own log applied, which may contain uncommitted entries. Removed once the catalog has
-    /// caught up.
+    /// The catalog with all entries of the node's own log applied, including uncommitted entries. It is removed once
+    /// the committed catalog has caught up.
     expected: Arc<Mutex<Option<CatalogState>>>,
     pub(super) gossip: Gossip,
-    /// Addresses at which members may be, besides the declared ones.
+    /// Addresses at which to search for members, in addition to the declared addresses.
     pub(super) seeds: Arc<[String]>,
     /// The addresses according to the catalog.
     pub(super) declared: Arc<Mutex<BTreeMap<NodeId, String>>>,
-    /// The members that were found elsewhere.
+    /// The members that were found at another address than the declared one, with the address where they were found.
     pub(super) moved: watch::Sender<BTreeMap<NodeId, String>>,
 }
 
 impl Identity {
-    /// `adopted`: the store that adopted the node.
+    /// Creates the identity of a node. `adopted` is the store that has adopted the node, if any.
     pub fn new(node: NodeId, adopted: Option<Uuid>) -> Self {
         let identity = Self {
             node,
@@ -67,13 +67,13 @@ impl Identity {
         identity
     }
 
-    /// Updates what the status reports of a member have shown.
+    /// Updates what this node has learned from the status reports of the member `node`.
     pub(super) fn observe(&self, node: NodeId, update: impl FnOnce(&mut ObservedPeer)) {
         self.node_status
             .send_modify(|status| update(status.observed.entry(node).or_default()));
     }
 
-    /// Looks for members that don't answer at these addresses, `host:port`, too.
+    /// Sets further addresses (`host:port`) at which to search for members that don't respond.
     pub fn with_seeds(self, seeds: &[String]) -> Self {
         let seeds = seeds.into();
         Self { seeds, ..self }
@@ -89,20 +89,21 @@ impl Identity {
         self.addresses.subscribe()
     }
 
-    /// Assumes the store and the addresses in `state`, until the catalog has caught up with it. `state` may contain
-    /// uncommitted entries. Without this, members that all stopped before the next checkpoint of the catalog would
-    /// never reconnect: they need each other to learn what is committed. Call once, before [`Self::follow`].
+    /// Assumes the store id and the addresses in `state`, until the catalog has caught up with `state`. `state` may
+    /// contain uncommitted entries. Without this, members that all stopped before the next checkpoint of the catalog
+    /// would never reconnect, because they need each other to learn what is committed. Call this once, before
+    /// [`Self::follow`].
     pub fn expect(&self, state: &CatalogState) {
         *self.expected.lock() = Some(state.clone());
         let address = state.member(self.node).and_then(|member| member.at.clone());
         self.node_status
             .send_modify(|status| status.unconfirmed_address = address);
-        // Published before any peer asks. Otherwise this node would look like one that lost its disk.
+        // Publish the status before any peer calls. Otherwise this node would look like a node that has lost its disk.
         self.publish(&CatalogState::default(), &BTreeMap::new());
     }
 
-    /// Keeps status, addresses and paths up to date, in its own task. Ends when the catalog does. `reached`: see
-    /// [`PeerServer::reached`](crate::peer::PeerServer::reached).
+    /// Keeps the status, the addresses and the paths up to date, until the catalog is closed. Run this in its own task.
+    /// For `reached`, see [`PeerServer::reached`](crate::peer::PeerServer::reached).
     pub async fn follow(self, catalog: Catalog, peers: Peers, reached: watch::Receiver<bool>) {
         tokio::select! {
             () = self.follow_catalog(&catalog, &peers) => {}
@@ -111,11 +112,12 @@ impl Identity {
         }
     }
 
-    /// Calls this node's declared address, until that call or one of another member arrives.
+    /// Confirms that this process runs at the node's declared address. Calls that address until this process receives
+    /// the call, or a call from another member.
     async fn confirm_address(&self, peers: &Peers, mut reached: watch::Receiver<bool>) {
         let calls = async {
             while let Some(address) = peers.unconfirmed_address() {
-                // The response may come from another process with this id.
+                // Ignore the response, because it may come from another process with the same node id.
                 let _ = peers.hello(&address, Some(self.node)).await;
                 tokio::time::sleep(SEARCH_INTERVAL).await;
             }
@@ -146,8 +148,8 @@ impl Identity {
         }
     }
 
-    /// Publishes status and addresses. Returns members that may be at another address than the catalog says. `found`:
-    /// those that answered at such an address, which is then published.
+    /// Publishes the status and the addresses. Returns the members that may be at another address than the catalog
+    /// says. `found` has the members that have responded at such an address, which is then published instead.
     fn publish(&self, state: &CatalogState, found: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
         let mut now = node_status(state, self.node, self.adopted);
         let mut addresses = addresses(state, self.node);
@@ -171,7 +173,7 @@ impl Identity {
         }
         let before = std::mem::replace(&mut *self.declared.lock(), addresses.clone());
         self.moved.send_if_modified(|moved| {
-            // A new declaration replaces what was found.
+            // A newly declared address replaces the address that the search has found.
             moved.retain(|node, at| {
                 addresses
                     .get(node)
@@ -192,7 +194,7 @@ impl Identity {
     }
 }
 
-/// Sets the value of a channel, and wakes its receivers if it is new.
+/// Sets the value of a channel, and wakes the receivers only if the value has changed.
 fn set<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
     channel.send_if_modified(|now| {
         let is_new = *now != value;
@@ -201,7 +203,7 @@ fn set<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
     });
 }
 
-/// The members that answer at the address where they are sought.
+/// Calls each member in `sought` at the given address, and returns the members that respond.
 async fn search(peers: &Peers, sought: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
     let greetings = sought.iter().map(|(node, at)| async move {
         let greeting = peers.hello(at, Some(*node)).await;
@@ -219,8 +221,8 @@ fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
         .collect()
 }
 
-/// Whether anything is declared in the store of `node`. If so, it must not leave it for another store. The first
-/// owner from its settings does not count, so that all members can have the same settings.
+/// Whether anything is declared in the store of `node`. If so, the node must not leave its store for another store. The
+/// first owner from the node's settings does not count, so that all members can have the same settings.
 pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
     let others = state.members().any(|member| member.node != Some(node));
     let named = state.member(node).is_some_and(|member| member.name.is_some());
@@ -296,7 +298,7 @@ mod tests {
         let other_address = "127.0.0.1:2";
         let identity = Identity::new(ONE, None);
         let peers = Peers::new(ONE, Transport::Plain, identity.node_status(), identity.addresses());
-        // The content of the log, committed or not.
+        // `expect` gets the state with all entries of the log, committed or not.
         identity.expect(&state(&there, 3));
 
         let before = state(other_address, 1);

@@ -1,19 +1,20 @@
-//! Decides whether this member is in sync, so that a rolling restart may stop the next one.
+//! Decides whether this member is in sync, so that a rolling restart may stop the next member.
 //!
 //! Kubernetes has one readiness probe for rolling updates, evictions and Services. So the verdict is about this member
-//! alone. If it failed because another member is down, a Service would lose all its pods with the first one.
+//! alone. If the probe failed because another member is down, the failure of one pod would remove all pods from a
+//! Service.
 
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::{CatalogState, MemberPhase, RangeRow};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
-/// Why the other members can't count on this one yet.
+/// Why this member is not in sync yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotInSync {
     /// The member has no complete replica of the catalog.
     #[error("this member is still joining its store")]
     Joining,
-    /// Only the range's leader knows what the member lacks.
+    /// The range's leader has not reported yet, and only the leader knows what this member lacks.
     #[error("this member is waiting for a report from the leader of range {0}")]
     NoReport(RangeId),
     /// The member's replica is incomplete, or has no vote yet.
@@ -21,14 +22,14 @@ pub enum NotInSync {
     Behind(RangeId),
 }
 
-/// The verdict, which the control loop renews in each round.
+/// Tracks whether this member is in sync. The control loop updates the verdict in each round.
 pub(super) struct SyncWatch {
     pub verdict: Result<(), NotInSync>,
-    /// Whether the member has caught up since it started, or last had no majority. From then on, elections, new
-    /// replicas and a lag that others share don't count, because they can affect all members at once.
+    /// Whether the member has caught up since it started, or since it last lacked a majority. From then on, the verdict
+    /// ignores elections, new replicas, and lag that other members have too. These can affect all members at once.
     has_caught_up: bool,
-    /// Whether the member began without copies. Those of its lost disk may be made again on other members, which stay
-    /// in sync meanwhile. So this member waits for all ranges.
+    /// Whether the member started without replicas. The replicas of its lost disk may be rebuilt on other members,
+    /// which count as in sync meanwhile. So this member waits for all ranges, not only for its own.
     began_empty: bool,
 }
 
@@ -41,7 +42,8 @@ impl SyncWatch {
         }
     }
 
-    /// The others may continue without this member, so it must catch up again.
+    /// Reports that this member can't reach a majority. The other members may continue without it, so it must catch up
+    /// again.
     pub fn note_no_majority(&mut self) {
         self.verdict = Err(NotInSync::NoReport(SYSTEM_RANGE));
         self.has_caught_up = false;
@@ -90,7 +92,8 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
         let wanted = wanted[&row.id];
         let has_vacancy = row.voters.iter().copied().filter(has_disk).count() < wanted;
         let is_awaited = began_empty || row.voters.contains(&me) || (member.holds_data() && has_vacancy);
-        // A replica that only moves here is not needed yet: its previous member still votes.
+        // A replica that is only being reassigned to this member is not needed yet, because the previous member still
+        // votes.
         let lacks_voters = |report: &RangeReport| report.voters().filter(has_disk).count() < wanted;
         let is_behind = match seen.range(row.id) {
             Some(report) if report.voters().any(|voter| voter == me) => !report.in_sync().contains(&me),
@@ -98,7 +101,8 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
             None if is_awaited && row.has_majority(|node| heard.contains(&node)) => {
                 return Err(NotInSync::NoReport(row.id));
             }
-            // The range waits for a member that is down. That member's own probe fails.
+            // The range waits for a member that is down. That member's own readiness probe fails, so this member's
+            // probe need not.
             None => false,
         };
         if is_behind {

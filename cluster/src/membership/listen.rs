@@ -21,7 +21,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 /// from the store.
 pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: watch::Sender<bool>) {
     let mut addresses = identity.addresses();
-    // The tasks of a former member end when their set is dropped.
+    // The tasks of a former member end when their `JoinSet` is dropped.
     let mut subscriptions: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
     loop {
         let members = addresses.borrow_and_update().clone();
@@ -49,8 +49,8 @@ pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: wat
     }
 }
 
-/// Feeds a member's reports of leaders to the routing table, for ever. A broken stream may mean that the process has
-/// ended.
+/// Feeds a member's reports of leaders to the routing table, for ever. When the stream breaks, checks whether the
+/// member's process has ended.
 async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
     let StoreHandles {
         host,
@@ -59,7 +59,7 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
         leases,
         ..
     } = store;
-    // True from a failure until the member answers again.
+    // True from a failure until the member responds again.
     let mut silent = false;
     loop {
         let mut listened = false;
@@ -96,13 +96,13 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
     }
 }
 
-/// Continues without a member while its lease is expired. It loses a leadership only if most voters find it silent.
+/// Marks a member as down while its lease is expired. The member loses a leadership only if most voters find it silent.
 async fn follow_lease(store: StoreHandles, node: NodeId) {
     let mut silent = store.leases.silent();
     while silent.wait_for(|silent| silent.contains(&node)).await.is_ok() {
         store.routes.member_is_down(node);
         let returned = async {
-            // `store` keeps the sender alive.
+            // The wait can't fail, because `store` keeps the sender alive.
             let _ = silent.wait_for(|silent| !silent.contains(&node)).await;
             store.routes.member_responds(node);
             store.host.member_is_up(node);
@@ -117,7 +117,7 @@ async fn follow_status(store: StoreHandles, identity: Identity, dropped: watch::
     loop {
         let reports = async {
             let mut reports = pin!(store.peers.watch_status(node).await?);
-            // A silent member is contacted anew.
+            // If the member is silent for too long, end this stream and reconnect.
             while let Ok(Some(report)) = timeout(SILENT_AFTER, reports.next()).await {
                 let report = report?;
                 if report.led.contains_key(&SYSTEM_RANGE) {

@@ -11,38 +11,38 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 /// The state of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// Declared, but not adopted yet. With the reason, if something prevents it.
+    /// The member is declared, but not adopted yet. The value is the reason, if something prevents the adoption.
     Joining(Option<String>),
-    /// Copying missing data. With the bytes left, as far as its leaders know.
+    /// The member is copying missing data. The value is the number of bytes left, as far as the leaders know.
     CatchingUp(u64),
-    /// Votes in every range that it should hold, and on the catalog if it is one of its voters.
+    /// The member votes in every range that it should hold, and also on the catalog if it should be a voter there.
     Voting,
-    /// Holds the catalog without a vote, because it lacks the role `coordinating`.
+    /// The member holds the catalog without a vote, because it lacks the role `coordinating`.
     Following,
-    /// No recent report. If another node is at its address: why that node does not replace it.
+    /// The member has not reported recently. If another node is at its address, the value says why that node can't
+    /// replace the member.
     Unreachable(Option<String>),
-    /// Gives up its ranges or leaderships, because its roles changed or it was dropped.
+    /// The member is giving up its replicas or leaderships, because its roles changed or it was dropped.
     Draining,
 }
 
 /// A member, as operators see it.
 #[derive(Clone, Debug)]
 pub struct Overview {
-    /// Its row.
     pub member: Arc<Member>,
-    /// Its state.
     pub state: MemberState,
-    /// The most entries that it lacks in any range.
+    /// The largest number of log entries that the member lacks in any range.
     pub lag: u64,
-    /// Number of ranges that it leads, including the catalog.
+    /// The number of ranges that the member leads, including the system range.
     pub leading: usize,
-    /// Number of partitions in these.
+    /// The number of partitions in the ranges that the member leads.
     pub led_partitions: u64,
-    /// Number of data ranges that it has a complete replica of.
+    /// The number of data ranges of which the member has a complete replica.
     pub replicas: usize,
-    /// Bytes of records in these, as their leaders have them. `None` for a lone member, which sends no reports.
+    /// The bytes of records in the member's complete replicas, as measured by their leaders. `None` for a store's only
+    /// member, which sends no reports.
     pub bytes: Option<u64>,
-    /// What it does and uses, from its last report; `None` if it is silent.
+    /// The member's activity and resource usage from its last report; `None` if the member is silent.
     pub load: Option<MemberLoad>,
 }
 
@@ -52,7 +52,7 @@ type Wanted = BTreeMap<RangeId, usize>;
 pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Vec<Overview> {
     let wanted = state.replicas_wanted();
     let lags = |node| seen.replicas(node).map(|replica| replica.lag_entries).max();
-    let held = |member: &Member| {
+    let voting_ranges = |member: &Member| {
         let reports = state.ranges().filter_map(|row| seen.range(row.id));
         let node = member.node;
         reports.filter(move |report| report.voters().any(|voter| Some(voter) == node))
@@ -65,8 +65,8 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
     };
     let overview = |member: &Arc<Member>| Overview {
         led_partitions: led(member),
-        replicas: held(member).count(),
-        bytes: Some(held(member).map(|report| report.usage.bytes).sum()),
+        replicas: voting_ranges(member).count(),
+        bytes: Some(voting_ranges(member).map(|report| report.usage.bytes).sum()),
         member: member.clone(),
         state: member_state(state, member, me, seen, &wanted),
         lag: member.node.and_then(lags).unwrap_or(0),
@@ -94,8 +94,8 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
     let holds = || state.ranges().any(|row| row.voters.contains(&node));
     let catching_up = || {
         let lag = |range| seen.replica(range, node).map_or(0, |replica| replica.lag_bytes);
-        let held = state.ranges().filter(|row| row.voters.contains(&node));
-        let left: u64 = held.map(|row| seen.bytes_left(row.id, node).max(lag(row.id))).sum();
+        let assigned = state.ranges().filter(|row| row.voters.contains(&node));
+        let left: u64 = assigned.map(|row| seen.bytes_left(row.id, node).max(lag(row.id))).sum();
         MemberState::CatchingUp(left + lag(SYSTEM_RANGE))
     };
     if node == me && state.members().count() == 1 {
@@ -117,15 +117,15 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
     {
         MemberState::Voting
     } else if member.coordinates() {
-        // It is about to become a voter.
+        // The member is about to become a voter of the catalog.
         catching_up()
     } else {
         MemberState::Following
     }
 }
 
-/// Whether the node votes in every range that it has or will get. Until then such a range may need its previous
-/// members.
+/// Whether the node votes in every range that is or will be assigned to it. Until then, such a range may need its
+/// previous members.
 fn votes_wherever_given(
     state: &CatalogState,
     seen: &ClusterView,
@@ -171,7 +171,8 @@ mod tests {
         state.apply(CatalogCommand::Member(command)).unwrap();
     }
 
-    /// Member 1 leads the catalog and reports `two` of member 2. `reports_itself`: whether member 2 reports itself.
+    /// A view in which member 1 leads the catalog, and reports `two` as the replica of member 2. `reports_itself` says
+    /// whether member 2 sends its own report.
     fn seen(two: Option<ReplicaReport>, reports_itself: bool) -> ClusterView {
         let one = ReplicaReport {
             voter: true,
@@ -233,7 +234,6 @@ mod tests {
         assert_eq!(two(&state, &seen(Some(report), true)), MemberState::Draining);
     }
 
-    /// Regression test: a rolling restart checked the vote on the catalog only and stopped ranges.
     #[test]
     fn a_lone_member_leads_although_it_sends_no_reports() {
         let mut state = CatalogState::default();
@@ -277,10 +277,10 @@ mod tests {
     fn every_member_shows_why_another_cannot_join() {
         let mut seen = seen(None, false);
         let leads = Arc::make_mut(seen.reports.get_mut(&NodeId(1)).unwrap());
-        leads.join_errors.insert(BrokerId(2), "no node answers".into());
+        leads.join_errors.insert(BrokerId(2), "no node responds".into());
         for requested in [NodeId(1), NodeId(3)] {
             let members = overview(&store(), requested, &seen);
-            assert_eq!(members[1].state, MemberState::Joining(Some("no node answers".into())));
+            assert_eq!(members[1].state, MemberState::Joining(Some("no node responds".into())));
             assert_eq!(members[0].state, MemberState::Voting);
         }
     }

@@ -3,7 +3,7 @@
 //! Rules, in order of priority:
 //!
 //! 1. A range has as many voters as [`CatalogState::replicas_wanted`] says, in different racks if possible.
-//! 2. A new voter is a live member with room for the range. A range always has a voter.
+//! 2. A new voter is a live member with capacity for the range. A range always has a voter.
 //! 3. A silent member keeps its ranges until it counts as absent: it is expected to return.
 //! 4. Members store even shares of the bytes, then of the partitions, then of the ranges.
 //! 5. Members lead what `LEADS` says, or even shares of the partitions and of the namespaces. Then a member with much
@@ -24,9 +24,11 @@ use storage::ids::NodeId;
 
 /// No range is split once the members have this many replicas on average. Each replica costs heartbeats and memory.
 const MAX_REPLICAS_PER_MEMBER: usize = 32;
-/// A range is split only if it has more than this percentage of a member's share. Smaller ones fit anywhere.
+/// A range is split only if it has more than this percentage of a member's share. Smaller ranges can be balanced
+/// without a split.
 const MIN_SPLIT_PERCENT: u64 = 25;
-/// Splits are tried out for this many ranges of the busiest members, and as many of the least busy ones.
+/// The planner simulates splits for this many ranges of the busiest members, and for as many ranges of the least busy
+/// members.
 const SPLITS_TRIED: usize = 2;
 
 /// The commands that bring the placement closer to the rules. Empty if the store is balanced.
@@ -38,7 +40,7 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
     if may_balance(state, seen) && required.knows_bytes {
         layout = balanced(required.clone());
         if let Some((range, partitions)) = best_split(seen, &layout, &required) {
-            // A range that is moving is split once it has arrived.
+            // A range that is being reassigned is split only after the reassignment is complete.
             let row = required.ranges[range].row;
             let is_ready = required.nodes(&required.ranges[range]).0 == row.voters && is_settled(seen, row);
             split = is_ready.then(|| MemberCommand::BeginSplit {
@@ -50,12 +52,13 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
         }
     }
     layout.balance_leaders();
-    // Leaders that were chosen for the ranges before a split would soon change again.
+    // Keep the current leaders during a split, because leaders that were chosen before the split would soon change
+    // again.
     let keeps_leaders = split.is_some() || is_splitting(state, seen);
     let place = |range| {
         let (voters, leader) = layout.nodes(range);
         let row: &RangeRow = range.row;
-        // Ranges without a leader can't move; they wait until they have one.
+        // A range without a leader can't be reassigned, so it waits for its election.
         let is_due = (voters != row.voters || leader != row.leader && !keeps_leaders) && seen.range(row.id).is_some();
         is_due.then_some(MemberCommand::Place {
             range: row.id,
@@ -73,7 +76,8 @@ fn is_splitting(state: &CatalogState, seen: &ClusterView) -> bool {
         .any(|row| row.split.is_some() && seen.range(row.id).is_some())
 }
 
-/// Whether copies may move, although no rule requires it. Not while a member joins, or the ranges change.
+/// Whether replicas may be reassigned only to improve the balance. That is not allowed while reassignments are paused,
+/// a member is joining, or a range is being split.
 fn may_balance(state: &CatalogState, seen: &ClusterView) -> bool {
     let mut joining = state.members().filter(|member| member.phase == MemberPhase::Declared);
     let one_joins = joining.any(|member| member.node.is_some_and(|node| seen.live.contains(&node)));
@@ -88,7 +92,8 @@ fn is_settled(seen: &ClusterView, row: &RangeRow) -> bool {
 fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
     layout.balance_replicas();
     layout.balance_leaders();
-    // Only a member with a replica can lead, so copies that are nearly even may keep the leaders from being so.
+    // Only a member with a replica can lead. So replicas that are only nearly even may prevent an even spread of the
+    // leaders.
     let imbalance @ [_, leaders, _] = layout.imbalance();
     if leaders > 0 {
         let mut level = layout.clone();
@@ -101,7 +106,8 @@ fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
     layout
 }
 
-/// The range whose split helps most, and the number of partitions for its child. `best`: what moves alone achieve.
+/// The index of the range whose split improves the balance most, and the number of partitions for its child. `best` is
+/// the layout that reassignments alone achieve.
 fn best_split(seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(usize, u64)> {
     if best.replicas_per_member() >= MAX_REPLICAS_PER_MEMBER {
         return None;

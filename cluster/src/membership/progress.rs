@@ -1,7 +1,7 @@
 //! Finds the operations that make no progress, for INFO FOR HEALTH.
 //!
 //! Each member derives the running operations from the catalog and the status reports, and compares them with its last
-//! sample. No operation has to report itself, so one that hangs or never starts is found, too.
+//! sample. Operations don't report themselves, so an operation that hangs or never starts is found, too.
 
 use super::gossip::ClusterView;
 use super::overview::{MemberState, overview};
@@ -16,13 +16,14 @@ use tokio::time::Instant;
 
 /// An operation without progress for this long is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
-/// Least time between two samples. A sample looks at all partitions.
+/// The minimum time between two samples, because taking a sample visits all partitions.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// An operation is forgotten once no sample has shown it for this long. An election hides it only briefly.
+/// An operation is forgotten once no sample has shown it for this long. So an election, which hides an operation only
+/// briefly, does not reset its timer.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
-/// An operation makes progress if `done` rises or `left` falls. The units don't matter. The opposite changes mean
-/// nothing: clients add work, and a restart resets counters.
+/// An operation makes progress if `done` rises or `left` falls. The units don't matter. A fall of `done` or a rise of
+/// `left` is ignored, because a restart resets counters and clients add work.
 #[derive(Clone, Copy, Default)]
 struct Progress {
     done: u64,
@@ -33,7 +34,7 @@ impl Progress {
     /// Adds the bytes that a replica has fetched, and the entries that it lacks.
     fn add_replica(&mut self, seen: &ClusterView, range: RangeId, node: NodeId) {
         let copied = seen.reports.get(&node).and_then(|report| report.copied.get(&range));
-        // The numbers of a complete replica change with each write.
+        // Skip a replica that has caught up: its numbers change with each write, which would look like progress.
         if let Some(replica) = seen.replica(range, node).filter(|replica| !replica.is_caught_up()) {
             self.done += copied.copied().unwrap_or(0);
             self.left += replica.lag_entries;
@@ -44,11 +45,12 @@ impl Progress {
 /// The running operations.
 fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<Operation, Progress> {
     let mut operations = BTreeMap::new();
-    // By member: what the successors of its replicas have fetched.
+    // For each member, the bytes that the replacements of its replicas have fetched.
     let mut handed_over: BTreeMap<NodeId, u64> = BTreeMap::new();
     for row in state.ranges() {
         if let Some(split) = &row.split {
-            // The next split of the range has a later child.
+            // Use the child's id as the progress, so that the next split of the same range does not count as the old
+            // split being stuck.
             let done = split.child.0.into();
             operations.insert(Operation::Split(row.id), Progress { done, left: 0 });
         }
@@ -99,7 +101,7 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
     operations
 }
 
-/// Remembers when each operation last made progress. It has at most two entries for each range and four for each
+/// Remembers when each operation last made progress. There are at most two entries for each range, and four for each
 /// member.
 #[derive(Default)]
 pub(super) struct ProgressWatch(Mutex<Samples>);
@@ -118,7 +120,7 @@ struct Sample {
 }
 
 impl ProgressWatch {
-    /// The stuck operations, and their times without progress. Call it every few seconds.
+    /// The stuck operations, each with its time without progress. Call this every few seconds.
     pub fn stuck(&self, state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<Operation, Duration> {
         let mut samples = self.0.lock();
         if samples.taken.is_none_or(|taken| taken.elapsed() >= SAMPLE_INTERVAL) {

@@ -1,4 +1,5 @@
-//! Proposes the controller's commands. None is retried here: each round derives them anew from the catalog.
+//! Proposes the controller's commands. Failed commands are not retried here, because each round derives the commands
+//! anew from the catalog.
 
 use super::changes::CHANGE_TIMEOUT;
 use super::gossip::REPORT_INTERVAL;
@@ -6,7 +7,7 @@ use crate::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand};
 use crate::raft::ProposeError;
 use tokio::time::{sleep, timeout};
 
-/// Proposes the commands of one round, in order. Pauses at the end if one has failed.
+/// Proposes the commands of one round, in order. Pauses at the end if any command has failed.
 pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
     let mut has_failed = false;
     for command in commands {
@@ -16,7 +17,8 @@ pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
         let Err(error) = outcome else { continue };
         tracing::warn!(%error, "a membership change failed; it will be tried again");
         has_failed = true;
-        // A refusal concerns one command, and may recur in each round. Other failures would hit all commands.
+        // Continue after a refusal, which concerns only one command and may recur in each round. Any other failure
+        // would hit the remaining commands, too.
         if !matches!(error, CatalogFailure::Refused(_)) {
             break;
         }

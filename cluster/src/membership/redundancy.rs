@@ -1,4 +1,4 @@
-//! Decides whether a replica of a range may be given up. Rejoins, drains, moves and replacements all ask
+//! Decides whether a replica of a range may be given up. Rejoins, drains, reassignments and replacements all call
 //! [`may_give_up`].
 
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
@@ -11,27 +11,27 @@ use storage::planted::{self, Bug};
 /// A member of a range, as the range's leader and the member's own reports show it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
-    /// Whether it votes.
     pub voter: bool,
-    /// Whether it is close to the end of the log.
+    /// Whether the replica is close to the end of the log.
     pub near: bool,
-    /// Whether it answered recently.
+    /// Whether the replica has responded to the leader recently.
     pub heard: bool,
-    /// Whether it is stopping or half cut off, or its disk is full or slow. It then must not get leadership or a vote.
+    /// Whether the member must not get a leadership or a vote: it is stopping, its link to the leader is broken in
+    /// either direction, or its disk is full or slow.
     pub declines: bool,
-    /// Whether it has lost a leadership recently, or is restarting. It then gets one only if the leader must go and no
-    /// other voter is ready.
+    /// Whether the member has lost a leadership recently, or is restarting. It then gets a leadership only if the
+    /// current leader must step down and no other voter is ready.
     pub is_held_down: bool,
-    /// Whether it is banned and silent. It will never vote again.
+    /// Whether the member is banned and silent, and so will never vote again.
     pub gone: bool,
-    /// Whether it knows of damaged records in this range.
+    /// Whether the member has found damaged records in this range.
     pub has_damaged_records: bool,
-    /// Whether it could not start from its files as they are now.
+    /// Whether the member's files are so damaged that it could not restart from them.
     pub has_damaged_data_dir: bool,
 }
 
 impl Replica {
-    /// Whether it may become a voter, or lead.
+    /// Whether the replica may become a voter or the leader.
     pub fn ready(&self) -> bool {
         self.heard && self.near && !self.declines
     }
@@ -40,15 +40,15 @@ impl Replica {
 /// What a member gives up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Its id, because an empty node is at its address. Its data is gone already.
+    /// The member gives up its node id, because an empty node is at its address. Its data is gone already.
     Id,
-    /// Its vote, in a reassignment or a drain.
+    /// The member gives up its vote, in a reassignment or a drain.
     Vote,
-    /// The files of a range that has moved away.
+    /// The member deletes its files of a range that was reassigned to other members.
     Files,
-    /// Its damaged data directory, in order to copy everything again.
+    /// The member discards its damaged data directory, in order to copy everything again.
     DataDir {
-        /// Whether the member still runs on it.
+        /// Whether the member is still serving from the damaged data directory.
         is_serving: bool,
         /// Whether new replicas can be made now.
         can_replicate: bool,
@@ -58,20 +58,20 @@ pub enum Loss {
 /// Why a replica must stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Too few of the other replicas answer and are complete.
+    /// Too few of the other replicas respond and are complete.
     Incomplete,
-    /// This member is needed, but takes no writes.
+    /// The range needs the given member for a majority, but that member accepts no writes.
     NotWritable(NodeId),
-    /// This member's replica is damaged.
+    /// The replica on the given member is damaged.
     Damaged(NodeId),
-    /// The replica could not be made again now.
+    /// A replacement for the replica can't be created now.
     CannotReplicate,
 }
 
 /// Whether `node` may give up its replica of a range with these members.
 ///
-/// A majority must remain that is complete, writable and not known to be damaged. A replica that can't be reached helps
-/// no other, so a complete majority is enough to go on without it.
+/// A majority must remain that is complete, writable and not known to be damaged. An unreachable replica is of no use
+/// to the range, so a complete majority is enough to give up such a replica.
 pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>) -> Result<(), Obstacle> {
     if planted::has(Bug::IgnoresRemainingReplicas) {
         return Ok(());
@@ -83,9 +83,9 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         .collect();
     let needed = match loss {
         Loss::Vote => others.len() / 2 + 1,
-        // Its vote counts until the others have removed it.
+        // The member's vote counts towards the quorum until the other voters have removed it.
         Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
-        // Keeping the files costs only space.
+        // Require all voters to be complete, because keeping the files longer costs only disk space.
         Loss::Files => others.len().max(1),
     };
     let complete: Vec<_> = others
@@ -96,12 +96,13 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     if loss == Loss::Id || loss == Loss::Vote && !own.heard {
         return Ok(());
     }
-    // Any damage counts. Only its repair shows that one of the others has the batch.
+    // Damage on any other voter blocks the loss. Only a completed repair proves that a remaining replica has the
+    // damaged batch.
     if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
-    // A data directory that does not open could not stand in for another one that fails. Waiting would keep both
-    // damaged.
+    // A data directory that does not open can't replace another damaged directory. In that case, ignore damaged
+    // directories on other members, because waiting would keep both damaged.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
         if replica.declines {
@@ -158,7 +159,7 @@ pub fn check_range(
     let mut members = report
         .map(|report| replicas(state, seen, range, report))
         .unwrap_or_default();
-    // Without a member's own report, nothing is known of its disk.
+    // Count a member as heard only if it sends its own reports. Without them, the state of its disk is unknown.
     members
         .iter_mut()
         .for_each(|(member, replica)| replica.heard &= seen.live.contains(member));
@@ -197,11 +198,12 @@ pub fn check_range(
     })
 }
 
-/// The same for every range that a node may hold. A range that was moved may still have its only replica there.
+/// Applies [`check_range`] to every range that a node may hold. That includes all ranges that were ever reassigned,
+/// because the node may still have their only replica.
 pub fn check_node(state: &CatalogState, seen: &ClusterView, node: NodeId, loss: Loss) -> Result<(), String> {
     let in_use = state.ranges().filter(|row| !row.lost && !row.is_empty());
-    let held = in_use.filter(|row| row.moved || row.voters.contains(&node));
-    let mut ranges = held.map(|row| row.id).chain([SYSTEM_RANGE]);
+    let ranges_at_risk = in_use.filter(|row| row.moved || row.voters.contains(&node));
+    let mut ranges = ranges_at_risk.map(|row| row.id).chain([SYSTEM_RANGE]);
     ranges.try_for_each(|range| check_range(state, seen, range, node, loss))
 }
 

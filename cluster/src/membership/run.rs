@@ -65,30 +65,27 @@ pub(super) struct Inner {
     sync: Mutex<SyncWatch>,
 }
 
-/// Measures what a node does and uses. The status reports carry it; this crate does not look at it.
+/// Measures a node's activity and resource usage for its status reports.
 pub type LoadSource = Arc<dyn Fn() -> MemberLoad + Send + Sync>;
 
 /// The inputs of the control loop.
 #[derive(Clone)]
 pub struct StoreHandles {
-    /// The catalog.
     pub catalog: Catalog,
-    /// The ranges of this node.
+    /// The ranges that run on this node.
     pub host: RangeHost,
-    /// Connections to the peers.
     pub peers: Peers,
-    /// The routing table.
     pub routes: Routes,
     /// The leases, which tell whether a member is silent.
     pub leases: Arc<Leases>,
 }
 
-/// The control loop and the subscriptions to other members. They end when this is dropped.
+/// The tasks of the control loop and of the subscriptions to other members. They end when this set is dropped.
 pub type MembershipTasks = JoinSet<()>;
 
 impl Membership {
-    /// Starts nothing yet: peers must be answered before the catalog arrives. `reported`: the client addresses that
-    /// this node reports.
+    /// Creates the membership without starting the control loop, because the node must serve peers before the catalog
+    /// arrives. `reported` has the client addresses that this node reports.
     pub fn new(identity: Identity, reported: ReportedAddresses) -> Self {
         let membership = Self {
             inner: Arc::new(Inner {
@@ -131,7 +128,7 @@ impl Membership {
     pub fn start(&self, store: StoreHandles) -> MembershipTasks {
         let inner = &*self.inner;
         let started = Instant::now();
-        // Before the first client request.
+        // Fill the routing table with the members' status before the first client request arrives.
         self.report_members(&store, started);
         let mut tasks = JoinSet::new();
         tasks::spawn_in(
@@ -158,10 +155,10 @@ impl Membership {
         overview(state, self.me(), &self.inner.gossip.seen())
     }
 
-    /// Checks that this member has caught up, so that a rolling restart may stop the next one.
+    /// Checks that this member has caught up, so that a rolling restart may stop the next member.
     ///
     /// # Errors
-    /// What the member waits for.
+    /// The member is not in sync. The error says what the member waits for.
     pub fn check_in_sync(&self, state: &CatalogState) -> Result<(), NotInSync> {
         if self.is_alone(state) {
             return Ok(());
@@ -169,14 +166,14 @@ impl Membership {
         self.inner.sync.lock().verdict
     }
 
-    /// Members that run, as far as this node knows, and this node.
+    /// This node, and the other members that it knows to be running.
     pub fn live(&self) -> BTreeSet<NodeId> {
         let mut live = self.inner.gossip.running();
         live.insert(self.me());
         live
     }
 
-    /// Reports from now on whether this node could not start from its files.
+    /// Sets whether this node's status reports say that its files are too damaged for a restart.
     pub fn set_damaged_data_dir(&self, is_damaged: bool) {
         self.inner.has_damaged_data_dir.store(is_damaged, Ordering::Relaxed);
     }
@@ -184,7 +181,7 @@ impl Membership {
     /// Checks that this node may stop serving from its damaged data directory, in order to copy everything again.
     ///
     /// # Errors
-    /// What it must wait for.
+    /// The node must not rejoin yet. The message says what it must wait for.
     pub fn may_rejoin(&self, state: &CatalogState) -> Result<(), String> {
         let seen = self.inner.gossip.seen_running();
         let loss = Loss::DataDir {
@@ -194,22 +191,22 @@ impl Membership {
         redundancy::check_node(state, &seen, self.me(), loss)
     }
 
-    /// Checks that this node may delete its files of a range that has moved away. They may include the partitions of
-    /// children that don't run here.
+    /// Checks that this node may delete its files of a range that was reassigned to other members. The files may
+    /// include the partitions of child ranges that don't run on this node.
     ///
     /// # Errors
-    /// What it must wait for.
+    /// The files must stay for now. The message says what the node must wait for.
     pub fn may_delete(&self, state: &CatalogState, host: &RangeHost, range: RangeId) -> Result<(), String> {
         let seen = self.inner.gossip.seen_running();
         let in_use = state.ranges().filter(|row| !row.is_empty());
-        let mut held =
+        let mut affected =
             in_use.filter(|row| row.id == range || row.ancestors.contains(&range) && host.range(row.id).is_none());
-        held.try_for_each(|row| redundancy::check_range(state, &seen, row.id, self.me(), Loss::Files))
+        affected.try_for_each(|row| redundancy::check_range(state, &seen, row.id, self.me(), Loss::Files))
     }
 
-    /// Whether a range has settled without this node, so that its local data is no longer needed. The catalog must
-    /// assign it to others. Its leader, of `term` or later, must recently have reported that exactly these vote and
-    /// that none still copies data.
+    /// Whether a range has settled without this node, so that the local data is no longer needed. The catalog must
+    /// assign the range to other members. A leader of `term` or later must recently have reported that exactly these
+    /// members vote, and that none of them still copies data.
     pub fn has_settled_without_me(&self, state: &CatalogState, range: RangeId, term: u64) -> bool {
         let row = state.range(range).filter(|row| !row.voters.contains(&self.me()));
         let seen = self.inner.gossip.seen();
@@ -217,12 +214,12 @@ impl Membership {
         row.is_some_and(|row| report.is_some_and(|report| report.settled_on(&row.voters)))
     }
 
-    /// Transfers all leaderships of this node, if possible, and accepts no new ones. For a stop; takes a few seconds at
-    /// most.
+    /// Transfers all leaderships of this node if possible, and accepts no new leaderships. Call this when the node
+    /// stops. It takes a few seconds at most.
     pub async fn transfer_leaderships(&self, store: &StoreHandles) {
         self.inner.stopping.store(true, Ordering::Relaxed);
         let led = led(store, self.me());
-        // Reported first, so that no other member gives leadership back.
+        // Report that this node is stopping before the transfers, so that no other member gives a leadership back.
         self.publish_status(report_of(store, &led, &mut self.inner.committed.lock()));
         join_all(led.into_keys().map(|range| self.transfer_leadership_of(store, range))).await;
     }
@@ -241,7 +238,7 @@ impl Membership {
                 return;
             }
             let ready = voters.iter().filter(|(_, replica)| replica.ready());
-            // The one that leads the fewest ranges.
+            // Choose the ready voter that leads the fewest ranges.
             if let Some(to) = ready.map(|(node, _)| *node).min_by_key(|node| seen.led(*node)) {
                 match timeout(CHANGE_TIMEOUT, store.host.transfer_leader(range, to)).await {
                     Ok(Ok(())) => tracing::info!(%range, %to, "leadership transferred"),
@@ -323,8 +320,8 @@ impl Membership {
         }
     }
 
-    /// The control loop: publishes the status and moves the ranges led here to their goal. It runs on catalog changes
-    /// and twice a second, or once a second while nothing changes.
+    /// The control loop: publishes this node's status, and moves the ranges that this node leads towards their goals.
+    /// It runs when the catalog changes, and twice a second. While nothing changes, it runs once a second.
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
         let mut broken_links = store.peers.broken_links();
@@ -341,7 +338,8 @@ impl Membership {
         loop {
             let state = store.catalog.view();
             let is_alone = self.is_alone(&state);
-            // After a start the catalog may be that of an early checkpoint, but the range's members are current.
+            // After a start, the catalog may come from an old checkpoint. The members of the system range are current,
+            // so use them.
             let system = store.host.range(SYSTEM_RANGE);
             let has_peers = system.is_none_or(|range| range.members().iter().any(|node| *node != self.me()));
             self.inner.clock.set_has_peers(has_peers);
@@ -364,7 +362,7 @@ impl Membership {
             }
             self.report_members(&store, started);
             tokio::select! {
-                // A lone member has nothing to report or to move until the catalog changes.
+                // A store's only member has nothing to report or to reassign until the catalog changes.
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
                 () = self.inner.gossip.until_one_ends() => {}
                 Ok(()) = broken_links.changed() => {}
@@ -407,7 +405,8 @@ impl Membership {
             range.set_shortage(
                 disks::shortage(&seen, id).or_else(|| disks::shortage_without_leader(&seen, id, &voters)),
             );
-            // A former leader learns the outcomes of its last commands only when its replica catches up.
+            // A former leader learns the outcomes of its last commands only when its replica catches up. If the replica
+            // is behind or slow, stop waiting for those outcomes.
             let is_behind = seen.replica(id, me).is_some_and(|own| own.lacks_committed);
             if (is_behind || seen.disk(me) == DiskState::Slow) && range.leadership().borrow().leader != Some(me) {
                 range.abandon_commands();
@@ -439,8 +438,8 @@ impl Membership {
                 range => range_goal(&state, range),
             };
             let step = match &progress.joint {
-                // A leader was lost in the joint phase of a change. Until it completes, the range needs the previous
-                // majority, too.
+                // The previous leader was lost in the joint phase of a change, so complete that change first. Until
+                // then, the range also needs a majority of its previous voters.
                 Some(voters) => Some(Step::Voters(voters.clone())),
                 None => goal.and_then(|goal| next_step(me, &goal, &replicas)),
             };
@@ -533,7 +532,8 @@ fn led(store: &StoreHandles, me: NodeId) -> BTreeMap<RangeId, RangeProgress> {
     ranges.filter_map(progress).collect()
 }
 
-/// The members of a range that this node leads. They may lack some entries: Raft sends these before any change.
+/// The replicas of a range that this node leads. A replica that lacks a few committed entries still counts as near,
+/// because Raft sends these entries before any membership change.
 fn replicas(
     me: NodeId,
     range: RangeId,

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 /// Time limit for a response to an adoption.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Most ranges in one status report; far more than a store has.
+/// The maximum number of ranges in one status report. It is far more than a store has.
 const MAX_RANGES: usize = 4096;
 
 impl Membership {
@@ -51,10 +51,11 @@ impl Gossip for Membership {
             if reports.changed().await.is_err() {
                 return Ok(None);
             }
-            // Ends the stream of a caller that was dropped meanwhile. The error tells it so.
+            // End the stream if the caller was dropped from the store meanwhile. The error informs the caller of its
+            // removal.
             node_status.borrow().admits(caller)?;
             let status = proto::StatusReport {
-                // The report may be older than this stream.
+                // Use the current time, because the report may be older than this stream.
                 clock_ms: clock::own_ms(),
                 ..encode(&reports.borrow_and_update())
             };
@@ -81,7 +82,7 @@ impl Adoption for Membership {
         if !may_be_emptied {
             return Err(Status::failed_precondition("the node has declarations of its own"));
         }
-        // The first store to ask adopts the node.
+        // If several stores try to adopt the node, the first request wins.
         let wanted = &self.inner.wanted;
         wanted.send_if_modified(|wanted| wanted.is_none() && wanted.replace(store).is_none());
         if *wanted.borrow() != Some(store) {
@@ -94,8 +95,8 @@ impl Adoption for Membership {
 }
 
 impl Peers {
-    /// Asks the node that sent `greeting` to empty its data directory, and to join the caller's store. It refuses if
-    /// the greeting no longer holds.
+    /// Requests that the node that sent `greeting` empties its data directory and joins the caller's store. The node
+    /// refuses if its state has changed since the greeting.
     pub(super) async fn adopt(&self, address: &str, greeting: &Greeting, store: Uuid) -> Result<(), PeerError> {
         let mut client = AdoptionClient::new(self.connection(address, Some(greeting.node))?);
         let call = client.adopt(AdoptRequest {
@@ -328,7 +329,7 @@ mod tests {
             stopping: true,
             supported_store_version: 4,
             clock_ms: 1_800_000_000_000,
-            join_errors: [(BrokerId(3), "no node answers".into())].into(),
+            join_errors: [(BrokerId(3), "no node responds".into())].into(),
             load: Some(proto::MemberLoad {
                 appends: 7,
                 version: "1.2.3".into(),

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
-/// The status of all members as `me` knows it. During the start (`starting`), members without a report count as alive.
-/// `voters`: those of the catalog, as this node's replica has them.
+/// The status of all members as `me` knows it. While this node is `starting`, members without a report count as alive.
+/// `voters` are the catalog's voters according to this node's replica.
 pub(super) fn status(
     state: &CatalogState,
     me: NodeId,
@@ -38,7 +38,8 @@ pub(super) fn status(
         in_sync.retain(|node| seen.disk(*node) == DiskState::Healthy || leads(*node));
         Some((range, in_sync))
     });
-    // After a restart, the reports of the others say for a moment that they can't call this node.
+    // Just after this node has restarted, the other members still report that they can't call it. Ignore that while
+    // starting.
     let is_connected = |node: &NodeId| alive(node) && (starting || are_connected(seen, me, *node));
     // An isolated member may still report, but it can serve no client.
     let is_unreachable = |node: &NodeId| !alive(node) || *node != me && is_isolated(seen, *node, &catalog_voters);
@@ -66,7 +67,8 @@ pub(super) fn status(
     }
 }
 
-/// Reports a lost majority as soon as its leases have expired. The status reports show it only seconds later.
+/// Marks the majority as lost as soon as the leases of too many voters have expired. The status reports show the loss
+/// only seconds later.
 pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silent: &BTreeSet<NodeId>) {
     if status.no_majority.is_none() {
         status.no_majority = no_majority(state, &status.catalog_voters, |node| !silent.contains(node));
@@ -86,7 +88,7 @@ pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     }
 }
 
-/// The reassignment of a range whose voters are not those of its row.
+/// The running reassignment of a range. `None` unless the leader reports other voters than the range's row has.
 pub(super) fn reassignment_of(seen: &ClusterView, row: &RangeRow) -> Option<Reassignment> {
     let report = seen
         .range(row.id)
@@ -101,7 +103,8 @@ pub(super) fn reassignment_of(seen: &ClusterView, row: &RangeRow) -> Option<Reas
     })
 }
 
-/// The time that the slowest member needs at its recent rate. `None` if one of them fetches nothing.
+/// The time until all reassignments are complete, if each member keeps fetching at its recent rate. `None` if a member
+/// has bytes left but fetches nothing.
 fn time_left(seen: &ClusterView, reassignments: &BTreeMap<RangeId, Reassignment>) -> Option<Duration> {
     let mut left: BTreeMap<NodeId, u64> = BTreeMap::new();
     for (range, reassignment) in reassignments {
@@ -156,7 +159,8 @@ mod tests {
         state
     }
 
-    /// Reports of `live`. The first of them leads the catalog and reaches the members in `hears`.
+    /// A view with the reports of the members in `live`. The first of these members leads the catalog, and reaches the
+    /// members in `hears`.
     fn seen(live: &[NodeId], hears: &[NodeId]) -> ClusterView {
         let report = |node: &NodeId| ReplicaReport {
             voter: true,

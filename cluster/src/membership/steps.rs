@@ -15,13 +15,13 @@ use storage::ids::NodeId;
 
 /// A member that lacks more entries than this may neither become a voter nor lead.
 pub(super) const NEAR_ENTRIES: u64 = 1000;
-/// The same limit in bytes.
+/// A member that lacks more bytes of log entries than this may neither become a voter nor lead.
 pub(super) const NEAR_BYTES: u64 = 16 << 20;
 
 /// The desired members of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Goal {
-    /// The voters; never empty.
+    /// The desired voters. The set is never empty.
     pub voters: BTreeSet<NodeId>,
     /// Members with a replica but no vote.
     pub learners: BTreeSet<NodeId>,
@@ -32,13 +32,10 @@ pub struct Goal {
 /// A change that the range's leader makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Adds a learner.
     AddLearner(NodeId),
     /// Sets the voters: one more or one fewer than before.
     Voters(BTreeSet<NodeId>),
-    /// Removes a learner.
     RemoveLearner(NodeId),
-    /// Transfers leadership.
     Transfer(NodeId),
 }
 
@@ -48,15 +45,15 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     let heard = |node: &NodeId| members.get(node).is_some_and(|m| m.heard);
     let ready = |node: &NodeId| members.get(node).is_some_and(Replica::ready);
     let is_held_down = |node: &&NodeId| members[node].is_held_down;
-    // The other voters, if the range can do without this one.
+    // Returns the voters without `node`, if the range can do without that node.
     let without = |node: &NodeId| {
         let mut fewer = voters.clone();
         fewer.remove(node);
         may_give_up(*node, Loss::Vote, members).is_ok().then_some(fewer)
     };
 
-    // A dead voter counts in every majority. If its successor were added first, one more silent voter could stop the
-    // range.
+    // Remove a dead voter first, because it still counts towards the quorum. If its successor were added first, one
+    // more silent voter could stop the range.
     let gone = voters.iter().find(|node| members[node].gone);
     if let Some(fewer) = gone.and_then(without) {
         return Some(Step::Voters(fewer));
@@ -68,10 +65,11 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     if let Some(new) = goal.voters.iter().find(|node| !voters.contains(node) && ready(node)) {
         return Some(Step::Voters(voters.iter().chain([new]).copied().collect()));
     }
-    // Silent members first, because they are useless. This node last, because it must transfer leadership before.
+    // Remove silent voters first, because they are useless. Remove this node last, because it must first transfer the
+    // leadership.
     let mut unwanted: Vec<_> = voters.difference(&goal.voters).collect();
     unwanted.sort_by_key(|node| (**node == me, heard(node)));
-    // All desired voters vote, or as many voters as desired remain.
+    // A voter is replaced once all desired voters vote, or once enough voters remain without it.
     let replaced = |fewer: &BTreeSet<NodeId>| goal.voters.is_subset(fewer) || fewer.len() >= goal.voters.len();
     if let Some(fewer) = unwanted.into_iter().find_map(without).filter(replaced) {
         if fewer.contains(&me) {
@@ -83,7 +81,8 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
             return Some(Step::Transfer(*to));
         }
     }
-    // A new leader may have completed the change that takes its own vote. It must not remove itself while it leads.
+    // A new leader may have completed a change that removes its own vote. It must not remove itself while it leads, so
+    // it transfers the leadership first.
     if !voters.contains(&me) {
         let successors = voters.iter().filter(|node| ready(node));
         return successors.min_by_key(is_held_down).map(|to| Step::Transfer(*to));
@@ -120,7 +119,7 @@ mod tests {
         }
     }
 
-    /// A range led by node 1 that executes steps.
+    /// A simulated range that executes steps. Node 1 is its leader.
     struct Sim {
         me: NodeId,
         members: BTreeMap<NodeId, Replica>,
@@ -156,7 +155,7 @@ mod tests {
             }
         }
 
-        /// All learners catch up.
+        /// Lets all learners catch up.
         fn catch_up(&mut self) {
             self.members.values_mut().for_each(|m| m.near |= m.heard);
         }
@@ -278,7 +277,8 @@ mod tests {
         assert_eq!(steps, expected);
     }
 
-    /// With four voters, one of them dead, all three others would be needed.
+    /// If the successor were added first, the range would have four voters with one dead, and would need all three live
+    /// voters.
     #[test]
     fn a_voter_that_never_comes_back_loses_its_vote_before_its_successor_gets_one() {
         let mut sim = Sim::of([1, 2, 3]);
@@ -302,9 +302,9 @@ mod tests {
         assert_eq!(next_step(sim.me, &goal([2], 2), &sim.members), None);
     }
 
-    /// Regression test: a declines member got leadership back while it closed its connections.
+    /// Regression test: a stopping member got leadership back while it closed its connections.
     #[test]
-    fn leadership_is_not_transferred_to_a_declines_member() {
+    fn leadership_is_not_transferred_to_a_member_that_declines() {
         let mut sim = Sim::of([1, 2]);
         let two = sim.members.get_mut(&NodeId(2)).unwrap();
         two.declines = true;
@@ -363,7 +363,7 @@ mod tests {
                 steps += 1;
                 prop_assert!(steps < 100);
             }
-            // Once all members are back, it reaches the goal.
+            // Once all members are back, the range reaches the goal.
             sim.members.values_mut().for_each(|m| m.heard = true);
             sim.catch_up();
             sim.run(&goal);

@@ -20,13 +20,13 @@ pub(crate) struct CallerCheck {
     pub(super) node_status: watch::Receiver<NodeStatus>,
     /// Whether nodes without a store, or of another store, may call, too.
     pub(super) allow_other_stores: bool,
-    /// Another store whose members expect one of theirs at this node's address.
+    /// The id of another store whose members have called this address, expecting one of their own members.
     pub(super) claimed: watch::Sender<Option<Uuid>>,
     /// Whether a call from this node's store has arrived.
     pub(super) reached: watch::Sender<bool>,
 }
 
-/// The calling node. Added to the request's extensions.
+/// The node that made a call. The interceptor adds this value to the request's extensions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallingNode(pub NodeId);
 
@@ -67,7 +67,7 @@ impl CallerCheck {
         if !self.allow_other_stores {
             node_status.admits_process(caller, field(metadata, PROCESS_KEY)?)?;
         }
-        // A node that searches its seeds may find itself there. That says nothing of its declared address.
+        // A node that searches its seed addresses may call itself. Such a call does not confirm its declared address.
         let is_own_search = caller == self.node && to.is_none();
         if store == node_status.store && !is_own_search && !*self.reached.borrow() {
             self.reached.send_replace(true);

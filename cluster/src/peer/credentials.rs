@@ -33,7 +33,7 @@ impl PeerCredentials {
     /// certificates of the CA.
     ///
     /// # Errors
-    /// One of them is malformed, or the key belongs to another certificate.
+    /// One of the texts is malformed, or the key belongs to another certificate.
     pub fn new(certificate: &[u8], key: &[u8], ca: &[u8]) -> Result<Self, CredentialsError> {
         let parse = |pem| {
             CertificateDer::pem_slice_iter(pem)
@@ -68,7 +68,7 @@ impl PeerCredentials {
     /// Checks that a member with the same CA would accept the certificate now.
     ///
     /// # Errors
-    /// It is from another CA, has expired, or is not valid yet.
+    /// The certificate is from another CA, has expired, or is not valid yet.
     pub fn verify(&self) -> Result<(), CredentialsError> {
         let (own, intermediates) = self.chain.split_first().ok_or_else(|| invalid("no certificate"))?;
         let verified = self.verifier.verify_client_cert(own, intermediates, UnixTime::now());

@@ -22,17 +22,17 @@ use tonic::{Code, Status};
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a message after which a connection sends a ping.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
-/// An unanswered ping closes its connection after this time.
+/// A connection is closed if a ping gets no response within this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
-/// Pauses between checks whether a process has ended.
+/// The pauses between the checks of whether a peer's process has ended.
 const END_CHECK_DELAYS: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(10),
     Duration::from_millis(30),
     Duration::from_millis(100),
 ];
-/// HTTP/2 flow-control windows of a stream and of a connection, in bytes. A gigabit link with 100 ms latency holds 12
-/// MiB.
+/// The HTTP/2 flow-control windows of a stream and of a connection, in bytes. A gigabit link with 100 ms latency has 12
+/// MiB in flight.
 pub(super) const WINDOW_BYTES: (u32, u32) = (16 << 20, 64 << 20);
 /// Largest HTTP/2 frame accepted.
 pub(super) const MAX_FRAME_BYTES: u32 = 256 << 10;
@@ -55,12 +55,12 @@ pub enum Class {
 #[derive(Clone, Debug)]
 pub enum Transport {
     /// Mutual TLS. The server's certificate must match the host of the dialled address. The credentials may be replaced
-    /// at any time: new connections use the new ones.
+    /// at any time, and new connections use the new credentials.
     Tls(Arc<ArcSwap<PeerCredentials>>),
     /// Plain text, for tests.
     #[cfg(any(test, feature = "testing"))]
     Plain,
-    /// No sockets, for simulations.
+    /// An in-process network without sockets, for simulations.
     #[cfg(feature = "testing")]
     Simulated(Arc<dyn super::SimulatedNetwork>),
 }
@@ -79,30 +79,22 @@ impl Transport {
 /// Why a call to a peer failed. Unless the peer refused it, the call may have been executed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PeerError {
-    /// The node's address is unknown.
     #[error("the address of node {0} is unknown")]
     NoAddress(NodeId),
-    /// Surely not executed: the link to the node is down, and no other member offers a path.
+    /// Certainly not executed: the link to the node is down, and no other member offers a path.
     #[error("node {0} can't be reached directly or through another member")]
     NoPath(NodeId),
-    /// The address is invalid.
     #[error("{address:?} is not a valid peer address: {why}")]
-    Address {
-        /// The address.
-        address: String,
-        /// The reason.
-        why: String,
-    },
-    /// No connection, a broken connection, or no response in time.
+    Address { address: String, why: String },
+    /// The connection failed or broke, or no response arrived in time.
     #[error("the peer can't be reached: {0}")]
     Unreachable(String),
-    /// Surely not executed: the peer refuses this node, because it expects another store, node or version.
+    /// Certainly not executed: the peer refuses this node, because the peer expects another store, node or version.
     #[error("the peer refused the call: {0}")]
     Refused(String),
-    /// Surely not executed, and never will be: this node was dropped from the peer's store.
+    /// Certainly not executed, and a retry will fail, too: this node was dropped from the peer's store.
     #[error("the peer refused the call: {0}")]
     Dropped(String),
-    /// The peer's response is invalid.
     #[error("the peer's response can't be read: {0}")]
     InvalidResponse(String),
 }
@@ -120,7 +112,8 @@ impl From<Status> for PeerError {
     }
 }
 
-/// The message of a status with its causes. The reason of a failed connection is deeply nested.
+/// The message of a status, followed by its causes. The causes are needed because the reason for a failed connection is
+/// deeply nested.
 fn describe(status: &Status) -> String {
     let mut text = status.message().to_string();
     for error in std::iter::successors(std::error::Error::source(status), |error| error.source()) {
@@ -158,7 +151,7 @@ struct Inner {
 
 struct KeptConnection {
     address: String,
-    /// It reconnects with these.
+    /// The credentials that the connection uses when it reconnects. The connection is replaced once they are outdated.
     credentials: Option<Arc<PeerCredentials>>,
     connection: Connection,
 }
@@ -184,7 +177,6 @@ impl Peers {
         }
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.inner.node
     }
@@ -228,7 +220,7 @@ impl Peers {
         result
     }
 
-    /// Forgets former members. Their connections close with their last calls.
+    /// Forgets former members. A connection to such a member closes when its last call ends.
     pub(super) fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
         self.inner.connections.lock().retain(|(node, _), _| is_member(*node));
         self.change_links(|links| links.retain(is_member));
@@ -252,13 +244,13 @@ impl Peers {
         Ok(self.with_identity(connection, Some(node)))
     }
 
-    /// The connection on which another member's call is passed to a peer.
+    /// The connection on which this node relays another member's call to the peer `node`.
     pub(super) fn relay_connection(&self, node: NodeId, class: Class) -> Result<RoutedConnection, PeerError> {
         let route = self.links().direct_route(node, class).ok_or(PeerError::NoPath(node))?;
         self.along(route, class)
     }
 
-    /// A new connection to the node at `address`. If `node` is given, any other node refuses its calls.
+    /// A new connection to the node at `address`. If `node` is given, a node with any other id refuses the calls.
     pub(crate) fn connection(&self, address: &str, node: Option<NodeId>) -> Result<PeerChannel, PeerError> {
         let connection = RoutedConnection::direct(self.dial(address, Class::Urgent)?);
         Ok(self.with_identity(connection, node))
@@ -346,8 +338,8 @@ impl Peers {
         Ok(channel)
     }
 
-    /// Whether connections to the peer's address are refused. Its machine is then reachable, but the peer's process has
-    /// ended. Checks several times, because an ending process closes its sockets one by one.
+    /// Whether the peer's process has ended. That is the case if connections to its address are refused, which shows
+    /// that its machine is reachable. Checks several times, because an ending process closes its sockets one by one.
     pub(crate) async fn has_ended(&self, node: NodeId) -> bool {
         let Ok(address) = self.address(node) else {
             return false;

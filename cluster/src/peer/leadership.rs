@@ -14,22 +14,21 @@ use tonic::Status;
 /// The leader of a range, as one node knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderReport {
-    /// The range.
     pub range: RangeId,
-    /// Raft term. Reports of earlier terms than the latest known one are outdated.
+    /// The Raft term. A report with a lower term than the latest known term is outdated.
     pub term: u64,
-    /// The leader of that term; `None` if unknown.
+    /// The leader in `term`; `None` if unknown.
     pub leader: Option<NodeId>,
 }
 
-/// The leaders that this node knows of its ranges, for others to watch. Cheap to clone.
+/// Publishes the leaders of this node's ranges, for other members to watch. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct LeadershipFeed {
     known: watch::Sender<Arc<BTreeMap<RangeId, LeaderReport>>>,
 }
 
 impl LeadershipFeed {
-    /// Publishes the state of a range.
+    /// Publishes the term and the leader of a range.
     pub(crate) fn publish(&self, news: LeaderReport) {
         self.known.send_if_modified(|known| {
             let new = known.get(&news.range) != Some(&news);
@@ -46,7 +45,7 @@ impl LeadershipFeed {
             .send_if_modified(|known| known.contains_key(&range) && Arc::make_mut(known).remove(&range).is_some());
     }
 
-    /// The current state, as a watch channel.
+    /// A watch channel with the known leader of each range.
     pub fn watch(&self) -> watch::Receiver<Arc<BTreeMap<RangeId, LeaderReport>>> {
         self.known.subscribe()
     }

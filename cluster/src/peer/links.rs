@@ -1,10 +1,10 @@
 //! The state of this node's links, and the path that its calls to each member take.
 //!
-//! A call goes directly unless that link is down. It then takes the shortest path that another member offers. Paths name
-//! all their members, so none has a loop (path-vector routing). The layers above thus see only clean partitions: members
-//! that are connected in any way can call each other.
+//! A call goes directly to its target unless that link is down. The call then takes the shortest path that another
+//! member offers. A path names all its members, so no path has a loop (path-vector routing). The layers above thus see
+//! only clean network partitions: members that are connected in any way can call each other.
 //!
-//! Calls end when their path is given up. No caller waits for the timeouts of TCP.
+//! Calls fail as soon as their path is given up, so no caller waits for a TCP timeout.
 
 use super::Class;
 use super::padding::Padding;
@@ -15,37 +15,38 @@ use storage::planted::{self, Bug};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The longest time for which a link must work again before calls leave their relay.
+/// The longest time for which a recovered link must work before calls stop using their relay.
 const MAX_TRIAL_TIME: Duration = Duration::from_secs(10);
 
-/// The relays in order, and last the member that is called. Never empty.
+/// The relays in order, followed by the member that is called. A path is never empty.
 pub(super) type Path = Vec<NodeId>;
 
 /// The members that a node can't call directly.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BrokenLinks {
-    /// Those that it calls through other members, each with the first relay.
+    /// The members that the node calls through other members, each with the first relay.
     pub relayed: BTreeMap<NodeId, NodeId>,
-    /// Those that it can't call at all.
+    /// The members that the node can't call at all.
     pub cut_off: BTreeSet<NodeId>,
 }
 
 /// What the probes of a link have shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkState {
-    /// None has ended yet, or the member refuses them. Calls go directly, so that they get its reason.
+    /// No probe has completed yet, or the member refuses the probes. Calls go directly, so that they get the reason for
+    /// a refusal.
     #[default]
     Untested,
-    /// They are answered, with the member's own paths.
+    /// The member responds to the probes. The value has the paths that the member offers.
     Up(Vec<Path>),
-    /// They are not answered.
+    /// The member does not respond to the probes.
     Down,
 }
 
 /// How a call travels.
 pub(super) struct CallRoute {
     pub path: Path,
-    /// The connection to the first member of the path.
+    /// The class of the connection to the first member of the path.
     pub class: Class,
     /// Cancelled when the call must end.
     pub ended: CancellationToken,
@@ -55,7 +56,7 @@ pub(super) struct CallRoute {
 struct Link {
     state: LinkState,
     up_since: Option<Instant>,
-    /// The connections that can't be opened. Their calls share the urgent one.
+    /// The classes whose connections can't be opened. Calls of these classes share the urgent connection.
     blocked: BTreeSet<Class>,
     /// Ends all calls on this link.
     calls: CancellationToken,
@@ -69,7 +70,7 @@ struct Detour {
     calls: CancellationToken,
 }
 
-/// One entry for each other member.
+/// The state of this node's link to each other member.
 pub(super) struct LinkTable {
     me: NodeId,
     links: BTreeMap<NodeId, Link>,
@@ -80,7 +81,7 @@ impl Link {
         std::mem::take(&mut self.calls).cancel();
     }
 
-    /// Whether the link works again, and has for as long as it was broken.
+    /// Whether the link works again, and has worked for as long as it was broken, or for `MAX_TRIAL_TIME`.
     fn has_passed_trial(&self, detour: &Detour) -> bool {
         let trial_time = |up: Instant| MAX_TRIAL_TIME.min(up - detour.since);
         self.state != LinkState::Down && self.up_since.is_none_or(|up| up.elapsed() >= trial_time(up))
@@ -93,7 +94,7 @@ impl LinkTable {
         Self { me, links }
     }
 
-    /// `None` if there is no path.
+    /// The route for a call to `to`, directly or through relays. `None` if there is no path.
     pub fn route(&mut self, to: NodeId, class: Class) -> Option<CallRoute> {
         let Some(detour) = self.links.get(&to).and_then(|link| link.detour.as_ref()) else {
             return self.direct_route(to, class);
@@ -104,7 +105,7 @@ impl LinkTable {
         Some(CallRoute { path, class, ended })
     }
 
-    /// `None` if the link is down.
+    /// The direct route for a call to `to`. `None` if the link is down.
     pub fn direct_route(&mut self, to: NodeId, class: Class) -> Option<CallRoute> {
         let link = self.links.entry(to).or_default();
         (link.state != LinkState::Down).then(|| CallRoute {
@@ -123,7 +124,7 @@ impl LinkTable {
         self.links.entry(node).or_default().padding.clone()
     }
 
-    /// The paths that this node offers to others.
+    /// The paths on which this node offers to relay calls for other members.
     pub fn paths(&self) -> Vec<Path> {
         if planted::has(Bug::NeverRelays) {
             return Vec::new();
@@ -158,7 +159,8 @@ impl LinkTable {
         self.choose_paths();
     }
 
-    /// Sets whether a connection can't be opened, although the urgent one works. Returns whether that is new.
+    /// Records whether the connection of `class` can't be opened, although the urgent connection works. Returns whether
+    /// this state has changed.
     pub fn set_blocked(&mut self, node: NodeId, class: Class, is_blocked: bool) -> bool {
         let link = self.links.entry(node).or_default();
         if is_blocked {
@@ -166,7 +168,7 @@ impl LinkTable {
         }
         let was_blocked = link.blocked.remove(&class);
         if was_blocked {
-            // Streams would stay on the urgent connection for ever.
+            // End the running calls. Otherwise long-lived streams would stay on the urgent connection for ever.
             link.end_calls();
             self.choose_paths();
         }
@@ -179,7 +181,8 @@ impl LinkTable {
         self.choose_paths();
     }
 
-    /// A change of the path costs the calls in progress, so a detour stays as long as it is offered.
+    /// Chooses a detour for each broken link. A change of the path ends the calls in progress, so a detour is kept as
+    /// long as its relay offers it.
     fn choose_paths(&mut self) {
         let is_broken = |link: &Link| link.state == LinkState::Down || link.detour.is_some();
         let broken = self.links.iter().filter(|(_, link)| is_broken(link));

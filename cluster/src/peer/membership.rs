@@ -22,22 +22,22 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Greeting {
     /// The store version in the node's catalog; 0 if it has none yet.
     pub store_version: u32,
-    /// The node's id.
     pub node: NodeId,
-    /// The incarnation of the store that it belongs to.
+    /// The incarnation of the store that the node belongs to.
     pub store: Option<Uuid>,
-    /// Its program's version.
+    /// The release version of the node's program.
     pub build: String,
-    /// What its data directory holds.
     pub data_dir: DataDirState,
-    /// The highest end of the caller's write-ahead log that was reported to it; 0 if none was.
+    /// The highest end of the caller's write-ahead log that was reported to the node; 0 if the node has had no such
+    /// report.
     pub caller_log_end: u64,
-    /// The newest store version that it supports.
+    /// The newest store version that the node supports.
     pub supported_store_version: u32,
 }
 
 impl Peers {
-    /// Asks the node at `address` (`host:port`) for its identity. If `node` is given, any other node refuses.
+    /// Requests the identity of the node at `address` (`host:port`). If `node` is given, a node with any other id
+    /// refuses the call.
     pub async fn hello(&self, address: &str, node: Option<NodeId>) -> Result<Greeting, PeerError> {
         let mut client = MembershipClient::new(self.connection(address, node)?);
         let call = client.hello(HelloRequest {});
@@ -86,7 +86,7 @@ impl Membership for Service {
         &self,
         request: Request<WatchLeadershipRequest>,
     ) -> Result<Response<Self::WatchLeadershipStream>, Status> {
-        // Nodes of other stores may call Hello, but not this.
+        // Nodes of other stores may call Hello in this service, but must not watch the leaders.
         self.caller_check.check(request.metadata())?;
         Ok(Response::new(self.feed.stream()))
     }

@@ -11,19 +11,20 @@ use uuid::Uuid;
 /// The node's status in its store. Derived from the catalog and the status reports, and watched by the peer code.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// The incarnation of the store that the node belongs to. Without one, it answers no call for members.
+    /// The incarnation of the store that the node belongs to. While this is `None`, the node refuses all calls that are
+    /// meant for members.
     pub store: Option<Uuid>,
     /// The committed store version in the node's catalog; 0 if it has none yet.
     pub store_version: u32,
     /// Nodes that were dropped from the store, or declared lost. All their calls are refused.
     pub banned: Arc<BTreeSet<NodeId>>,
-    /// What its data directory holds.
     pub data_dir: DataDirState,
-    /// A random number for this run of the node. A node on a copy of its data directory has the same id, but another
-    /// number.
+    /// A random number for this run of the node. A node that runs on a copy of the data directory has the same id, but
+    /// another number.
     pub process: u64,
-    /// Its declared address, until a call from its store reaches this process. A node on a copy of a member's data
-    /// directory gets no such call, so a node asks for no votes while this is set.
+    /// The node's declared address, until a call from the node's store reaches this process. The node requests no votes
+    /// while this is set. This stops a node that runs on a copy of a member's data directory, because such a node gets
+    /// no call.
     pub unconfirmed_address: Option<String>,
     /// One entry for each other member that has reported since this node's start.
     pub observed: BTreeMap<NodeId, ObservedPeer>,
@@ -32,32 +33,33 @@ pub struct NodeStatus {
 /// What a node's data directory holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataDirState {
-    /// Nothing that the node would lose in another store.
+    /// The directory holds nothing that the node would lose by joining another store.
     #[default]
     Empty,
-    /// Declarations.
+    /// The directory holds declarations, so another store must not adopt the node.
     Occupied,
     /// The node has not yet checked whether the data directory is outdated.
     Unchecked,
-    /// A member's files, damaged or outdated. The node waits under a new id.
+    /// The directory holds a member's files, which are damaged or outdated. The node waits under a new id to be
+    /// adopted.
     Damaged(FormerIds),
 }
 
-/// The owner of a damaged data directory. `None`: the id can't be read.
+/// The owner of a damaged data directory. A field is `None` if that id can't be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormerIds {
-    /// The incarnation of its store.
+    /// The incarnation of the store that the directory belonged to.
     pub store: Option<Uuid>,
-    /// Its node.
+    /// The id of the node that the directory belonged to.
     pub node: Option<NodeId>,
 }
 
 /// What the status reports from a member's address have shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ObservedPeer {
-    /// The process that sends them. `None` while none arrive.
+    /// The process that sends the reports. `None` while no reports arrive.
     pub process: Option<u64>,
-    /// The highest end of its write-ahead log.
+    /// The highest end of the member's write-ahead log in any report.
     pub log_end: u64,
 }
 
@@ -83,7 +85,7 @@ impl NodeStatus {
 }
 
 impl DataDirState {
-    /// The ids of a damaged data directory.
+    /// The former owner's ids, if the data directory is damaged.
     pub fn former_ids(self) -> Option<FormerIds> {
         match self {
             Self::Damaged(ids) => Some(ids),

@@ -1,7 +1,7 @@
 //! Decides how large the probes of a link are.
 //!
-//! A link may drop only large packets. Probes of full size find that, but they would be nine tenths of an idle store's
-//! traffic. So probes have full size only while large packets are needed, or may have been lost.
+//! A link may drop only large packets. Full-size probes detect such a link, but they would make up nine tenths of an
+//! idle store's traffic. So probes have full size only while large packets are being sent, or may have been lost.
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
@@ -18,12 +18,13 @@ use tonic::body::Body;
 pub(super) static FULL: [u8; 9000] = [0; 9000];
 /// This many bytes fill an ordinary Ethernet frame.
 const ETHERNET_BYTES: usize = 1500;
-/// On a quiet link, one in so many probes fills an Ethernet frame, and one in so many has full size.
+/// On a quiet link, every n-th probe fills an Ethernet frame.
 const ETHERNET_EVERY: u64 = 3;
+/// On a quiet link, every n-th probe has full size.
 const FULL_EVERY: u64 = 120;
 /// Messages below this size fit into the packets of any link.
 const LARGE_BYTES: usize = 1000;
-/// Probes keep their full size for this long after the last reason.
+/// Probes keep their full size for this long after the last large message, or the last slow or failed probe.
 const FULL_FOR: Duration = Duration::from_secs(3);
 
 /// The padding of one link's probes. Cheap to clone; all clones share their state.
@@ -42,20 +43,20 @@ impl Padding {
         self.full_until.lock().is_some_and(|end| Instant::now() < end)
     }
 
-    /// The padding of this node's probe with this number.
+    /// The padding for the probe with the sequence number `number` that this node sends.
     pub fn of_probe(&self, number: u64) -> &'static [u8] {
         if self.is_enlarged() || number.is_multiple_of(FULL_EVERY) {
             &FULL
         } else if number.is_multiple_of(ETHERNET_EVERY) {
             &FULL[..ETHERNET_BYTES]
         } else {
-            // Only the probes of single connections have no padding at all.
+            // Use one byte, because empty padding marks the probes of the non-urgent connections.
             &FULL[..1]
         }
     }
 
-    /// The padding of the reply to the other member's probe. That member can't see what is lost on the way to it, so
-    /// this node's reasons count, too.
+    /// The padding of the response to the other member's probe. That member can't see which packets to it are lost. So
+    /// the response also has full size if this node's own probes are enlarged.
     pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {
         if probe.len() >= FULL.len() || (!probe.is_empty() && self.is_enlarged()) {
             &FULL

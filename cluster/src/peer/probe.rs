@@ -1,4 +1,4 @@
-//! Probes the links to all other members, and answers their probes.
+//! Probes the links to all other members, and responds to their probes.
 
 use super::links::{LinkState, Path};
 use super::padding::FULL;
@@ -22,27 +22,29 @@ use tonic::{Request, Response, Status};
 
 /// Interval between the probes of a link.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The same after a failure, and while paths change.
+/// The interval between the probes of a link after a failure, and while paths change.
 const SHORT_INTERVAL: Duration = Duration::from_millis(250);
-/// Paths count as changing for this long after one has.
+/// Paths count as changing for this long after any path has changed.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
-/// A link is down once its probes have failed for this long. Raft gives up on a leader no later.
+/// A link is down once its probes have failed for this long. With the default lease, Raft gives up on a leader at about
+/// the same time.
 const DOWN_AFTER: Duration = Duration::from_secs(2);
-/// Interval between the probes of the connections other than the urgent one.
+/// The interval between the probes of each non-urgent connection.
 const CONNECTION_INTERVAL: Duration = Duration::from_secs(2);
 /// A probe that takes longer may be stuck behind a large packet that the link drops.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 
 impl Peers {
-    /// Registers the services that answer probes and relay calls.
+    /// Registers the services that respond to probes and relay calls.
     pub fn serve(&self, server: PeerServer) -> PeerServer {
         server.with(LinksServer::new(self.clone())).with(Relay(self.clone()))
     }
 
-    /// Probes the links to all members, until it is dropped. Without it, all calls go directly.
+    /// Probes the links to all members, until the future is dropped. Unless this runs, all calls go directly to their
+    /// targets.
     pub(crate) async fn probe_links(&self) {
         let mut addresses = self.addresses();
-        // The tasks of a former member end when their set is dropped.
+        // The tasks of a former member end when their `JoinSet` is dropped.
         let mut probes: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
         loop {
             let members = addresses.borrow_and_update().clone();
@@ -70,7 +72,8 @@ impl Peers {
         tasks
     }
 
-    /// Keeps the state of a link up to date. Only the urgent connection has no bulk data that could delay a probe.
+    /// Keeps the state of a link up to date. The probes use the urgent connection, because bulk data could delay them
+    /// on any other connection.
     async fn watch_link(self, node: NodeId) {
         let mut broken = self.broken_links();
         let mut settled_at = Instant::now();
@@ -109,7 +112,8 @@ impl Peers {
         }
     }
 
-    /// A link that is down is tried on the open connection and on a new one, because either kind alone may fail.
+    /// Probes a link once. A link that is down is probed on both the open connection and a new connection, because
+    /// either kind alone may fail.
     async fn probe_link(&self, node: NodeId, padding: &'static [u8], is_down: bool) -> Result<LinkState, PeerError> {
         let open = self.probe(node, Class::Urgent, padding);
         if !is_down {
@@ -123,7 +127,8 @@ impl Peers {
         Ok(select_ok([open.boxed(), new.boxed()]).await?.0)
     }
 
-    /// Keeps a connection open, and notices if only new connections fail. A probe ends with its connection or its link.
+    /// Keeps the connection of `class` open, and detects a link on which only new connections fail. A probe has no
+    /// timeout: it ends when its connection or its link fails.
     async fn watch_connection(self, node: NodeId, class: Class) {
         loop {
             sleep_until(next_tick(CONNECTION_INTERVAL)).await;
@@ -131,7 +136,8 @@ impl Peers {
                 continue;
             };
             let fails = |class| self.probe(node, class, &[]).map(|response| response.is_err());
-            // The second failure shows that the member has not just restarted.
+            // Probe the connection again after the urgent probe has succeeded. A second failure rules out that the
+            // member has merely restarted.
             let test = async { fails(class).await && !fails(Class::Urgent).await && fails(class).await };
             if let Some(is_blocked) = route.ended.run_until_cancelled(test).await
                 && self.change_links(|links| links.set_blocked(node, class, is_blocked))

@@ -1,5 +1,5 @@
 //! The types generated from `proto/tessaridb/peer/v1`, and the encoding of node ids in them.
-#![allow(missing_docs, clippy::large_enum_variant, clippy::doc_markdown)]
+#![allow(clippy::large_enum_variant, clippy::doc_markdown)]
 
 use bytes::Bytes;
 use storage::ids::NodeId;

@@ -1,7 +1,7 @@
-//! Sends calls along their paths, and passes on those of other members. `proto/tessaridb/peer/v1/links.proto` has the
+//! Sends calls along their paths, and relays the calls of other members. `proto/tessaridb/peer/v1/links.proto` has the
 //! protocol.
 //!
-//! A relay decodes nothing and repeats nothing. It holds no more of a call than the flow control of HTTP/2 allows.
+//! A relay never decodes or retries a call. It buffers no more of a call than the flow control of HTTP/2 allows.
 
 use super::caller_check::TO_KEY;
 use super::dial::Connection;
@@ -25,15 +25,16 @@ use tonic::server::NamedService;
 #[derive(Clone)]
 pub(crate) struct RoutedConnection {
     connection: Connection,
-    /// Names the rest of the path; empty for a direct call.
+    /// The URI prefix that names the rest of the path; empty for a direct call.
     prefix: String,
     ended: CancellationToken,
-    /// `None` for urgent calls. They share their connection with the probes, so a lost packet stops those, too.
+    /// The link's probe padding, which large messages enlarge. `None` for urgent calls: they share their connection
+    /// with the probes, so a lost packet stalls the probes anyway.
     padding: Option<Padding>,
 }
 
 impl RoutedConnection {
-    /// For calls that don't depend on the state of the link.
+    /// A direct connection, for calls that don't depend on the state of the link.
     pub(super) fn direct(connection: Connection) -> Self {
         Self {
             connection,
@@ -43,7 +44,7 @@ impl RoutedConnection {
         }
     }
 
-    /// `class`: the connections that the relays use.
+    /// A connection for calls along `route`. `class` selects the connections that the relays use.
     pub(super) fn along(connection: Connection, route: CallRoute, class: Class, padding: Padding) -> Self {
         let hop = |node| format!("/{}/{class}/{node}", Relay::NAME);
         Self {
@@ -114,7 +115,7 @@ impl http_body::Body for RoutedBody {
     }
 }
 
-/// The service that passes on calls.
+/// The gRPC service that relays the calls of other members.
 #[derive(Clone)]
 pub(super) struct Relay(pub Peers);
 

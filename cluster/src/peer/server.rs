@@ -32,21 +32,22 @@ use uuid::Uuid;
 
 /// How long running calls may take to end after the server stops.
 const STOP_GRACE: Duration = Duration::from_millis(500);
-/// Most concurrent calls of one peer. Each waiting client request that is forwarded is one; the client ports limit
-/// them.
+/// The maximum number of concurrent calls of one peer. Each forwarded client request is one call while it waits, and
+/// the client ports already limit these requests.
 const MAX_CALLS: u32 = 1 << 20;
-/// Most cancelled calls of a peer that were not handled yet. Overloaded members cancel many calls. The default limit,
-/// which protects against strangers, would close the connection and with it all other calls.
+/// The maximum number of a peer's calls that were cancelled before they were handled. Overloaded members cancel many
+/// calls. The default limit, which protects against untrusted clients, would close the connection and so fail all other
+/// calls.
 const MAX_CANCELLED_CALLS: usize = 10_000;
-/// Interval of keep-alive pings, and the time after which an unanswered one closes the connection.
+/// The interval of keep-alive pings, and the time after which a ping without a response closes the connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5));
 
-/// Most TLS handshakes in progress. Further connections wait.
+/// The maximum number of TLS handshakes in progress. Further connections wait.
 const MAX_HANDSHAKES: usize = 1024;
 /// Pause after an error of the listener, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The services for peers. Each module adds its own; then call [`PeerServer::serve`].
+/// The services for peers. Let each module add its services, and then call [`PeerServer::serve`].
 pub struct PeerServer {
     caller_check: CallerCheck,
     routes: Routes,
@@ -59,7 +60,7 @@ pub struct Serving {
 }
 
 impl PeerServer {
-    /// A server that answers Hello and publishes the ranges' leaders.
+    /// Creates a server that responds to Hello and publishes the ranges' leaders.
     pub fn new(node: NodeId, node_status: watch::Receiver<NodeStatus>, feed: LeadershipFeed) -> Self {
         let caller_check = CallerCheck::new(node, node_status);
         let hello = membership::Service {
@@ -87,7 +88,8 @@ impl PeerServer {
         self
     }
 
-    /// Nodes without a store or of another store may call the services that `add` adds, too. Dropped nodes may not.
+    /// Calls `add`, and opens the services that it registers to nodes without a store or of another store. Dropped
+    /// nodes are still refused.
     pub(crate) fn for_other_stores(mut self, add: impl FnOnce(Self) -> Self) -> Self {
         self.caller_check.allow_other_stores = true;
         let mut server = add(self);
@@ -95,8 +97,8 @@ impl PeerServer {
         server
     }
 
-    /// Another store whose members called this node as one of theirs: it lost its disk, or it got such a member's
-    /// address.
+    /// The id of another store whose members have called this node as one of their members. Either this node lost its
+    /// disk, or it now has the address of such a member.
     pub fn claimed(&self) -> watch::Receiver<Option<Uuid>> {
         self.caller_check.claimed.subscribe()
     }

@@ -1,4 +1,4 @@
-//! Calls without sockets: a simulation delivers them between the nodes of one process.
+//! Calls between nodes without sockets. A simulation delivers the calls between the nodes of one process.
 
 use super::Class;
 use futures::future::{BoxFuture, TryFutureExt};
@@ -24,7 +24,7 @@ pub trait SimulatedNetwork: Debug + Send + Sync {
         request: http::Request<Body>,
     ) -> BoxFuture<'static, Result<http::Response<Body>, Status>>;
 
-    /// Whether a connection to `to` is accepted (`true`) or refused; `None` without any response.
+    /// Whether a connection to `to` is accepted (`true`) or refused (`false`). `None` if the attempt gets no response.
     fn listens(&self, from: NodeId, to: &str) -> Option<bool>;
 }
 
@@ -40,7 +40,6 @@ impl SimulatedServer {
     }
 }
 
-/// A connection: real or simulated.
 #[derive(Clone, Debug)]
 pub(crate) enum PeerConnection {
     Real(Channel),

@@ -121,7 +121,7 @@ async fn another_ca_and_plain_text_are_refused() {
             assert!(matches!(&refused, Err(PeerError::Unreachable(_))), "{refused:?}");
         }
     }
-    // Without any certificate.
+    // A client without any certificate is refused, too.
     let tcp = tokio::net::TcpStream::connect(&one.address).await.unwrap();
     let mut roots = rustls::RootCertStore::empty();
     use rustls::pki_types::{CertificateDer, pem::PemObject};

@@ -15,8 +15,8 @@ use storage::ids::{NodeId, RangeId};
 /// Leadership is not transferred to a follower that lacks more entries than this.
 const MAX_TRANSFER_LAG: u64 = 4096;
 
-/// A new replica gets a snapshot instead of a log of more bytes than this. Only snapshots are fetched at the
-/// reassignment rate.
+/// If the log has more bytes than this, a new replica gets a snapshot instead of the log. The reason is that only
+/// snapshots are throttled to the reassignment rate.
 const MAX_UNPACED_BYTES: u64 = 1 << 20;
 
 /// Why a membership change or leader transfer failed. Each variant names its outcome class.
@@ -25,7 +25,6 @@ pub enum ChangeError {
     /// Rejected: another member leads, the range has no leader yet, or this node has no replica of it.
     #[error("this node does not lead range {range}")]
     NotLeader {
-        /// The range.
         range: RangeId,
         /// The leader, if known.
         leader: Option<NodeId>,
@@ -69,21 +68,24 @@ pub struct RangeProgress {
     pub committed: Option<u64>,
     /// All members, including the leader.
     pub members: BTreeMap<NodeId, MemberProgress>,
-    /// The next voters, while a change is in its joint phase. The range then needs the previous majority, too.
+    /// The new voters, while a change is in its joint phase. The range then needs a majority of both the old and the
+    /// new voters.
     pub joint: Option<BTreeSet<NodeId>>,
 }
 
 /// Replication progress of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberProgress {
-    /// Whether it votes; a learner only holds a replica. During a change of voters: whether it is a voter both before
-    /// and after.
+    /// Whether the member is a voter rather than a learner. During a change of voters, this is true only if the member
+    /// votes both before and after the change.
     pub voter: bool,
-    /// Index up to which it is known to hold the log durably.
+    /// The index up to which the member is known to hold the log durably.
     pub matched: Option<u64>,
-    /// Bytes of commands it lacks, as far as the leader's log has them. After a snapshot, more remains to be fetched.
+    /// The bytes of commands in the leader's log that the member lacks. A member that needs a snapshot must fetch more
+    /// than this.
     pub lag_bytes: u64,
-    /// Time since its last response; `None` if it has not answered since this node leads. Zero for the leader.
+    /// The time since the member's last response; `None` if it has not responded since this node became the leader.
+    /// Zero for the leader itself.
     pub silent_for: Option<Duration>,
 }
 
@@ -97,16 +99,16 @@ impl RangeHost {
             && has_whole_log
             && self.group(range).bytes_from(0) > MAX_UNPACED_BYTES
         {
-            // If the range has stopped, the change reports it.
+            // Ignore a failure: if the range has stopped, the membership change below reports the error.
             purge_start(local.raft(), local.state(), &self.inner.log).await;
         }
         let add = ChangeMembers::AddNodes(BTreeMap::from([(node, EmptyNode::default())]));
         self.change_members(range, add).await
     }
 
-    /// Sets the voters of a range that this node leads. Each must already be a member. Former voters stay as learners.
-    /// Returns once the old and the new voters have committed the change. If the leader is not among the new voters, it
-    /// leads on until a transfer. Safe to repeat when the outcome is unknown.
+    /// Sets the voters of a range that this node leads. Each new voter must already be a member of the range. Former
+    /// voters stay as learners. Returns once the old and the new voters have committed the change. If the leader is not
+    /// among the new voters, it keeps leading until a transfer. The call is safe to repeat when the outcome is unknown.
     pub async fn change_voters(&self, range: RangeId, voters: BTreeSet<NodeId>) -> Result<(), ChangeError> {
         self.change_members(range, ChangeMembers::ReplaceAllVoters(voters))
             .await
@@ -148,8 +150,8 @@ impl RangeHost {
     /// Transfers the leadership of a range to another voter, and waits for the election. Commands submitted meanwhile
     /// are refused (Rejected).
     ///
-    /// Returns [`ChangeError::Unknown`] if this node is elected again, if the election takes too long, or if the other
-    /// process ends. In the last two cases, this node resigns and stands for election itself.
+    /// Returns [`ChangeError::Unknown`] if this node is elected again, if the election takes too long, or if the
+    /// process of `to` ends. In the last two cases, this node resigns and stands for election itself.
     pub async fn transfer_leader(&self, range: RangeId, to: NodeId) -> Result<(), ChangeError> {
         let me = self.inner.node;
         let local = self
@@ -168,12 +170,14 @@ impl RangeHost {
             return Err(ChangeError::Behind(to));
         }
         let _transfer = local.begin_transfer().await;
-        // There was an election while the commands drained. The wait below would take it for the end of the transfer.
+        // An election took place while the pending commands drained. The wait below would mistake that election for the
+        // end of the transfer.
         if leadership.borrow().term > progress.term {
             return Err(ChangeError::Busy);
         }
         local.raft().trigger().transfer_leader(to).await?;
-        // Any new leader ends the transfer, even this node, because commands wait for that end.
+        // Any new leader ends the transfer, even if it is this node, because commands are blocked until the transfer
+        // ends.
         let elected = leadership.wait_for(|now| now.term > progress.term && now.leader.is_some());
         tokio::select! {
             biased;
@@ -194,7 +198,8 @@ impl RangeHost {
     pub fn progress(&self, range: RangeId) -> Option<RangeProgress> {
         let metrics = self.range(range)?.raft().metrics().borrow_watched().clone();
         let replication = metrics.replication?;
-        // Only for a leader: if the range is being deleted here, this would create an empty log of it.
+        // Call `group` only once this node is known to lead. If the range is being deleted on this node, the call would
+        // create an empty log for it.
         let group = self.group(range);
         let heard = metrics.heartbeat.unwrap_or_default();
         let (voters, joint) = voters(metrics.membership_config.get_joint_config());
@@ -226,7 +231,8 @@ impl RangeHost {
     }
 }
 
-/// The nodes that vote in every part of a configuration, and the last part if there are several.
+/// Returns the nodes that vote in every part of a membership configuration. For a joint configuration, also returns its
+/// last part: the new voters.
 fn voters(configuration: &[BTreeSet<NodeId>]) -> (BTreeSet<NodeId>, Option<BTreeSet<NodeId>>) {
     let parts = configuration.iter().cloned();
     let joint = configuration.last().filter(|_| configuration.len() > 1);
@@ -240,7 +246,8 @@ fn voters(configuration: &[BTreeSet<NodeId>]) -> (BTreeSet<NodeId>, Option<BTree
 mod tests {
     use super::*;
 
-    /// Regression test: a member counted as a voter too early, while the range still needed the one that it replaced.
+    /// Regression test: a member counted as a voter too early, while the range still needed the member that it
+    /// replaced.
     #[test]
     fn joint_voters_are_those_of_both_configurations() {
         let nodes = |nodes: &[u128]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();

@@ -1,5 +1,5 @@
 //! Schedules the checkpoints of a range: after a number of bytes, or some time after the first change. Purges the log
-//! behind them.
+//! entries that a checkpoint covers.
 
 use super::headroom::Headroom;
 use super::store::durable;
@@ -15,17 +15,19 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Pause until a range tries again to purge entries in a damaged segment. They must be applied first.
+/// The pause before a range tries again to purge its entries in a damaged segment. The entries must be applied before
+/// they can be purged.
 const DAMAGE_RETRY: Duration = Duration::from_secs(1);
 
 /// The state of a range on this node that its state machine and its tasks share.
 pub(super) struct ReplicaState {
-    /// What the last checkpoint covers. Locked while the machine's data is written.
+    /// The metadata of the last checkpoint. The lock is held while the state machine's data is written.
     pub durable: tokio::sync::Mutex<Option<SnapshotMeta>>,
-    /// The index after the last applied entry. Raft's metrics show it only after a whole run of entries, which may be
-    /// long.
+    /// The index after the last applied entry. Raft's metrics show the applied index only after a whole run of entries,
+    /// which may be long.
     pub next: AtomicU64,
-    /// Receivers are woken when it leaves [`Unsaved::Nothing`], and when it becomes [`Unsaved::Due`].
+    /// The changes since the last checkpoint. Receivers are woken only when the value leaves [`Unsaved::Nothing`], and
+    /// when it becomes [`Unsaved::Due`].
     pub unsaved: watch::Sender<Unsaved>,
     /// Bytes of commands after which a checkpoint is due.
     limit: u64,
@@ -37,13 +39,13 @@ pub(super) struct ReplicaState {
     pub is_installing: AtomicBool,
     /// Set while the installation of a snapshot waits for records. `stop` ends that wait at once.
     pub awaits_chunk: watch::Sender<bool>,
-    /// Set by each heartbeat of a leader.
+    /// Set to true whenever a heartbeat of a leader arrives.
     pub has_heartbeat: AtomicBool,
     /// Set once Raft has started.
     pub started: AtomicBool,
-    /// The last periodic digest, and that of the last checkpoint.
+    /// The last periodic digest, and the digest of the last checkpoint.
     pub digests: parking_lot::Mutex<[Option<StateDigest>; 2]>,
-    /// Cancelled when the range stops. The machine's data is not written any more.
+    /// Cancelled when the range stops. After that, the state machine's data is not written any more.
     pub stop: CancellationToken,
     /// Why this node no longer writes.
     pub fatal: watch::Sender<Option<Arc<str>>>,
@@ -54,7 +56,7 @@ pub(super) struct ReplicaState {
 pub(super) enum Unsaved {
     #[default]
     Nothing,
-    /// Entries with so many bytes of commands.
+    /// The range has applied entries with this many bytes of commands.
     Bytes(u64),
     /// The next checkpoint should begin now.
     Due,
@@ -84,7 +86,8 @@ impl ReplicaState {
         }
     }
 
-    /// Counts a run of applied commands. `next`: the index after them. `is_due`: the machine asks for a checkpoint.
+    /// Records a run of applied commands. `next` is the index after the run, and `is_due` is true if the state machine
+    /// requests a checkpoint.
     pub fn applied(&self, next: u64, bytes: u64, is_due: bool) {
         self.next.store(next, Ordering::Relaxed);
         self.unsaved.send_if_modified(|unsaved| {
@@ -104,7 +107,7 @@ impl ReplicaState {
     }
 
     async fn unsaved_reaches(&self, level: Unsaved) {
-        // The sender lives as long as `self`.
+        // The wait can't fail, because the sender lives as long as `self`.
         let _ = self.unsaved.subscribe().wait_for(|unsaved| *unsaved >= level).await;
     }
 
@@ -117,7 +120,8 @@ impl ReplicaState {
         tokio::select! {
             biased;
             _written = self.durable.lock() => self.stop.cancel(),
-            // The chunk may never come: moves may be paused, or no member has the records any more.
+            // Don't wait for the chunk, which may never come: reassignments may be paused, or no member has the records
+            // any more.
             _ = awaits_chunk.wait_for(|awaits| *awaits) => self.stop.cancel(),
             () = sleep(limit) => return Err(io::Error::new(io::ErrorKind::TimedOut, "its checkpoint takes too long")),
         }
@@ -125,7 +129,7 @@ impl ReplicaState {
         Ok(())
     }
 
-    /// Ends the writes of this node, unless the range is stopping anyway.
+    /// Reports a fatal error, which stops all writes of this node. Does nothing if the range is stopping anyway.
     pub fn fail(&self, why: &str) {
         if !self.stop.is_cancelled() {
             fail(&self.fatal, why);
@@ -133,7 +137,7 @@ impl ReplicaState {
     }
 }
 
-/// Reports that the node no longer writes. The first reason stays.
+/// Reports that the node no longer writes. Only the first reason is kept.
 pub(super) fn fail(fatal: &watch::Sender<Option<Arc<str>>>, why: &str) {
     fatal.send_if_modified(|reason| {
         let first = reason.is_none();
@@ -170,7 +174,8 @@ impl NodeLog {
         } else {
             0
         };
-        // The share of a range with few writes may be old, and the log can't release any entry after the oldest one.
+        // For a range with few writes, even its share may reach far back. Limit that too, because the shared log can't
+        // release anything after its oldest kept entry.
         group.first_of_last(share, keep)
     }
 }
@@ -193,13 +198,13 @@ async fn next(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog
             }
             checkpoint(raft, state, log.config.checkpoint_interval).await?;
         }
-        // Purges the log that was kept for members that lag.
+        // Without changes, these events only purge the entries that were kept for lagging members.
         () = log.wal.filled() => {}
         () = log.too_long.notified() => requested = true,
     }
     purge_unneeded(raft, group, state, log).await?;
-    // The log becomes shorter only once all ranges have purged theirs. Ranges must not ask each other again and again
-    // until then.
+    // The log becomes shorter only once all ranges have purged their entries. A range that was itself notified does not
+    // notify again, or the ranges would wake each other in a loop until then.
     if !requested && log.is_too_long() {
         log.too_long.notify_waiters();
     }
@@ -212,7 +217,7 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
     let mut metrics = raft.data_metrics();
     let next = state.next.load(Ordering::Relaxed);
     loop {
-        // Does nothing while an earlier checkpoint is being written.
+        // This trigger does nothing while an earlier checkpoint is being written, so the loop repeats it.
         raft.trigger().snapshot().await.ok()?;
         let covered = async {
             while metrics.borrow_and_update().snapshot.map_or(0, |last| last.index + 1) < next {
@@ -226,7 +231,8 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
     }
 }
 
-/// Purges a range's entries in damaged segments, also those that other members lack. `None` once the range has stopped.
+/// Purges a range's entries in damaged segments, even entries that other members lack. Returns `None` once the range
+/// has stopped.
 pub(super) async fn purge_damaged(
     raft: Raft,
     group: GroupLog,
@@ -236,7 +242,7 @@ pub(super) async fn purge_damaged(
     let mut damaged = log.wal.damaged_segments();
     loop {
         let newest = *damaged.wait_for(|all| !all.is_empty()).await.ok()?.last()?;
-        // This write makes the log leave a damaged segment.
+        // This write makes the log switch to a new segment if its current segment is damaged.
         let written = durable(|done| {
             group.sync_committed(done);
             Ok(())
@@ -256,8 +262,8 @@ pub(super) async fn purge_damaged(
     }
 }
 
-/// Purges the first entries of the log, so that a member without any must begin with a snapshot. `None` if the range has
-/// stopped.
+/// Purges the first entries of the log, so that a member with an empty log must begin with a snapshot. `None` if the
+/// range has stopped.
 pub(super) async fn purge_start(raft: &Raft, state: &ReplicaState, log: &NodeLog) -> Option<()> {
     checkpoint(raft, state, log.config.checkpoint_interval).await?;
     raft.trigger().purge_log(1).await.ok()
@@ -281,17 +287,17 @@ async fn purge_unneeded(raft: &Raft, group: &GroupLog, state: &ReplicaState, log
     Some(())
 }
 
-/// The last index that no member needs any more, provided that a checkpoint covers it: entries that all members hold,
-/// and entries that are not kept for members that lag. `None` if there is none.
+/// The last index that no member needs any more, provided that a checkpoint covers it. An entry is not needed if all
+/// members hold it, or if it is too old to be kept for lagging members. `None` if all entries are needed.
 fn unneeded_upto(raft: &Raft, group: &GroupLog, log: &NodeLog) -> Option<u64> {
     let metrics = raft.metrics().borrow_watched().clone();
-    let held = |node: &NodeId| {
+    let matched_index = |node: &NodeId| {
         let last = metrics.replication.as_ref()?.get(node).copied().flatten();
         last.map(|last| last.index)
     };
     let members = metrics.membership_config.nodes().map(|(node, _)| node);
     let others = members.filter(|node| **node != metrics.id);
-    match others.map(held).min() {
+    match others.map(matched_index).min() {
         Some(held_by_all) => held_by_all.max(log.first_kept(group).checked_sub(1)),
         None => Some(u64::MAX),
     }

@@ -1,4 +1,4 @@
-//! Commit positions that members exchange outside Raft: for reads from followers, and for the records of snapshots.
+//! Commit indexes that members exchange outside Raft: for reads from followers, and for the records of snapshots.
 
 use super::synthetic::{learn_commit, skip_to_term};
 use super::{Range, Types, from_raft, to_raft};
@@ -10,15 +10,16 @@ use storage::machine::LogIndex;
 use storage::wal::LogId;
 
 impl Range {
-    /// The last entry that this node knows to be committed. It covers every command that this node has answered.
-    /// `None` if there is none, or the range has stopped.
+    /// The last entry that this node knows to be committed. It covers every command whose result this node has
+    /// returned. `None` if no entry is committed, or if the range has stopped.
     pub async fn committed(&self) -> Option<LogId> {
         let (committed, last) = {
             let metrics = self.raft().data_metrics();
             let now = metrics.borrow_watched();
             (now.local_committed, now.last_log)
         };
-        // The metrics of a busy range lag. Those of an idle one save a wake-up of its task.
+        // The metrics of a busy range lag, but the metrics of an idle range are current. Using them saves a wake-up of
+        // the Raft task.
         if committed == last && committed.is_some_and(|entry| self.state().next.load(Acquire) == entry.index + 1) {
             return committed.map(from_raft);
         }
@@ -26,7 +27,8 @@ impl Range {
         self.raft().with_raft_state(read).await.ok()?.map(from_raft)
     }
 
-    /// The last committed entry, once that is behind `after`. `None`: the range has stopped. Cancel safe.
+    /// Waits until an entry with a higher index than `after` is committed, and returns the last committed entry. `None`
+    /// if the range has stopped. Cancel safe.
     pub async fn next_commit(&self, after: LogIndex) -> Option<LogId> {
         let mut metrics = self.raft().data_metrics();
         loop {
@@ -44,8 +46,8 @@ impl Range {
         applied.is_some_and(|last| last.index >= index.0)
     }
 
-    /// Resolves once this replica has applied an entry that another member knows to be committed. It does not wait for
-    /// Raft's own notice of the commit, which may be delayed. `false`: the range has stopped.
+    /// Resolves once this replica has applied an entry that another member knows to be committed. The call does not
+    /// wait for Raft's own notice of the commit, which may be delayed. Returns `false` if the range has stopped.
     pub async fn apply_up_to(&self, committed: LogId) -> bool {
         let learn = async {
             let mut metrics = self.raft().metrics();
@@ -69,7 +71,8 @@ impl Range {
     /// nothing if this replica lacks the entry.
     ///
     /// A member that installs a snapshot does not vote until it has fetched the records. If the snapshot's sender is
-    /// lost, no leader may be left to report the commit to the only member that has them.
+    /// lost, the range may have no leader. The only member that has the records would then never learn that they are
+    /// committed.
     ///
     /// # Errors
     /// The range has stopped, or an entry can't be read or applied.

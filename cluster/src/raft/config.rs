@@ -1,4 +1,4 @@
-//! Settings of all ranges of a node.
+//! The Raft settings that all ranges of a node share.
 
 use super::host::HostError;
 use openraft::{Config, SnapshotPolicy};
@@ -10,11 +10,10 @@ const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
 /// Settings of all ranges of a node.
 #[derive(Clone, Debug)]
 pub struct HostConfig {
-    /// Settings of the write-ahead log.
     pub wal: WalConfig,
     /// How long a member may be silent before the others continue without it: the duration of its
-    /// [leases](crate::lease), and of Raft's leader lease. It must be long compared to a round trip, and to the pauses of
-    /// a process on a busy machine. Default 1.2 s.
+    /// [leases](crate::lease), and of Raft's leader lease. It must be long compared to a round trip, and to the pauses
+    /// of a process on a busy machine. Default 1.2 s.
     pub lease: Duration,
     /// Bytes of commands after which a range takes a checkpoint. Default 64 MiB.
     pub checkpoint_bytes: u64,
@@ -22,15 +21,18 @@ pub struct HostConfig {
     pub checkpoint_interval: Duration,
     /// When the log spans more bytes than this, every range takes a checkpoint. Default 512 MiB.
     pub log_span: u64,
-    /// Bytes of log that all ranges together keep for members that lag, after checkpoints cover them. A member that
-    /// lags further starts from a snapshot. A member that is being sent the log loses it only once the log spans twice
-    /// its limit. Ranges without other members keep nothing, and neither does any range on a full disk. Default 256
-    /// MiB.
+    /// Bytes of log that all ranges together keep for lagging members, although checkpoints already cover these
+    /// entries. Default 256 MiB.
+    ///
+    /// A member that lags further starts from a snapshot. While a member is being sent the log, the entries that it
+    /// needs are purged only once the log spans twice its limit. Ranges without other members keep nothing, and neither
+    /// does any range on a full disk.
     pub keep_bytes: u64,
-    /// Most bytes per second fetched to catch up, all ranges together. A limit protects client requests, but a
-    /// member never catches up with a store that is written faster. Default: no limit.
+    /// The most bytes per second that all ranges together fetch from other replicas to catch up. A limit protects
+    /// client requests, but a member never catches up if the store is written faster than the limit. Default: no limit.
     pub fetch_rate: Option<u64>,
-    /// Bytes of commands that one range holds between submission and answer. Default 64 MiB.
+    /// The most bytes of commands that one range may have in flight, from their submission to their result. Default 64
+    /// MiB.
     pub in_flight_bytes: usize,
 }
 
@@ -50,15 +52,17 @@ impl Default for HostConfig {
 }
 
 impl HostConfig {
-    /// The interval of a leader's heartbeats. They also tell followers of commits, so a long lease does not delay them.
+    /// The interval of a leader's heartbeats. Heartbeats also announce commits to followers, so the interval stays
+    /// short even if the lease is long.
     pub(super) fn heartbeat(&self) -> Duration {
         MAX_HEARTBEAT_INTERVAL.min(self.lease / 3)
     }
 
-    /// openraft's settings.
+    /// Builds and validates openraft's configuration from these settings.
     pub(super) fn raft(&self) -> Result<Config, HostError> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        // Raft's own elections begin after 1.5 to 2 leases. They replace a leader that renews its leases, but does not lead.
+        // openraft's own elections begin after 1.5 to 2 leases. They replace a leader that still renews its leases, but
+        // has stopped doing a leader's work.
         let election_timeout_max = millis(self.lease);
         let raft = Config {
             cluster_name: "tessaridb".into(),
@@ -67,9 +71,9 @@ impl HostConfig {
             election_timeout_max,
             install_snapshot_timeout: 10_000,
             snapshot_policy: SnapshotPolicy::Never,
-            // `checkpoint` decides when to purge, and how much.
+            // The `checkpoint` module decides when to purge the log and how much, so openraft must not purge by itself.
             max_in_snapshot_log_to_keep: u64::MAX,
-            // The store limits them by bytes.
+            // `LogStore` also limits the entries of a request by their bytes.
             max_payload_entries: 1024,
             api_channel_size: Some(4096),
             notification_channel_size: Some(4096),

@@ -1,8 +1,8 @@
 //! What a member does when its disk is full or slow.
 //!
 //! ```text
-//!   leader      hands over to a member with an intact disk (membership)
-//!               refuses records while its own disk is full, or those of too many voters
+//!   leader      hands over to a member with a healthy disk (see `membership`)
+//!               refuses records while its own disk is full, or the disks of too many voters are
 //!   follower    with a full disk takes no records and no snapshots, and keeps its headroom to free space
 //! ```
 //!
@@ -19,12 +19,13 @@ use storage::machine::{Payload, SpaceNeed, SpaceUse};
 pub use crate::peer::proto::DiskState;
 
 impl RangeHost {
-    /// Adds a writer besides the write-ahead log, which may use another disk.
+    /// Includes another writer in the detection of slow disks. That writer may use another disk than the write-ahead
+    /// log.
     pub fn watch_writes(&self, timer: Arc<WriteTimer>) {
         self.inner.write_timers.lock().push(timer);
     }
 
-    /// The condition of this node's disks. Does not wait for their writes.
+    /// Whether this node's disks are healthy, slow or full. Never waits for a write in progress.
     pub fn disk_state(&self) -> DiskState {
         if self.space().full {
             DiskState::Full
@@ -35,21 +36,23 @@ impl RangeHost {
         }
     }
 
-    /// Whether a disk hangs or is slow, even if it is full, too.
+    /// Whether one of this node's disks hangs or is slow. Unlike [`Self::disk_state`], this also reports a slow disk
+    /// that is full.
     pub fn is_disk_slow(&self) -> bool {
         let timers = &self.inner.write_timers;
         self.inner.log.wal.is_slow() || timers.lock().iter().any(|timer| timer.is_slow())
     }
 
-    /// Whether this node takes these commands from a range's leader.
+    /// Whether this node, as a follower, accepts these commands from the range's leader.
     ///
-    /// With a full disk it takes what it would take as the leader, and more only if the range needs it. The leader then
-    /// keeps the same limits. What it has taken before must commit, because the commands that free space come behind
-    /// it.
+    /// With a full disk, the node accepts only what it would accept as the leader. It accepts more if the range can't
+    /// commit without it. In that case the leader enforces the same limits itself, and the commands that the leader has
+    /// already admitted must commit, because the commands that free space follow them in the log.
     pub(super) fn admit_as_follower<'a>(&self, id: RangeId, commands: impl Iterator<Item = &'a Payload>) -> bool {
         let log = &self.inner.log;
         let Some(space) = log.wal.full_space() else { return true };
-        // A member that falls behind in other ranges learns from the catalog what it may delete.
+        // The catalog is always replicated: a member that falls behind in other ranges learns from it which data it may
+        // delete.
         if id == SYSTEM_RANGE {
             return true;
         }

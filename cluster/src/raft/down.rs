@@ -25,7 +25,7 @@ impl DownMembers {
         self.members.lock().contains(&node)
     }
 
-    /// Resolves at once if the member is down already.
+    /// Waits until `node` is down. Resolves at once if it is down already.
     pub async fn until_down(&self, node: NodeId) {
         loop {
             let added = self.added.notified();

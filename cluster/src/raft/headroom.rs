@@ -5,7 +5,7 @@
 //!   Records    ------|
 //!   Growth     ------ - - - - - -|                                    - - -  within a budget
 //!   Update     ------ - - - - - - - - - - - |
-//!   Maintenance     ----------------------------------------|              compaction and repair, too
+//!   Maintenance ---------------------------------------|              compaction and repair, too
 //!   Deletion   --------------------------------------------------|
 //! ```
 //!
@@ -20,19 +20,21 @@ use std::time::Duration;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 use tokio::time::Instant;
 
-/// The headroom is this many budgets. Up to two are spent between checkpoints, and a byte takes three on the disk: one
-/// in the log, and two in the metadata store. That is less than the quarter between two limits.
+/// The budget is the headroom divided by this number. Up to two budgets are spent between checkpoints, and each byte
+/// takes three bytes on the disk: one in the log, and two in the metadata store. These six budgets are less than the
+/// quarter of the headroom that lies between two limits.
 const BUDGETS: u64 = 32;
 
-/// The shortest time in which the budget is refilled. It is far longer than the lag of a member's report.
+/// The shortest time in which a spent budget refills. It is far longer than the delay of a member's report of its free
+/// space.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
 
 /// A range takes a checkpoint once it has reserved this many bytes. Commands that overwrite each other reserve far more
-/// than they need, which must not keep the disk full.
+/// than they need, and such reservations must not keep the disk marked as full.
 pub(super) const RESERVATION_LIMIT: u64 = 16 << 20;
 
-/// The bytes to reserve for saving a command in a checkpoint. A byte takes two in the metadata store. Records do not go
-/// there.
+/// The bytes to reserve for saving a command in a checkpoint. Each byte of the command takes two bytes in the metadata
+/// store. Records are not saved in that store, so they reserve nothing.
 pub(super) fn checkpoint_space(command: &Payload) -> u64 {
     if command.has_records() {
         0
@@ -45,7 +47,7 @@ pub(super) fn checkpoint_space(command: &Payload) -> u64 {
 pub(super) struct Headroom {
     bytes: u64,
     refill_time: Duration,
-    /// When the budget is whole again; at most `refill_time` ahead.
+    /// The time at which the budget is completely refilled. It lies at most `refill_time` in the future.
     refilled_at: Mutex<Instant>,
 }
 
@@ -70,15 +72,16 @@ impl Headroom {
         }
     }
 
-    /// The same for commands that a leader has admitted, and that can't commit without this node. Unless they have
-    /// records, the budget only delays them, whatever their size.
+    /// Like [`Self::admit`], but for commands that the leader has already admitted, and that can't commit without this
+    /// node. Commands without records are never refused for good: however large they are, they fit once the budget has
+    /// refilled.
     pub fn admit_backlog(&self, need: SpaceNeed, free: u64) -> bool {
         let bytes = need.bytes.min(self.bytes / BUDGETS / 4);
         free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)
     }
 
-    /// Takes bytes from the budget, unless they are more than half of what is left. So large commands can't starve
-    /// small ones.
+    /// Takes `bytes` from the budget, and returns whether that succeeded. It fails if `bytes` are more than half of
+    /// what is left, so that large commands can't starve small ones.
     fn charge(&self, bytes: u64) -> bool {
         let share = bytes as f64 / (self.bytes / BUDGETS).max(1) as f64;
         let cost = self.refill_time.mul_f64(share.min(1.0));

@@ -1,8 +1,8 @@
 //! Sends a leader's heartbeats, and turns on a follower's election timer when they stop.
 //!
-//! openraft would wake each range five times per heartbeat interval, each at a time of its own. That is most of what an
-//! idle member would cost. Here all ranges of a node wake together, once per interval, and their heartbeats to a member
-//! share a write.
+//! openraft's own timers would wake each range five times per heartbeat interval, each range at a different moment.
+//! These wake-ups would be most of an idle member's CPU time. With this module, all ranges of a node wake together,
+//! once per interval, and their heartbeats to a member share one network write.
 
 use super::Raft;
 use super::checkpoint::ReplicaState;
@@ -13,10 +13,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-/// Intervals without a heartbeat, after which openraft watches the election timeout. That is much longer.
+/// After this many intervals without a heartbeat, a follower turns on openraft's election timer. The election timeout
+/// itself is much longer.
 const SILENT_INTERVALS: u32 = 2;
 
-/// Runs until the range stops. `origin` is the same for all ranges of the node.
+/// Drives the heartbeats and the election timer of one range, until the range stops. Intervals count from `origin`,
+/// which is the same for all ranges of the node.
 pub(super) async fn run(raft: Raft, state: Arc<ReplicaState>, origin: Instant, interval: Duration) {
     let mut server = raft.server_metrics();
     let mut ticks = interval_at(origin, interval);

@@ -40,10 +40,8 @@ pub enum HostError {
     /// The log could not be opened.
     #[error(transparent)]
     Log(#[from] wal::OpenError),
-    /// A setting is invalid.
     #[error("invalid Raft settings: {0}")]
     Config(String),
-    /// The range is already running.
     #[error("range {0} is already running")]
     Running(RangeId),
     /// The log has no data of the range, and the start mode does not create it.
@@ -71,12 +69,12 @@ pub struct RangeHost {
 pub enum Start {
     /// Creates the range with this node as its only member, if the log has no data of it.
     Bootstrap,
-    /// Creates the range with these nodes as its voters, if the log has no data of it. Each of them must do the same
-    /// with the same set. The range becomes available once a majority has.
+    /// Creates the range with these nodes as its voters, if the log has no data of the range. Each of these nodes must
+    /// start the range with the same set. The range becomes available once a majority of them has done so.
     CreateWith(BTreeSet<NodeId>),
     /// Starts only if the log has data of the range.
     Restart,
-    /// Waits, empty, until a leader adds this node, if the log has no data of the range.
+    /// If the log has no data of the range, starts an empty replica that waits until a leader adds this node.
     Join,
 }
 
@@ -88,10 +86,11 @@ pub(super) struct Inner {
     heartbeat_streams: HeartbeatStreams,
     feed: LeadershipFeed,
     fetch_throttle: Arc<FetchThrottle>,
-    /// All ranges count their heartbeat intervals from here.
+    /// The instant from which all ranges count their heartbeat intervals, so that they wake together.
     first_tick: Instant,
     pub stop: CancellationToken,
-    /// Ranges that are starting. A shutdown waits for them, because no range may write after it.
+    /// The starts of ranges that are in progress. A shutdown waits for them, because no range may write after the
+    /// shutdown.
     starting: TaskTracker,
     fatal: watch::Sender<Option<Arc<str>>>,
     running: Mutex<BTreeMap<RangeId, Running>>,
@@ -104,7 +103,7 @@ struct Running {
     range: Range,
     state: Arc<ReplicaState>,
     bulk: Option<Arc<dyn BulkSource>>,
-    /// Aborted when dropped.
+    /// The range's background tasks. Dropping the set aborts them.
     tasks: JoinSet<()>,
 }
 
@@ -129,7 +128,7 @@ impl RangeHost {
         Self::open_with_peers(files, dir, node, config, None).await
     }
 
-    /// The same, for a node with peers.
+    /// Like [`Self::open`], but the ranges can reach other members through `peers`.
     pub async fn open_with_peers(
         files: Arc<dyn FileSystem>,
         dir: &Path,
@@ -191,7 +190,8 @@ impl RangeHost {
         self.inner.log.wal.groups()
     }
 
-    /// Whether the log of a range has all entries behind the checkpoint with this marker.
+    /// Whether the log of a range continues the checkpoint with this marker, that is, whether no entry after the
+    /// checkpoint was purged.
     ///
     /// # Errors
     /// The marker can't be read.
@@ -209,7 +209,7 @@ impl RangeHost {
         ranges.into_iter().any(|id| self.group(id).state().purged.is_some())
     }
 
-    /// A running range.
+    /// The handle of a range, if the range is running on this node.
     pub fn range(&self, id: RangeId) -> Option<Range> {
         self.inner.running.lock().get(&id).map(|running| running.range.clone())
     }
@@ -229,7 +229,7 @@ impl RangeHost {
         self.inner.running.lock().get(&id)?.bulk.clone()
     }
 
-    /// That of any range.
+    /// The record source of an arbitrary running range, for requests about a range that has no source on this node.
     pub(super) fn any_bulk(&self) -> Option<Arc<dyn BulkSource>> {
         self.inner
             .running
@@ -248,21 +248,24 @@ impl RangeHost {
         self.inner.fetch_throttle.recent_rate()
     }
 
-    /// The log of a range, running or not.
+    /// The part of the write-ahead log that belongs to a range, whether or not the range is running.
     pub(super) fn group(&self, id: RangeId) -> GroupLog {
         self.inner.log.wal.group(id)
     }
 
-    /// Starts a range with its state machine. Entries after the state machine's last checkpoint are applied again. If
-    /// this node is the only voter, it leads and has applied the whole log when this returns. Otherwise committed
-    /// entries are applied, and the rest as the leader commits them.
+    /// Starts a range with its state machine. Entries after the state machine's last checkpoint are applied again.
+    ///
+    /// If this node is the only voter, it leads the range and has applied the whole log when this returns. Otherwise it
+    /// applies the entries that are known to be committed, and the remaining entries as the leader commits them.
     pub async fn start(&self, id: RangeId, machine: Box<dyn Machine>, how: Start) -> Result<Range, HostError> {
-        // Raft writes once it runs. The start therefore completes even if the caller's future is dropped.
+        // openraft writes to the log as soon as it runs. The start therefore has its own task, which completes even if
+        // the caller's future is dropped.
         let started = self.spawn_start(id, machine, how).await;
         started.unwrap_or_else(|error| Err(HostError::Raft(id, error.to_string())))
     }
 
-    /// Not `async`: such a function is compiled in each crate that awaits it, and this one contains all of openraft.
+    /// Runs the start of a range in its own task. This is not an `async fn`, because that would be compiled again in
+    /// each crate that awaits it, and the start contains all of openraft.
     fn spawn_start(&self, id: RangeId, machine: Box<dyn Machine>, how: Start) -> JoinHandle<Result<Range, HostError>> {
         let host = self.clone();
         let starting = async move { host.start_to_completion(id, machine, how).await };
@@ -308,9 +311,9 @@ impl RangeHost {
             wal,
             state.clone(),
         );
-        let position = checkpoint.unwrap_or_default();
+        let checkpoint_meta = checkpoint.unwrap_or_default();
         let space = inner.log.wal.reserve_space();
-        let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher, space);
+        let machine = StateMachine::new(machine, checkpoint_meta, group.clone(), state.clone(), fetcher, space);
         let network = Network {
             range: id,
             peers: inner.peers.clone(),
@@ -385,7 +388,7 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Stops a range and deletes its log and votes. Used for a replica that was moved away, and for the ranges of a
+    /// Stops a range and deletes its log and votes. Used for a replica that was reassigned, and for the ranges of a
     /// store that this node leaves. The state machine's own data is left to its owner. Durable when this returns.
     ///
     /// # Errors
@@ -400,12 +403,12 @@ impl RangeHost {
         Ok(removed.await?)
     }
 
-    /// Term and index of the last entry of a range's log, running or not.
+    /// The term and index of the last entry in a range's log, whether or not the range is running.
     pub fn last(&self, id: RangeId) -> Option<(u64, u64)> {
         self.group(id).state().last.map(|last| (last.term, last.index))
     }
 
-    /// Whether the disk has room for the write-ahead log.
+    /// The free disk space for the write-ahead log, and whether the disk counts as full.
     pub fn space(&self) -> wal::Space {
         self.inner.log.wal.space()
     }
@@ -415,12 +418,11 @@ impl RangeHost {
         self.inner.log.wal.extents()
     }
 
-    /// The write-ahead log.
     pub fn wal(&self) -> Arc<Wal> {
         self.inner.log.wal.clone()
     }
 
-    /// Why this node no longer writes, if it doesn't: a sync failed or a state machine panicked.
+    /// Watches for the fatal error that ends this node's writes: a failed sync, or a panic of a state machine.
     pub fn fatal(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.inner.fatal.subscribe()
     }
@@ -445,8 +447,8 @@ impl RangeHost {
     }
 }
 
-/// Creates the range if `how` says so and it has no data yet. Returns whether this node is the only voter. It then
-/// stands for election at once.
+/// Creates the range if `how` asks for that and the range has no data yet. Returns whether this node is the only voter.
+/// A sole voter stands for election at once.
 async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
     let me = *raft.node_id();
     let founders = match how {
@@ -460,7 +462,8 @@ async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::
     {
         match raft.initialize(founders).await {
             Ok(()) => is_candidate = true,
-            // Another founder was faster: this node already has its entry or its vote.
+            // Another founding voter was faster: this node has already received an entry or a vote request from that
+            // voter.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(error.into()),
         }

@@ -21,11 +21,11 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
         let metrics = server.borrow_and_update().clone();
         let (leader, term) = leader(&metrics);
         let applied = data.borrow_and_update().last_applied.map(from_raft);
-        // Once an entry of its own term is applied, all entries before it are, too.
+        // Once a leader has applied an entry of its own term, it has applied all entries of earlier terms, too.
         let serves_here = leader == Some(me)
             && applied.is_some_and(|last| last.term == term)
             && !(term > 3 && planted::has(Bug::NeverReady));
-        // Clients are sent to this node only once it can answer.
+        // Other members send clients to the reported leader, so this node reports itself only once it can serve them.
         feed.publish(LeaderReport {
             range: range.id(),
             term: reported_term(leader, term, applied.map_or(0, |last| last.term)),
@@ -48,8 +48,10 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
     state.fail("a range stopped unexpectedly");
 }
 
-/// The term that other members learn. They ignore the leaders of earlier terms. A term without a leader may be on this
-/// node alone, so that the others never reach it if the node ends.
+/// The term to report to other members, which then ignore the leaders of all earlier terms.
+///
+/// A term without a leader may exist only on this node. If the node ended, the other members might never reach that
+/// term. Without a leader, at most the term after `applied_term` is therefore reported.
 fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
     if leader.is_some() {
         term
@@ -60,10 +62,11 @@ fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
 
 /// The leader, if known, and the term.
 ///
-/// The metrics' vote is the last one on disk, while their leader belongs to the latest vote. While a vote is being
-/// written, the two are of different terms. A leader therefore leads in the vote's term only if the vote names it.
+/// The vote in the metrics is the last one on disk, but their `current_leader` belongs to the latest vote in memory.
+/// While a vote is being written, the two are of different terms. A leader therefore counts only if the saved vote
+/// names it.
 ///
-/// A leader that was removed from the range keeps the vote that names it, also after a restart. It leads no more.
+/// A leader that was removed from the range keeps the vote that names it, even after a restart, but it no longer leads.
 fn leader(metrics: &RaftServerMetrics<Types>) -> (Option<NodeId>, u64) {
     let vote = &metrics.vote;
     let leader = if planted::has(Bug::LeadsUnelected) {
@@ -114,7 +117,8 @@ mod tests {
         assert_eq!(leader(&metrics((6, 2, true), None)), (None, 6));
     }
 
-    /// Regression test: after a restart, such a node served reads from its checkpoint, and a high watermark went back.
+    /// Regression test: after a restart, a node that its own vote named as the leader served reads from its checkpoint,
+    /// and a high watermark went back.
     #[test]
     fn a_node_does_not_lead_merely_because_its_vote_names_it() {
         let demoted = |voted_for| RaftServerMetrics {

@@ -8,7 +8,8 @@
 //!     snapshot ------> one call on the bulk connection; the receiver then fetches the record data in chunks
 //! ```
 //!
-//! Ranges don't block each other: each session has its own flow control, and calls are answered in any order.
+//! Ranges don't block each other: each session has its own flow control, and responses to calls may arrive in any
+//! order.
 
 mod commit_delay;
 mod convert;
@@ -40,7 +41,8 @@ use std::future::{Future, ready};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::sync::watch;
 
-/// The largest snapshot. It has no records, but all that the limits on groups, positions and declarations admit.
+/// The size limit of a snapshot, in bytes. A snapshot has no records, but it must fit as many groups, committed offsets
+/// and declarations as their limits allow.
 pub const MAX_SNAPSHOT: usize = 1 << 30;
 /// The longest message: a snapshot or an entry, plus its envelope.
 const MAX_MESSAGE: usize = MAX_SNAPSHOT + (2 << 20);
@@ -52,7 +54,7 @@ pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
     pub heartbeats: HeartbeatStreams,
-    /// Members that lack an entry up to this index are no longer sent the log.
+    /// A member that lacks any entry up to this index is no longer sent the log, and gets a snapshot instead.
     pub floor: watch::Receiver<u64>,
 }
 
@@ -83,7 +85,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// Any error of a peer makes openraft wait briefly before it tries again.
+/// Converts any error of a peer to `Unreachable`, which makes openraft wait briefly before it tries again.
 fn unreachable(error: impl Into<PeerError>) -> RPCError<Types> {
     Unreachable::new(&error.into()).into()
 }
@@ -116,7 +118,7 @@ impl RangeClient {
 impl RaftNetworkV2<Types> for RangeClient {
     type SnapshotData = Bytes;
 
-    /// A heartbeat: it carries no entries.
+    /// Sends a heartbeat. Requests with entries go through `stream_append` instead.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
@@ -140,7 +142,8 @@ impl RaftNetworkV2<Types> for RangeClient {
             return stream_append_sequential(self, input, option);
         }
         let client = self.grpc(Class::Replication);
-        // A declaration is answered only once the client's member has applied it, so the catalog's commits don't wait.
+        // A client gets the response to a declaration only once its member has applied that declaration. The catalog's
+        // commit notices are therefore never delayed.
         let input: BoxStream<'static, _> = if self.network.range == SYSTEM_RANGE {
             Box::pin(input)
         } else {

@@ -31,7 +31,7 @@ pub const MAX_COMMAND: usize = 512 << 20;
 
 /// A range is stalled if it applies nothing for this long while commands wait. It then refuses commands.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a leader transfer waits for the responses to earlier commands.
+/// How long a leader transfer waits for the results of the commands that were submitted before it.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Why a command failed. Each variant names its outcome class.
@@ -40,16 +40,15 @@ pub enum ProposeError {
     /// Rejected: surely not applied. Another member leads, or none yet; the caller may try another member.
     #[error("this node does not lead range {range}")]
     NotLeader {
-        /// The range.
         range: RangeId,
-        /// The leader, if known.
+        /// The member that leads the range, if this node knows it.
         leader: Option<NodeId>,
     },
     /// Rejected: surely not applied. The disk has no space for the log. Recovers when space returns.
     #[error("the disk is full; nothing is stored until space is freed")]
     NoSpace,
-    /// Rejected: surely not applied. Too many commands are pending and none is applied. Recovers with a writing
-    /// majority.
+    /// Rejected: surely not applied. Too many commands are pending, and the range applies none of them. The range
+    /// recovers once a majority of its voters can write again.
     #[error("range {0} is stalled: a majority of its members is unreachable or can't write; try again later")]
     Stalled(RangeId),
     /// Rejected: surely not applied. The client may have given up the request, see [`Origin::is_late`].
@@ -66,28 +65,27 @@ pub enum ProposeError {
     Fatal(String),
 }
 
-/// The leader of a range and its term. (range, term) has one leader for ever.
+/// The leader of a range, and the term in which it leads. A range never has two different leaders in the same term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The leader, if known.
     pub leader: Option<NodeId>,
     /// Raft term: the leader epoch of the range's partitions.
     pub term: u64,
-    /// Whether this node leads and has applied all entries from before its term, so that it may answer.
+    /// Whether this node leads and has applied all entries from before its term, so that it may serve requests.
     pub serves_here: bool,
 }
 
 /// The result of a durable and applied command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// Its index in the range's log.
+    /// The command's index in the range's log.
     pub index: LogIndex,
     /// The state machine's response.
     pub response: Bytes,
 }
 
-/// Delivers the result of a command to its proposer, and then frees the command's bytes in flight. If dropped unused,
-/// the outcome is unknown.
+/// Delivers the result of a command to its proposer, and then frees the capacity that the command held while in flight.
+/// If the sender is dropped unused, the proposer gets an unknown outcome.
 pub(super) struct ReplySender<T> {
     to: oneshot::Sender<T>,
     _bytes: OwnedSemaphorePermit,
@@ -114,20 +112,21 @@ struct Inner {
     estimator: SpaceEstimator,
     state: Arc<ReplicaState>,
     leadership: watch::Sender<Leadership>,
-    /// Limits the bytes of commands in flight. Replies hold the permits.
+    /// Limits the bytes of commands in flight. Each command's `ReplySender` holds its permits.
     free_capacity: Arc<Semaphore>,
     capacity: usize,
-    /// `applied()` at the moment when the range was last found stalled.
+    /// The value of `applied()` when the range was last found stalled. The range counts as stalled until that value
+    /// changes.
     stalled_at: AtomicU64,
     /// See [`Range::set_shortage`].
     shortage: Mutex<Option<u64>>,
     /// The last term in which another member is known to have replaced this node as the leader.
     replaced_in: AtomicU64,
-    /// Ends the waits for the responses to commands.
+    /// Notified to fail all commands that wait for their results. See [`Range::abandon_commands`].
     abandoned: Arc<Notify>,
     /// The last term in which this node has resigned because it was isolated.
     resigned_in: AtomicU64,
-    /// Cancelled when the last leader transfer has ended.
+    /// The token of the latest leader transfer. It is cancelled when that transfer ends.
     transfer: Mutex<Option<CancellationToken>>,
 }
 
@@ -176,8 +175,8 @@ impl Range {
         });
     }
 
-    /// Reports that another member leads in `term`. Raft tells of a new leader only once its vote is on disk, and the
-    /// disk may hang.
+    /// Records that another member leads in `term`, so that this node stops serving at once. openraft reports a new
+    /// leader only once this node's vote is on disk, and the disk may hang.
     pub(crate) fn hear_of_leader(&self, term: u64, leader: NodeId) {
         self.inner.leadership.send_if_modified(|now| {
             let is_replaced = now.serves_here && now.term < term && leader != *self.raft().node_id();
@@ -195,13 +194,16 @@ impl Range {
         });
     }
 
-    /// Answers all waiting commands with [`ProposeError::Unknown`], so that their clients turn to the new leader.
+    /// Fails all waiting commands with [`ProposeError::Unknown`], so that their clients retry at the new leader.
     pub(crate) fn abandon_commands(&self) {
         self.inner.abandoned.notify_waiters();
     }
 
-    /// Sets whether a majority of the voters may go on without this node. It would never hear of their leader, and
-    /// serve old data for ever. So it resigns, and stands for no election meanwhile. Call it regularly.
+    /// Sets whether this node is isolated, which means that a majority of the voters may continue without it. Call this
+    /// regularly.
+    ///
+    /// An isolated leader would never learn of its successor, and would serve old data for ever. So the node resigns,
+    /// and stands for no election while it is isolated.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         let raft = self.raft();
         let me = *self.raft().node_id();
@@ -217,12 +219,13 @@ impl Range {
         {
             tracing::warn!(range = %self.id(), term, "this node is cut off from most voters of a range, and resigns");
             let raft = raft.clone();
-            // It fails only if the range has stopped.
+            // `skip_to_term` fails only if the range has stopped.
             tasks::spawn("skip-term", async move { skip_to_term(&raft, term + 1).await });
         }
     }
 
-    /// Sets the free bytes that a majority of the voters has, if full disks are among them. Otherwise `None`.
+    /// Sets the range's shortage of disk space. If the range has no majority without voters whose disks are full,
+    /// `free` is the bytes that a majority of the voters still has free. Otherwise it is `None`.
     pub(crate) fn set_shortage(&self, free: Option<u64>) {
         *self.inner.shortage.lock() = free;
     }
@@ -250,7 +253,6 @@ impl Range {
         self.publish(Leadership::default());
     }
 
-    /// The range's id.
     pub fn id(&self) -> RangeId {
         self.inner.id
     }
@@ -259,9 +261,9 @@ impl Range {
     /// caller is fixed. The returned future resolves once the entry is durable and applied. Waits while too many bytes
     /// are in flight, as long as the range applies entries. Dropping the future does not cancel the command.
     ///
-    /// A command may be applied although the one before it was refused: a leader whose lease ran out refuses commands
-    /// until a majority answers again. So a client that resends refused commands can change their order. Idempotent
-    /// producers can't: the state machine checks their sequences.
+    /// A command may be applied although the command before it was refused: a leader whose lease ran out refuses
+    /// commands until a majority responds again. So a client that resends refused commands can change their order. That
+    /// can't happen to idempotent producers, because the state machine checks their sequences.
     pub async fn submit(
         &self,
         command: Payload,
@@ -281,7 +283,7 @@ impl Range {
         if Origin::current().is_late() {
             return Err(ProposeError::Late);
         }
-        let (to, response) = oneshot::channel();
+        let (to, result) = oneshot::channel();
         let reply = ReplySender {
             to,
             _bytes: bytes,
@@ -293,7 +295,7 @@ impl Range {
         }
         Ok(wait(
             self.inner.clone(),
-            response,
+            result,
             inner.abandoned.clone().notified_owned(),
         ))
     }
@@ -305,14 +307,14 @@ impl Range {
 
     /// Asks for a checkpoint of this replica, and does not wait for it. Does nothing while one is being written.
     pub async fn request_checkpoint(&self) {
-        // It fails only if the range has stopped.
+        // The trigger fails only if the range has stopped.
         let _ = self.raft().trigger().snapshot().await;
     }
 
     /// Purges the first entries of this replica's log, if a checkpoint covers them. When this node leads, new replicas
     /// then begin with a snapshot.
     pub async fn purge_first_entries(&self) {
-        // It fails only if the range has stopped.
+        // The trigger fails only if the range has stopped.
         let _ = self.raft().trigger().purge_log(1).await;
     }
 
@@ -345,7 +347,8 @@ impl Range {
         self.inner.state.is_installing.load(Relaxed)
     }
 
-    /// Announces a leader transfer until the guard is dropped, and waits briefly until all commands are answered.
+    /// Marks a leader transfer as in progress until the returned guard is dropped. Waits briefly for the results of all
+    /// commands in flight.
     pub(super) async fn begin_transfer(&self) -> DropGuard {
         let inner = &self.inner;
         let guard = inner
@@ -354,31 +357,33 @@ impl Range {
             .insert(CancellationToken::new())
             .clone()
             .drop_guard();
-        // Commands that take longer may be refused.
+        // The transfer proceeds after the timeout. Commands that are still in flight then may be refused.
         let _ = timeout(DRAIN_TIMEOUT, inner.free_capacity.acquire_many(inner.capacity as u32)).await;
         guard
     }
 
-    /// The end of the leader transfer that is in progress. Commands are refused until then, and a client without
-    /// idempotence may reorder refused ones. So callers should wait, and then turn to the new leader.
+    /// A token that is cancelled when the leader transfer in progress ends. `None` if there is no transfer.
+    ///
+    /// Commands are refused during a transfer, and a client without idempotence may reorder refused commands. So
+    /// callers should wait for the token, and then submit to the new leader.
     pub(crate) fn transfer_end(&self) -> Option<CancellationToken> {
         let mut transfer = self.inner.transfer.lock();
         transfer.take_if(|transfer| transfer.is_cancelled());
         transfer.clone()
     }
 
-    /// Whether all submitted commands were answered.
+    /// Whether no command is in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.inner.free_capacity.available_permits() == self.inner.capacity
     }
 
-    /// A channel with the range's leadership.
+    /// Watches the range's leadership for changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// A read barrier (read index): resolves once this node surely leads and has applied all that was committed at the
-    /// call.
+    /// A read barrier (Raft's read index): resolves once this node has confirmed its leadership, and has applied all
+    /// entries that were committed before the call.
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
         if self.leads_alone() {
             return Ok(());
@@ -386,13 +391,13 @@ impl Range {
         self.read_index().await.map(drop)
     }
 
-    /// Whether this replica is current without a read index. A sole voter can't be replaced, and it sends no response
-    /// before the command is applied.
+    /// Whether this node is the range's serving leader and its only voter. Such a replica is up to date without a read
+    /// index: it can't be replaced, and it acknowledges no command before applying it.
     pub(crate) fn leads_alone(&self) -> bool {
         self.inner.check_leads().is_ok_and(|now| now.serves_here) && self.inner.is_sole_voter()
     }
 
-    /// Resolves once this replica has applied the entry at `index`. `false`: the range has stopped.
+    /// Waits until this replica has applied the entry at `index`. Returns `false` if the range stops first.
     pub(crate) async fn wait_applied(&self, index: LogIndex) -> bool {
         let mut metrics = self.inner.raft.data_metrics();
         while metrics
@@ -421,7 +426,8 @@ impl Range {
 }
 
 impl Inner {
-    /// A leader whose lease has expired names itself. The leader is then reported as unknown.
+    /// Builds a `NotLeader` error. If `leader` is this node, as after its lease has expired, the error reports the
+    /// leader as unknown.
     fn not_leader(&self, leader: Option<NodeId>) -> ProposeError {
         ProposeError::NotLeader {
             range: self.id,
@@ -445,7 +451,8 @@ impl Inner {
         self.raft.voter_ids().eq([*self.raft.node_id()])
     }
 
-    /// Acquires the capacity for a command, at most the whole capacity.
+    /// Waits until `size` more bytes may be in flight. A command that is larger than the whole capacity takes all of
+    /// it.
     async fn acquire_capacity(&self, size: usize) -> Result<OwnedSemaphorePermit, ProposeError> {
         let share = size.clamp(1, self.capacity) as u32;
         if let Ok(permit) = self.free_capacity.clone().try_acquire_many_owned(share) {
@@ -479,20 +486,20 @@ impl Inner {
 
 async fn wait(
     inner: Arc<Inner>,
-    response: oneshot::Receiver<ClientWriteResult<Types>>,
+    result: oneshot::Receiver<ClientWriteResult<Types>>,
     abandoned: OwnedNotified,
 ) -> Result<Applied, ProposeError> {
-    let response = tokio::select! {
+    let result = tokio::select! {
         biased;
-        response = response => response,
+        result = result => result,
         () = abandoned => return Err(ProposeError::Unknown("this node is cut off, or its disk or link is too slow")),
     };
-    match response {
+    match result {
         Ok(Ok(written)) => Ok(Applied {
             index: LogIndex(written.log_id.index),
             response: written.data,
         }),
-        // Refused before it was appended.
+        // openraft refused the command before it appended it to the log.
         Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
         Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown("leadership was lost")),
         Ok(Err(_)) => Err(ProposeError::Unknown("unexpected response from Raft")),

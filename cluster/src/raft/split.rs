@@ -15,11 +15,11 @@ use std::io;
 use storage::ids::{NodeId, RangeId};
 use storage::wal::{self, GroupLog};
 
-/// Terms that a child skips. Terms are leader epochs, which must not fall when a partition changes its range. The
-/// parent may hold elections until all members know of the change.
+/// A child starts this many terms above its parent. Terms are leader epochs, which must not fall when a partition
+/// changes its range. The gap covers the elections that the parent may hold before all members know of the split.
 pub(crate) const SKIPPED_TERMS: u64 = 100;
 
-/// The marker of a child's first checkpoint. `term`: that of the parent's entry with the split.
+/// The marker of a child's first checkpoint. `term` is the term of the parent's entry that contains the split.
 pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {
     let term = term + SKIPPED_TERMS;
     let last_log_id = Some(to_raft(wal::LogId { term, index: 1 }));
@@ -30,7 +30,7 @@ pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {
     })
 }
 
-/// Gives a replica without a vote the term of its checkpoint, so that its elections are of later terms.
+/// If a replica has no saved vote, saves a vote in the term of its checkpoint, so that its elections use later terms.
 pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) -> io::Result<()> {
     let Some(last) = checkpoint.last_log_id.filter(|_| group.state().vote.is_none()) else {
         return Ok(());
@@ -57,7 +57,7 @@ impl RangeHost {
         }
     }
 
-    /// Lets a range that this node leads continue in a term above `term`. That takes an election.
+    /// Moves a range that this node leads to a term above `term`, by means of a new election.
     pub async fn raise_term(&self, id: RangeId, term: u64) {
         if let Some(range) = self.range(id)
             && let Ok(false) = elect_above(range.raft(), term).await
@@ -66,8 +66,9 @@ impl RangeHost {
         }
     }
 
-    /// Whether this node's replica of a range must not be built from the range's log, but from a snapshot. The first
-    /// entries are about partitions that other ranges on this node may own by now.
+    /// Whether this node's replica of a range must be built from a snapshot instead of the range's log. That applies to
+    /// an empty replica of a range that was split: the log's first entries concern partitions that other ranges on this
+    /// node may own by now.
     pub(super) fn needs_snapshot(&self, id: RangeId) -> bool {
         self.split_index(id) > 0 && self.last(id).is_none()
     }

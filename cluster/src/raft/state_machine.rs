@@ -27,23 +27,25 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// `Machine::applied` is called at least once per this many entries.
 const MAX_RUN_ENTRIES: usize = 1024;
 
-/// How long a run of entries waits for this node's disk, if other members have committed them first. After that, the
-/// machine gets them without their location, and copies them.
+/// How long a run of committed entries waits for this node's own write of them, if other members have committed them
+/// first. After that time, the machine gets the entries without their location in the log, and copies their records.
 const DISK_WAIT: Duration = Duration::from_secs(1);
 
-/// Busy copies take their checkpoints at different indexes. So all take a digest at the multiples of this one, too.
+/// Every replica takes a digest at each multiple of this index. Busy replicas take their checkpoints at different
+/// indexes, so the digests from checkpoints alone could not be compared.
 const DIGEST_INTERVAL: u64 = 1 << 16;
 
-/// A hash of a replica's state. All replicas of a range have the same at the same index.
+/// A hash of a replica's state. At the same index, all replicas of a range have the same hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateDigest {
-    /// The last applied entry.
+    /// The index of the last entry that was applied to the hashed state.
     pub index: u64,
     /// See [`Machine::digest`].
     pub hash: u64,
 }
 
-/// What a checkpoint covers. The machine stores it, as JSON.
+/// The last entry and the membership that a checkpoint covers. The machine stores the marker with the checkpoint, as
+/// JSON.
 #[derive(Serialize, Deserialize)]
 struct Marker {
     applied: Option<LogId>,
@@ -72,18 +74,19 @@ pub(super) fn decode_marker(bytes: &[u8]) -> io::Result<SnapshotMeta> {
     })
 }
 
-/// The least number of replicas that commit an entry which follows this configuration in the log. An entry of the joint
-/// phase may be committed after that phase, by either set of voters alone.
+/// The least number of replicas that have an entry when it commits, if the entry follows this configuration in the log.
+/// For a joint configuration the smaller set of voters counts, because an entry may be committed after the joint phase,
+/// by either set alone.
 pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
     let voters = configuration.iter().map(BTreeSet::len).min().unwrap_or(0);
     voters as u32 / 2 + 1
 }
 
-/// Who has reported that entries are committed.
+/// The source of the report that entries are committed and can be applied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Requester {
     Raft,
-    /// See [`StateMachine::apply_ahead`].
+    /// Another member, before Raft knows of the commit. See [`StateMachine::apply_ahead`].
     Peer,
 }
 
@@ -97,7 +100,7 @@ pub(super) struct StateMachine {
     raft_applied: Option<LogId>,
     state: Arc<ReplicaState>,
     fetcher: Fetcher,
-    /// The disk space for the next checkpoint.
+    /// The disk space that is reserved for the next checkpoint.
     space: SpaceReservation,
     /// Set when the machine panicked. It can't be used any more.
     broken: bool,
@@ -153,7 +156,7 @@ impl StateMachine {
         self.position = position;
     }
 
-    /// Waits until the log has on disk which entries are committed.
+    /// Waits until the commit index is durable in the write-ahead log.
     async fn sync_committed(&self) -> io::Result<()> {
         store::durable(|done| {
             self.group.sync_committed(done);
@@ -199,14 +202,16 @@ impl StateMachine {
                 self.raft_applied = Some(entry.log_id);
             }
             if entry.log_id.index < self.next_index() {
-                // It was applied ahead of Raft. If its proposer still waits, the outcome is reported as unknown.
+                // `apply_ahead` has applied this entry already. If its proposer still waits, the outcome is reported as
+                // unknown.
                 continue;
             }
             if let EntryPayload::Normal(command) = &mut entry.payload {
                 bytes += command.size() as u64;
                 self.space.grow(checkpoint_space(command));
                 if !commit_is_synced && self.machine.get_mut().deletes(command) {
-                    // Applied in any case: the log may be waiting for the space that the command frees.
+                    // The command is applied even if this sync times out: the log may be waiting for the space that the
+                    // command frees.
                     let _ = timeout(DISK_WAIT, self.sync_committed()).await;
                     commit_is_synced = true;
                 }
@@ -228,7 +233,7 @@ impl StateMachine {
         self.finish(bytes, &mut responses)
     }
 
-    /// Applies an entry and returns the proposer's response.
+    /// Applies an entry, and returns the response for its proposer.
     fn apply_entry(&mut self, entry: Entry) -> io::Result<Bytes> {
         let at = EntryPosition {
             index: LogIndex(entry.log_id.index),
@@ -268,8 +273,8 @@ impl StateMachine {
             })
     }
 
-    /// Publishes what was applied, `bytes` of commands, and then sends the responses, so that a client reads its own
-    /// write.
+    /// Ends a run of applied entries whose commands had `bytes` bytes. Publishes their effects first and sends the
+    /// responses afterwards, so that a client can read its own write.
     fn finish(&mut self, bytes: u64, responses: &mut Vec<(ApplyResponder<Types>, Bytes)>) -> io::Result<()> {
         self.catch_panic(|machine| machine.applied())?;
         let next = self.raft_applied.map_or(0, |applied| applied.index + 1);
@@ -283,7 +288,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Calls the machine for work that grows with its state, which may take longer than a lease.
+    /// Calls the machine for work that grows with its whole state. Such work may take longer than a lease, so it must
+    /// not block the runtime's other tasks.
     fn with_whole_state<T>(&mut self, call: impl FnOnce(&mut dyn Machine) -> T) -> io::Result<T> {
         storage::threads::block_in_place(|| self.catch_panic(call))
     }
@@ -303,7 +309,8 @@ impl StateMachine {
 }
 
 impl Drop for StateMachine {
-    /// openraft does not watch the task that applies entries. After a panic there, all commands would wait for ever.
+    /// Stops the node after a panic. openraft does not watch the task that applies entries, so all commands would
+    /// otherwise wait for ever.
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.state.fail("a range's state machine panicked");
@@ -330,7 +337,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
         let marker = encode_marker(&self.position);
         let job = self.with_whole_state(|machine| machine.checkpoint(marker));
-        // A checkpoint that many bytes have caused is at an index of its own.
+        // Replicas reach the size limit (`Unsaved::Due`) at different indexes, so the digests of such checkpoints could
+        // not be compared.
         if self.state.unsaved.send_replace(Unsaved::Nothing) != Unsaved::Due {
             self.take_digest();
         }
@@ -367,9 +375,9 @@ impl RaftStateMachine<Types> for StateMachine {
         self.catch_panic(|machine| machine.applied())
     }
 
-    /// The current state. It is never behind the purged part of the log.
+    /// A snapshot of the current state, which is never older than the purged part of the log.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
-        // While Raft starts, it needs to know only what is durable.
+        // While openraft starts, it needs only the position of the last durable checkpoint, and no data.
         if !self.state.started.load(Ordering::Acquire) {
             let durable = self.state.durable.lock().await.clone();
             return Ok(durable.map(|meta| Snapshot {
@@ -377,8 +385,9 @@ impl RaftStateMachine<Types> for StateMachine {
                 snapshot: Bytes::new(),
             }));
         }
-        // The receiver takes no entries until it has fetched the snapshot's records. After a restart, this node must
-        // therefore reach the same state without it.
+        // The receiver accepts no entries until it has fetched the snapshot's records, so it can't help to commit. The
+        // commit index must therefore be durable: after a restart, this node must reach the snapshot's state without
+        // the receiver.
         self.sync_committed().await?;
         Ok(Some(Snapshot {
             snapshot: self.with_whole_state(|machine| machine.snapshot()).flatten()?,
@@ -387,7 +396,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// Writes the machine's data. A failure ends the writes of this node.
+/// Runs a job that writes a checkpoint or installs a snapshot. A failure is fatal: the node stops all writes.
 async fn write(state: &ReplicaState, what: &str, job: io::Result<CheckpointJob>) -> io::Result<()> {
     let written = match job {
         Ok(job) => storage::threads::blocking(job)
@@ -416,7 +425,7 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
         let job = self.job.get_mut().take();
         let job = job.unwrap_or_else(|| Err(io::Error::other("a checkpoint job runs only once")));
         let mut durable = self.state.durable.lock().await;
-        // A snapshot that was installed meanwhile covers more.
+        // If a newer snapshot was installed meanwhile, this checkpoint is outdated and must not overwrite it.
         let outdated = durable.as_ref().and_then(|meta| meta.last_log_id) > self.position.last_log_id;
         if !outdated && !self.state.stop.is_cancelled() {
             write(&self.state, "a checkpoint", job).await?;
@@ -482,8 +491,8 @@ mod tests {
         assert!(!commit_survives("append", false).await, "appends need no second sync");
     }
 
-    /// The types are openraft's, so its next version may encode them differently. Log entries and snapshots have the
-    /// same membership.
+    /// The marker consists of openraft's types, so a new version of openraft may change its encoding. Log entries and
+    /// snapshots encode the membership in the same way.
     #[test]
     fn a_marker_has_its_released_form() {
         let released = concat!(

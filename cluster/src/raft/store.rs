@@ -76,7 +76,8 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-/// Reads one step. If that needs the disk, it runs on the blocking pool.
+/// Reads the entries from `from` to `to` (exclusive), until `limit` bytes are reached. A read that needs the disk runs
+/// on the blocking pool.
 async fn read(group: &GroupLog, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
     let entries = if group.is_cached(from) {
         group.read(from, to, limit)?
@@ -118,9 +119,11 @@ impl RaftLogReader<Types> for LogStore {
         read(&self.group, from, to, usize::MAX).await
     }
 
-    /// Only replication calls this. An error would end the range, although this node no longer needs an applied entry.
-    /// Without entries, openraft sends a heartbeat and tries again. That ends when `checkpoint::purge_damaged` has
-    /// purged them: the follower then gets a snapshot.
+    /// Reads entries for replication, which is the only caller.
+    ///
+    /// An error would end the range, although this node itself no longer needs an applied entry. So if an applied entry
+    /// is unreadable, this returns no entries, and openraft sends a heartbeat and tries again. The retries end once
+    /// `checkpoint::purge_damaged` has purged the entry: the follower then gets a snapshot.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         match read(&self.group, start, end, READ_BYTES).await {
             Err(_) if self.group.is_applied(start) => {

@@ -6,8 +6,9 @@
 //!       --> the leader's lease ends here --> pre-vote, in turn --> a quorum has observed the same --> election
 //! ```
 //!
-//! Safety does not depend on the leader being gone. A follower that observed its end only stops refusing votes to
-//! others, and asks for theirs. A leader that is alive and reaches a quorum keeps leading in its term.
+//! Safety does not depend on the leader really being gone. A follower that considers the leader down only stops
+//! refusing votes to other candidates, and requests votes for itself. A leader that is alive and reaches a quorum keeps
+//! leading in its term.
 
 use super::Types;
 use super::host::RangeHost;
@@ -21,9 +22,10 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Length of a candidate's first turn. Each further turn is twice as long.
+/// The length of a candidate's first turn, the time slot in which it alone stands for election. Each further turn is
+/// twice as long.
 const FIRST_TURN_TIME: Duration = Duration::from_millis(80);
-/// Delay before the first turn, because the other followers may notice the end slightly later.
+/// Delay before the first turn, because the other followers may notice slightly later that the leader is down.
 const START_DELAY: Duration = Duration::from_millis(10);
 
 /// The order in which followers stand for election, so that they don't split the vote.
@@ -38,8 +40,11 @@ impl ElectionOrder {
     /// The order of a single candidate.
     pub const ALONE: Self = Self { place: 0, count: 1 };
 
-    /// Each range starts with another member, so that leadership is spread over the members. This node counts even if
-    /// it is not among `voters`: its promotion may be on the way. Raft lets only voters stand.
+    /// Computes this node's position among the voters other than `ended`. The order begins with a different member for
+    /// each range, so that leadership is spread over the members.
+    ///
+    /// This node counts even if it is not among `voters`, because its promotion may be in progress. Raft itself lets
+    /// only voters stand.
     fn of(range: RangeId, voters: impl Iterator<Item = NodeId>, ended: NodeId, me: NodeId) -> Self {
         let candidates: BTreeSet<NodeId> = voters.filter(|voter| *voter != ended).chain([me]).collect();
         let at = candidates.range(..me).count() as u32;
@@ -50,7 +55,7 @@ impl ElectionOrder {
         }
     }
 
-    /// When this node's turns begin, counted from the leader's end.
+    /// The start times of this node's turns, counted from the moment when the leader was reported as down.
     fn turns(self) -> impl Iterator<Item = Duration> {
         let before = move |round: u32| self.count * ((1 << round) - 1) + (self.place << round);
         (0..16).map(move |round| START_DELAY + FIRST_TURN_TIME * before(round))
@@ -58,8 +63,9 @@ impl ElectionOrder {
 }
 
 impl RangeHost {
-    /// Reports that a member has ended or is silent. Ranges that it led soon elect another leader, if a quorum has
-    /// observed the same. Returns when all have one, or when the ordinary elections begin.
+    /// Reports that a member's process has ended or that the member is silent. The ranges that it led soon elect
+    /// another leader, if a quorum also considers it down. Returns when all these ranges have a leader, or when the
+    /// ordinary elections begin.
     pub async fn member_is_down(&self, ended: NodeId) {
         self.inner.down.insert(ended);
         join_all(self.running_ranges().into_iter().map(|range| async move {
@@ -80,7 +86,7 @@ impl RangeHost {
         self.inner.down.remove(node);
     }
 
-    /// Reports that a member answers again: ranges no longer pause before they send to it.
+    /// Reports that a member responds again, and ends the backoff of all ranges that send to it.
     pub async fn member_responds(&self, node: NodeId) {
         self.member_is_up(node);
         for range in self.running_ranges() {
@@ -120,7 +126,8 @@ impl RangeHost {
                         break;
                     }
                 } else if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
-                    // Otherwise another candidate has stood since the last turn. It gets the time until the next one.
+                    // If another candidate has stood since the last turn, this branch is skipped, so that the candidate
+                    // has until the next turn to win.
                     let pre_vote = true;
                     range.raft().trigger().elect(pre_vote).await?;
                 }
@@ -176,7 +183,8 @@ mod tests {
         takes(&cluster, 1).await;
     }
 
-    /// Regression test: such a follower kept the leader's lease, and refused the vote that the other one needed.
+    /// Regression test: a follower that had not heard of its promotion kept the old leader's lease, and refused the
+    /// vote that the other follower needed.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_follower_that_has_not_heard_of_its_promotion_votes_at_once() {
         let mut cluster = slow_cluster().await;
@@ -203,7 +211,7 @@ mod tests {
         let leader = || cluster.range(2).leadership().borrow().leader;
         let depose = async {
             until("member 2 is elected", || leader() == Some(NodeId(2))).await;
-            // Some of its turns pass.
+            // Lets some of member 2's turns pass.
             tokio::time::sleep(FIRST_TURN_TIME * 10).await;
             let term = || cluster.range(2).leadership().borrow().term;
             let won = term();
@@ -224,7 +232,7 @@ mod tests {
         let mut cluster = slow_cluster().await;
         takes(&cluster, 1).await;
         cluster.kill(1).await;
-        // Neither can win until the connection between them is open again.
+        // Neither follower can win until the connection between them is open again.
         cluster.around(2, Way::Cut);
         let hosts = [2, 3].map(|id| cluster.host(id));
         let rafts = [2, 3].map(|id| cluster.range(id).raft().clone());
@@ -239,7 +247,7 @@ mod tests {
             .await;
             cluster.around(2, Way::Open);
         };
-        // Both learn of the end before the vote is split.
+        // Both followers learn that the leader is down before the vote is split.
         tokio::join!(join_all(hosts.map(|host| host.member_is_down(NodeId(1)))), split);
         let (leader, term) = cluster.led().await;
         assert!(leader != 1 && term > 2, "{leader} in {term}");
@@ -284,7 +292,7 @@ mod tests {
         let cluster = slow_cluster().await;
         let led = cluster.led().await;
         let ended = cluster.host(2).member_is_down(NodeId(1));
-        // It may stand for election several times.
+        // Member 2 may stand for election several times during this wait.
         let _ = timeout(Duration::from_millis(1500), ended).await;
         takes(&cluster, 1).await;
         assert_eq!(cluster.led().await, led);
@@ -299,7 +307,7 @@ mod tests {
             assert_ne!(first[0], first[1], "range {range}");
         }
         assert_ne!(order(0, 5).place, order(1, 5).place);
-        // One after the other in each round, with growing distance.
+        // In each round the candidates stand one after the other, and the gap between them grows.
         let turns = [5, 9].map(|me| order(0, me).turns());
         let [mut one, mut other] = turns;
         let rounds: Vec<_> = std::iter::from_fn(|| Some([one.next()?, other.next()?])).collect();

@@ -14,8 +14,9 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeader
 use storage::ids::NodeId;
 use storage::wal;
 
-/// The candidate of a forged vote. Answers carry that vote to the other members. One that found its own id there would
-/// take itself for a candidate, and would not give up the leadership of an earlier term.
+/// The candidate of a forged vote. It must not be a real member's id, because responses carry that vote to the other
+/// members. A member that found its own id in the vote would consider itself a candidate, and would not give up its
+/// leadership of an earlier term.
 const NO_MEMBER: NodeId = NodeId(0);
 
 /// Ends the lease of the leader with `vote` on this follower, so that it grants votes to other candidates at once.
@@ -57,7 +58,7 @@ pub(super) async fn resign(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
 /// Message: a vote request of [`NO_MEMBER`] for that term, which claims a complete log.
 ///
 /// Assumption: openraft grants a vote request with `leadership_transfer` despite its own lease, and steps down. The
-/// answer is dropped, so the vote elects no leader.
+/// response is dropped, so the vote elects no leader.
 ///
 /// Tests: `writes_continue_after_a_failed_leader_transfer`, `a_range_continues_in_a_raised_term`,
 /// `a_former_leader_steps_down_when_it_sees_the_vote_of_one_that_has_resigned`.
@@ -94,8 +95,8 @@ pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Ty
 ///
 /// Message: a heartbeat of the leader that this node follows.
 ///
-/// Assumption: that leader could have sent the heartbeat. So it must be the leader that wrote the entry: a later one
-/// may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8).
+/// Assumption: the current leader could have sent the heartbeat itself. So it must be the leader that wrote the entry:
+/// a later leader may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8).
 ///
 /// Test: `a_follower_applies_a_commit_that_raft_has_not_reported`.
 pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
@@ -103,7 +104,7 @@ pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
     let leader = now.vote.leader_id;
     let follows = now.vote.committed && leader.voted_for != now.id && leader.term == committed.leader_id.term;
     if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
-        // Fails if the range is stopping.
+        // The call fails only if the range is stopping.
         let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
     }
 }
@@ -112,7 +113,7 @@ pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
 /// only the commit index moves. Returns the vote that this node holds.
 ///
 /// Entries may still have been in flight when the leader switched to a snapshot. openraft 0.10.0-alpha.37 takes the end
-/// of an installed snapshot for the end of the log. It would not apply the entries behind it until more are written.
+/// of an installed snapshot for the end of the log. It would not apply the entries after it until more are written.
 ///
 /// The heartbeat also protects entries that were applied ahead of Raft. On a conflict it truncates the log at the
 /// snapshot's index, whereas an installation would truncate it at Raft's commit index.

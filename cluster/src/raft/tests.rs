@@ -1,4 +1,4 @@
-//! Ranges with one voter on files that crash.
+//! Tests of ranges with one voter, on a simulated file system that can crash.
 
 pub(crate) mod cluster;
 mod commits;
@@ -58,7 +58,7 @@ fn whole(n: usize) -> Vec<u8> {
     [head.to_vec(), parts.concat()].concat()
 }
 
-/// Submits in order and waits for all.
+/// Submits one command for each number, in order, and waits for all results.
 async fn propose(range: &Range, numbers: std::ops::Range<usize>) {
     let mut responses = std::collections::VecDeque::new();
     for n in numbers {
@@ -209,7 +209,7 @@ async fn a_range_that_starts_while_its_node_stops_does_not_write_on() {
                 tokio::task::yield_now().await;
             }
             host.shutdown().await;
-            // The state that the next start would find.
+            // The size of the files right after the shutdown, as the next start would find them.
             files.used()
         };
         let (outcomes, used) = tokio::join!(started, stopped);
@@ -236,7 +236,7 @@ async fn a_range_that_starts_while_its_node_stops_does_not_write_on() {
 async fn a_failed_sync_ends_all_writes() {
     let files = MemoryFs::new(4);
     let mut config = small();
-    // No spare segments: their sync might be the one that fails.
+    // Without spare segments, the injected failure can't hit the sync of a spare.
     config.wal.spare_segments = 0;
     let host = open(&files, config).await;
     let one = host

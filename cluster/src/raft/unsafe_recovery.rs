@@ -21,12 +21,11 @@ const SKIPPED_TERMS: u64 = 1000;
 /// Bytes of log per read.
 const READ_BYTES: usize = 1 << 20;
 
-/// This node's knowledge of a range.
+/// What this node's log and checkpoint say about a range that may have lost its majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurvivingReplica {
-    /// The range.
     pub range: RangeId,
-    /// Its voters, as far as this node knows. Two sets during a change of voters.
+    /// The range's voters, as far as this node knows. There are two sets during a change of voters.
     pub voters: Vec<BTreeSet<NodeId>>,
     /// Term and index of the last entry on this node; `None` if there is none.
     pub last: Option<(u64, u64)>,
@@ -61,7 +60,7 @@ impl RangeHost {
         })
     }
 
-    /// Applies all log entries behind the last checkpoint, committed or not, to inspect the data. Blocks on files.
+    /// Applies all log entries after the last checkpoint, committed or not, to inspect the data. Blocks on files.
     ///
     /// # Errors
     /// The log or the marker can't be read, or a newer version wrote it.
@@ -74,7 +73,7 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Visits the commands behind the checkpoint with this marker, committed or not. Blocks on files.
+    /// Visits the commands after the checkpoint with this marker, committed or not. Blocks on files.
     ///
     /// # Errors
     /// The log or the marker can't be read, or `visit` fails.
@@ -139,7 +138,7 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Appends a command behind the entry of [`Self::force_sole_voter`]. Durable when this returns.
+    /// Appends a command after the entry of [`Self::force_sole_voter`]. Durable when this returns.
     ///
     /// # Errors
     /// The log is empty, or can't be written.
@@ -155,7 +154,7 @@ impl RangeHost {
 fn each(
     group: &GroupLog,
     after: Option<wal::LogId>,
-    mut look: impl FnMut(wal::Entry) -> io::Result<()>,
+    mut visit: impl FnMut(wal::Entry) -> io::Result<()>,
 ) -> io::Result<()> {
     let state = group.state();
     let mut next = after.max(state.purged).map_or(0, |last| last.index + 1);
@@ -164,7 +163,7 @@ fn each(
         let entries = group.read(next, end, READ_BYTES)?;
         let Some(last) = entries.last() else { break };
         next = last.id.index + 1;
-        entries.into_iter().try_for_each(&mut look)?;
+        entries.into_iter().try_for_each(&mut visit)?;
     }
     Ok(())
 }

@@ -10,15 +10,18 @@ pub struct MemberStatus {
     /// Members that neither this node nor the leader of any range can reach, that are cut off from the majority, or
     /// whose process has ended.
     pub unreachable: BTreeSet<NodeId>,
-    /// Members that this node can't call now, not even through others. It learns this some seconds earlier.
+    /// Members that this node can't call now, not even through a relay. A member appears here some seconds before it
+    /// counts as `unreachable`.
     pub cut_off: BTreeSet<NodeId>,
-    /// The links between live members that calls must go around.
+    /// The broken links between live members. Calls go around these links through a relay.
     pub broken_links: BTreeSet<BrokenLink>,
-    /// By range: the voters close to the end of its log, as its leader reports them. `None`: this node has no peers.
+    /// For each range, the voters that are close to the end of its log, as its leader reports them. `None` if this node
+    /// has no peers.
     pub in_sync: Option<BTreeMap<RangeId, BTreeSet<NodeId>>>,
     /// Set while this node can't reach a majority of the catalog's voters.
     pub no_majority: Option<NoMajority>,
-    /// Whether this node's disk is full or slow, while those of most members are healthy.
+    /// Whether this node's disk is full or slow, while the disks of most members are healthy. Clients should then use
+    /// other members.
     pub steps_back: bool,
     /// The replicas whose state differs from that of the other replicas at the same index.
     pub diverged: BTreeSet<(NodeId, RangeId)>,
@@ -30,9 +33,9 @@ pub struct MemberStatus {
     pub catalog_voters: Vec<NodeId>,
     /// The version of each member's catalog, and the time of that report in milliseconds since the epoch.
     pub catalog_versions: BTreeMap<NodeId, (u64, i64)>,
-    /// The ranges that are on their way to other members.
+    /// The ranges whose replicas are being reassigned to other members.
     pub reassignments: BTreeMap<RangeId, Reassignment>,
-    /// How long these will take at the recent rates. `None` if a member makes no progress.
+    /// How long the remaining reassignments will take at the recent rates. `None` if a member makes no progress.
     pub reassignment_time_left: Option<Duration>,
     /// The operations that have made no progress for five minutes or more, and for how long.
     pub stuck: BTreeMap<Operation, Duration>,
@@ -49,7 +52,8 @@ pub struct BrokenLink {
     pub relay: NodeId,
 }
 
-/// Work of the store that should end by itself. Members are given by name, as one that joins may have no node yet.
+/// Long-running work of the store that should finish without an operator. Members are given by name, because a joining
+/// member may have no node id yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     /// A member repairs damaged segments, or replaces its damaged data directory.
@@ -58,7 +62,7 @@ pub enum Operation {
     Join(String),
     /// A member gives up its replicas or its leaderships.
     Drain(String),
-    /// A member gets what its replicas lack, from logs or from snapshots.
+    /// A member fetches the data that its replicas lack, from logs or from snapshots.
     CatchUp(String),
     /// A range gives partitions to its child.
     Split(RangeId),
@@ -69,13 +73,13 @@ pub enum Operation {
 /// A change of a range's voters that is in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reassignment {
-    /// Members that should vote, and don't yet.
+    /// Members that should become voters, and are not voters yet.
     pub adding: Vec<NodeId>,
-    /// Members that vote until those do.
+    /// Members that remain voters until the members in `adding` have replaced them.
     pub removing: Vec<NodeId>,
-    /// The bytes of all new replicas.
+    /// The total size of all new replicas, in bytes.
     pub bytes: u64,
-    /// The part of them that is not copied yet.
+    /// The bytes of the new replicas that are not copied yet.
     pub bytes_left: u64,
 }
 
@@ -85,7 +89,7 @@ pub struct Reassignment {
 pub struct NoMajority {
     /// Names of the unreachable voters, or their node ids if they have no name.
     pub missing: Vec<String>,
-    /// Number of voters.
+    /// The number of the catalog's voters, reachable or not.
     pub voters: usize,
 }
 
@@ -117,8 +121,8 @@ impl MemberStatus {
         actual
     }
 
-    /// Whether fewer replicas of a range are in sync than it has declared `voters`. A reassignment alone does not cause
-    /// that.
+    /// Whether fewer replicas of a range are in sync than it has declared `voters`. A reassignment alone does not make
+    /// a range under-replicated.
     pub fn is_under_replicated(&self, range: RangeId, voters: &[NodeId]) -> bool {
         let replicas = self.replicas(range, voters).into_iter();
         replicas.filter(|node| self.is_in_sync(range, *node)).count() < voters.len()

@@ -18,7 +18,8 @@ use std::sync::OnceLock;
 /// Most buffers per `pwritev` (`IOV_MAX` on Linux).
 const MAX_SLICES: usize = 1024;
 
-/// Bytes per call of a prefetch. Linux cuts a longer one down to the disk's read-ahead, which is this by default.
+/// The bytes that one prefetch call requests. Linux cuts a longer request down to the disk's read-ahead, which has this
+/// size by default.
 #[cfg(target_os = "linux")]
 const PREFETCH_STEP: usize = 128 << 10;
 
@@ -43,8 +44,8 @@ impl DiskFile {
         })
     }
 
-    /// Opens the file for direct I/O on first use. Uses the open file, because its name may belong to another file by
-    /// now.
+    /// Returns the file opened for direct I/O, and opens it on first use. It is reopened through its descriptor,
+    /// because its name may belong to another file by now.
     #[cfg(target_os = "linux")]
     fn direct(&self) -> Option<&fs::File> {
         use std::os::unix::fs::OpenOptionsExt;
@@ -145,7 +146,8 @@ impl FileSystem for Disk {
             return Ok(None);
         }
         let dir = fs::File::open(dir)?;
-        // Only ext4: it is known to flush the device as well, and was measured.
+        // `syncfs` is used only on ext4, where it is known to flush the device's cache as well, and where it was
+        // measured.
         if rustix::fs::fstatfs(&dir)?.f_type != libc::EXT4_SUPER_MAGIC {
             return Ok(None);
         }
@@ -206,7 +208,8 @@ impl File for DiskFile {
     fn preallocate(&self, offset: u64, len: u64) -> io::Result<()> {
         let offset_and_len = libc::off_t::try_from(offset).ok().zip(len.try_into().ok());
         let (offset, len) = offset_and_len.ok_or(io::ErrorKind::InvalidInput)?;
-        // Unlike the system call, this writes the blocks if the file system can't reserve them.
+        // Unlike the system call `fallocate`, `posix_fallocate` writes the blocks if the file system can't reserve
+        // them.
         // SAFETY: a plain call on an open descriptor.
         let allocate = || match unsafe { libc::posix_fallocate(self.file.as_raw_fd(), offset, len) } {
             0 => Ok(()),
@@ -266,7 +269,7 @@ impl File for DiskFile {
         use rustix::io::{Errno, ReadWriteFlags, preadv2};
         let last = offset.saturating_add(len.max(1)) - 1;
         let byte = &mut [0];
-        // On any other error the file system can't tell.
+        // Only `EAGAIN` means that the byte is not cached. Any other error means that the file system can't tell.
         preadv2(
             &self.file,
             &mut [io::IoSliceMut::new(byte)],
@@ -283,7 +286,7 @@ impl File for DiskFile {
             match preadv2(&self.file, bufs, offset, ReadWriteFlags::NOWAIT) {
                 Err(Errno::AGAIN) => return Ok(false),
                 Ok(n @ 1..) => (buf, offset) = (&mut buf[n..], offset + n as u64),
-                // The file system may lack such reads. A plain read reports any real error.
+                // The file system may not support `NOWAIT` reads. The plain read below reports any real error.
                 Ok(0) | Err(_) => break,
             }
         }
@@ -302,7 +305,7 @@ impl File for DiskFile {
     #[cfg(target_os = "linux")]
     fn preload(&self, offset: u64, len: u64) {
         self.prefetch(offset, len);
-        // Reads are sequential: once the last byte is there, all are.
+        // The prefetch reads sequentially, so once the last byte is cached, all bytes are.
         let _ = self.read_at(&mut [0], offset.saturating_add(len.max(1)) - 1);
     }
 
@@ -319,7 +322,7 @@ impl File for DiskFile {
 /// Whether `syncfs` reports earlier write-back errors: Linux 5.8 and later.
 #[cfg(target_os = "linux")]
 fn syncfs_reports_errors() -> bool {
-    // A confined service can't read the version from /proc/sys.
+    // The version comes from `uname`, because a confined service can't read it from /proc/sys.
     // SAFETY: zeros are a valid `utsname`. Its fields end with a zero byte, whether `uname` fills them or fails.
     let release = unsafe {
         let mut names: libc::utsname = std::mem::zeroed();

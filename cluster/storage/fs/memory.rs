@@ -21,12 +21,13 @@ use std::time::Duration;
 #[debug("MemoryFs")]
 pub struct MemoryFs {
     state: Arc<Mutex<State>>,
-    /// The life of the process that uses this clone. `None` for the test's own, which outlives crashes.
+    /// The value of `State::life` when the process that uses this clone started. `None` for the test's own clone, which
+    /// outlives crashes.
     process: Option<u64>,
 }
 
 struct State {
-    /// Incremented by a crash. Handles and locks of an earlier life are invalid.
+    /// The number of crashes and kills so far. Handles and locks from before the last of them are invalid.
     life: u64,
     names: BTreeMap<PathBuf, Node>,
     /// Names that survive a crash, without the `unsynced` changes.
@@ -36,7 +37,7 @@ struct State {
     capacity: u64,
     faults: Faults,
     syncs: u64,
-    /// Directory with slow syncs, and their longest duration.
+    /// The directory whose syncs are slow, and the longest duration of such a sync.
     slow: Option<(PathBuf, Duration)>,
     /// Threads that waited for a disk read.
     waited: Vec<ThreadId>,
@@ -89,8 +90,8 @@ impl MemoryFs {
         }
     }
 
-    /// These files as one process sees them. After a crash or a kill all its calls fail, so its threads, which a test
-    /// can't end at once, don't disturb the next process.
+    /// A view of these files for one simulated process. After a crash or a kill, all calls through the view fail. A
+    /// test can't end the threads of that process at once, and this keeps them from disturbing the next process.
     pub fn for_process(&self) -> Arc<dyn FileSystem> {
         Arc::new(Self {
             state: self.state.clone(),
@@ -98,7 +99,7 @@ impl MemoryFs {
         })
     }
 
-    /// Locks the state for a call of a process that still lives.
+    /// Locks the state for a call. Fails if the power is off, or if the calling process has ended.
     fn enter(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state.lock();
         state.alive()?;
@@ -108,8 +109,8 @@ impl MemoryFs {
         Ok(state)
     }
 
-    /// From now on, syncs of files that were opened in `dir` take up to `most` each, on threads of
-    /// [`threads`](crate::threads).
+    /// From now on, each sync of a file that was opened in `dir` takes a random time of up to `most`. Such syncs must
+    /// run on threads of [`threads`](crate::threads).
     pub fn slow_syncs(&self, dir: &Path, most: Duration) {
         self.state.lock().slow = Some((dir.to_path_buf(), most));
     }
@@ -119,12 +120,13 @@ impl MemoryFs {
         self.state.lock().faults.power_off = Some(n);
     }
 
-    /// Whether the power is off.
+    /// Whether the simulated power has failed.
     pub fn is_off(&self) -> bool {
         self.state.lock().faults.off
     }
 
-    /// Makes the `n`th sync from now (0 is the next) fail with EIO, once. As on Linux, later syncs don't repair that.
+    /// Makes the `n`th sync from now (0 is the next) fail with EIO, once. As on Linux, later syncs don't make the
+    /// affected writes durable.
     pub fn fail_sync(&self, n: u64) {
         self.state.lock().faults.sync_error = Some(n);
     }
@@ -134,7 +136,7 @@ impl MemoryFs {
         self.state.lock().faults.write_error = Some(n);
     }
 
-    /// Allows short writes.
+    /// Sets whether a write may store only a prefix of its bytes.
     pub fn short_writes(&self, on: bool) {
         self.state.lock().faults.short_writes = on;
     }

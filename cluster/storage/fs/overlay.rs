@@ -1,5 +1,5 @@
-//! A copy-on-write view of a file system. Recovery writes while it reads. On this view, it can judge files without
-//! changing them.
+//! A copy-on-write view of a file system. Recovery writes to the files that it reads. When it runs on this view, it can
+//! check the files without changing them.
 
 use super::{DirEntry, File, FileSystem, Lock, PAGE, VolumeSpace};
 use parking_lot::Mutex;
@@ -13,14 +13,15 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Overlay {
     base: Arc<dyn FileSystem>,
-    /// The files that were opened or created. `None`: removed.
+    /// The files that were opened or created through the overlay. `None` marks a removed file.
     files: Mutex<BTreeMap<PathBuf, Option<Arc<Content>>>>,
     created_dirs: Mutex<BTreeSet<PathBuf>>,
 }
 
 #[derive(Debug, Default)]
 struct Content {
-    /// The file below. Only handles keep it open, because a store may have more files than a process can open.
+    /// The path of the file in the base file system. Only handles keep that file open, because a store may have more
+    /// files than a process can open.
     origin: Option<PathBuf>,
     changes: Mutex<Changes>,
 }
@@ -28,7 +29,7 @@ struct Content {
 #[derive(Debug, Default)]
 struct Changes {
     len: u64,
-    /// This many bytes of the file below are visible, where no page covers them.
+    /// This many bytes of the base file are visible, except where a written page covers them.
     origin_len: u64,
     /// Written pages, by number.
     pages: BTreeMap<u64, Vec<u8>>,
@@ -143,13 +144,13 @@ impl FileSystem for Overlay {
     }
 }
 
-/// The number of the page with a byte, and the byte's place in it.
+/// The number of the page that holds the byte at `offset`, and the byte's offset within that page.
 fn page_of(offset: u64) -> (u64, usize) {
     (offset / PAGE as u64, (offset % PAGE as u64) as usize)
 }
 
 impl OverlayFile {
-    /// Fills `buf` with what lies below the written pages.
+    /// Fills `buf` from the base file, ignoring the written pages. Bytes beyond `origin_len` read as zeros.
     fn read_origin(&self, origin_len: u64, buf: &mut [u8], offset: u64) -> io::Result<()> {
         let visible = origin_len.saturating_sub(offset).min(buf.len() as u64);
         let (visible, zeros) = buf.split_at_mut(visible as usize);

@@ -4,7 +4,7 @@ use memmap2::MmapMut;
 use std::io;
 use std::ops::Deref;
 
-/// Direct I/O writes multiples of this, in bytes.
+/// The page size in bytes. Direct I/O writes only whole pages.
 pub const PAGE: usize = 4096;
 
 /// A reusable buffer of whole pages, filled from the front. Pages take memory only once they are filled.
@@ -15,7 +15,7 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// A buffer for `capacity` bytes, at least one, rounded up to whole pages. All zeros.
+    /// An empty, zeroed buffer with space for `capacity` bytes, rounded up to whole pages and to at least one page.
     pub fn new(capacity: usize) -> io::Result<Self> {
         let memory = MmapMut::map_anon(capacity.max(1).next_multiple_of(PAGE))?;
         // Huge pages make the transfer to the disk cheaper. Only a hint, so errors don't matter.
@@ -31,7 +31,7 @@ impl Pages {
         Ok(pages)
     }
 
-    /// Appends a prefix of `bytes`, as long as there is capacity. Returns its length.
+    /// Appends as many of `bytes` as fit into the buffer, and returns their number.
     pub fn fill(&mut self, bytes: &[u8]) -> usize {
         let n = bytes.len().min(self.memory.len() - self.len);
         self.memory[self.len..][..n].copy_from_slice(&bytes[..n]);
@@ -39,12 +39,10 @@ impl Pages {
         n
     }
 
-    /// Whether the buffer is full.
     pub fn is_full(&self) -> bool {
         self.len == self.memory.len()
     }
 
-    /// Empties the buffer.
     pub fn clear(&mut self) {
         self.len = 0;
     }

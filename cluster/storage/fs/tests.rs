@@ -180,7 +180,7 @@ fn a_killed_process_loses_handles_and_locks_but_no_data() {
     memory.kill();
     file.write_all_at(b"late", 0).unwrap_err();
     let next = fs.lock(&lock).unwrap();
-    // The lock of the killed process does not release the new one.
+    // Dropping the killed process's lock does not release the lock of the new process.
     drop(held);
     assert_eq!(fs.lock(&lock).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     drop(next);

@@ -1,4 +1,4 @@
-//! Tells a slow or hung disk by the time that writes take.
+//! Detects a slow or hung disk from the time that writes take.
 
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -10,10 +10,10 @@ const MIN_BYTES_PER_SECOND: f64 = 16e6;
 /// The disk is slow once consecutive slow writes have taken this long, or one write has.
 const SLOW_RUN: Duration = Duration::from_secs(4);
 
-/// It then counts as slow for this long, so that leaderships don't move back and forth.
+/// A disk that was found slow counts as slow for this long, so that leaderships don't move back and forth.
 const SLOW_PERIOD: Duration = Duration::from_secs(15);
 
-/// Measures the writes of one writer. They must not overlap.
+/// Measures the writes of one writer. The writes must not overlap.
 #[derive(Debug, Default)]
 pub struct WriteTimer(Mutex<Timing>);
 
@@ -23,17 +23,17 @@ struct Timing {
     begun: Option<Instant>,
     /// The duration of the slow writes since the last quick one.
     run: Duration,
-    /// When that last reached [`SLOW_RUN`].
+    /// When `run` last reached [`SLOW_RUN`].
     slow_at: Option<Instant>,
 }
 
 impl WriteTimer {
-    /// A write begins, or begins anew.
+    /// Starts to time a write. A second call restarts the time of the write in progress.
     pub fn begin(&self) {
         self.0.lock().begun = Some(Instant::now());
     }
 
-    /// The write has ended, with about this many bytes.
+    /// Ends the timing of the write in progress, which wrote about `bytes` bytes.
     pub fn end(&self, bytes: u64) {
         self.0.lock().end(Instant::now(), bytes);
     }
@@ -70,7 +70,8 @@ impl Timing {
 mod tests {
     use super::*;
 
-    /// The state and the time after writes of so many milliseconds and bytes.
+    /// Simulates writes, each given as (milliseconds, bytes). Returns the timer's state and the time after the last
+    /// write.
     fn after(writes: &[(u64, u64)]) -> (Timing, Instant) {
         let mut timing = Timing::default();
         let mut now = Instant::now();

@@ -37,8 +37,8 @@ pub(super) fn reopen(files: &dyn FileSystem, path: &Path) -> Result<Database, Me
     Ok(builder().create_with_backend(Backend(files.open(path)?))?)
 }
 
-/// Writes a new anchor for the metadata store at `path`, if its anchor is missing or damaged. The caller vouches
-/// that the store is the latest one: a start deletes records that an older one does not know.
+/// Writes a new anchor for the metadata store at `path`, if its anchor is missing or damaged. The caller vouches that
+/// the store is up to date: with an outdated store, a start deletes the records that the store does not know.
 ///
 /// # Errors
 /// The store is damaged itself, or the anchor can't be written.
@@ -65,7 +65,7 @@ pub(super) fn verify(files: &Arc<dyn FileSystem>, path: &Path) -> Result<Option<
             .create_with_backend(Backend(file))?;
         rows::verify_all(&db)
     };
-    // No checksum covers redb's header, and redb asserts that it makes sense.
+    // No checksum covers redb's header, and redb may panic if the header is damaged.
     match catch_unwind(AssertUnwindSafe(verify)) {
         Ok(Err(MetaError::Io(error))) if error.raw_os_error().is_none() => Err(MetaError::corrupt(error)),
         Ok(verified) => verified,
@@ -94,7 +94,7 @@ pub(super) fn copy(
 ) -> Result<Database, MetaError> {
     fs::remove_if_exists(files, draft)?;
     let db = builder().create_with_backend(Backend(files.create(draft)?))?;
-    // redb asserts that its pages make sense.
+    // redb may panic if a page is damaged.
     let copied = catch_unwind(AssertUnwindSafe(|| rows::copy_all(damaged, &db)));
     copied.map_err(|_| MetaError::corrupt("a page can't be read"))??;
     Summary::anchored(rows::verify_all(&db)?, anchor)?;

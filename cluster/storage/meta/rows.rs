@@ -26,7 +26,7 @@ fn checksum(table: &str, key: &[u8], value: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
-/// The value in the stored bytes of a row, and its checksum.
+/// Splits the stored bytes of a row into its value and its checksum. Fails if the checksum is wrong.
 fn split<'a>(table: &str, key: &[u8], stored: &'a [u8]) -> Result<(&'a [u8], u32), MetaError> {
     let row = stored.split_last_chunk();
     row.map(|(value, sum)| (value, u32::from_be_bytes(*sum)))
@@ -34,7 +34,7 @@ fn split<'a>(table: &str, key: &[u8], stored: &'a [u8]) -> Result<(&'a [u8], u32
         .ok_or_else(|| MetaError::corrupt(format!("a row of table {table} fails its checksum")))
 }
 
-/// The value in the stored bytes of a row.
+/// Returns the value in the stored bytes of a row. Fails if the checksum is wrong.
 pub(super) fn verify<'a>(table: &str, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], MetaError> {
     split(table, key, stored).map(|(value, _)| value)
 }
@@ -58,10 +58,10 @@ impl Totals {
     }
 }
 
-/// Describes all other rows. A store has none before its first write.
+/// The summary row, which describes all other rows. A store has no summary before its first write.
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
-    /// As in the anchor.
+    /// The random number that identifies this store. It must equal the `owner` of the anchor.
     pub owner: u64,
     pub writes: u64,
     totals: Totals,
@@ -88,7 +88,8 @@ impl Summary {
         })
     }
 
-    /// The summary of a store, if it agrees with the store's anchor.
+    /// Returns the store's summary after checking that it agrees with the anchor. A store without a summary counts as
+    /// having no writes.
     pub fn anchored(found: Option<Self>, anchor: AnchorPoint) -> Result<Self, MetaError> {
         let summary = found.unwrap_or_else(|| Self {
             owner: anchor.owner,
@@ -147,7 +148,8 @@ pub(super) fn copy_all(from: &Database, to: &Database) -> Result<(), MetaError> 
 /// Applies changes in one durable transaction. Returns the number of writes so far.
 pub(super) fn apply(db: &Database, changes: Vec<Change>, anchor: AnchorPoint) -> Result<u64, MetaError> {
     let mut write = db.begin_write()?;
-    // Commits in two phases. A commit that fails its checksums is then damaged, and never merely interrupted.
+    // Quick repair makes redb commit in two phases. A commit that fails its checksums is then surely damaged, and not
+    // merely interrupted.
     write.set_quick_repair(true);
     let mut summaries = write.open_table(definition(SUMMARY))?;
     let found = summaries

@@ -106,7 +106,7 @@ fn concurrent_writers_survive_a_full_disk() {
 fn readers_survive_a_full_disk() {
     let files = MemoryFs::new(1);
     let store = open(&files).unwrap();
-    // More than the database caches.
+    // Writes more data than the database caches.
     let rows = (0..64u8).map(|n| Change::put("t", [n], vec![n; 256 << 10]));
     store.write(rows.collect()).unwrap();
     files.set_capacity(files.used());
@@ -145,7 +145,7 @@ fn content(files: &MemoryFs) -> Vec<u8> {
     fs::read(files, Path::new(FILE), u64::MAX).unwrap()
 }
 
-/// A closed store whose last write was `rows(2)`, and the file before that write.
+/// A closed store whose last write was `rows(2)`, and the content of its file before that write.
 fn written() -> (MemoryFs, Vec<u8>) {
     let files = MemoryFs::new(1);
     write_rows(&open(&files).unwrap(), 1).unwrap();
@@ -159,7 +159,7 @@ fn a_flipped_bit_is_harmless_or_refused_and_the_file_stays() {
     let (intact, _) = written();
     let bytes = content(&intact);
     let anchor = Path::new("/meta.anchor");
-    // All of redb's header, and some of the pages in use.
+    // The bytes to damage: all of redb's header, and a sample of the pages in use.
     let places = (0..320).chain((320..bytes.len()).filter(|at| bytes[*at] != 0).step_by(331));
     let mut refused = 0;
     for at in places {
@@ -197,7 +197,7 @@ fn an_outdated_foreign_empty_or_missing_file_is_refused() {
 fn a_write_does_not_make_a_damaged_row_valid() {
     let (files, _) = written();
     let store = open(&files).unwrap();
-    // As if redb had copied a damaged page under a new checksum.
+    // Simulates that redb has copied a damaged page under a new checksum.
     for damage in [Some(&b"changed"[..]), None] {
         let damaged = store.with(|db| {
             let write = db.begin_write()?;

@@ -1,8 +1,8 @@
 //! Simulated threads: coroutines on one thread. Each runs until it waits, and continues when the runtime polls its task
 //! again. Nothing runs in parallel, so the runtime determines the order of all events.
 //!
-//! A coroutine must not wait for a lock that another one holds while that one waits. The other modules therefore hold
-//! no lock while they wait through this module.
+//! A coroutine must not block on a lock that a suspended coroutine holds, or the whole thread deadlocks. The other
+//! modules therefore hold no lock while they wait through this module.
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
@@ -24,12 +24,12 @@ type Wait = *mut (dyn Future<Output = ()> + 'static);
 thread_local! {
     static ON: Cell<bool> = const { Cell::new(false) };
     static RUNS: Cell<*const Yielder<(), Wait>> = const { Cell::new(ptr::null()) };
-    /// The stacks of finished jobs. To map a new one takes longer than most jobs.
+    /// The stacks of finished jobs, kept for reuse. Mapping a new stack takes longer than most jobs.
     static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
-/// From now on, threads started on this thread are simulated by it. For a thread that drives its own single-threaded
-/// runtimes.
+/// From now on, threads and jobs that this thread starts run as coroutines on this thread. Call it only on a thread
+/// that drives its own single-threaded runtimes.
 pub fn simulate() {
     ON.set(true);
 }
@@ -39,7 +39,7 @@ pub(super) fn is_on() -> bool {
 }
 
 struct Job {
-    /// `None` once it has finished.
+    /// `None` once the job has finished.
     coroutine: Option<Coroutine<(), Wait, (), DefaultStack>>,
     waits: Option<Wait>,
 }
@@ -105,7 +105,7 @@ where
     tokio::spawn(async move {
         // A panic of the job becomes a panic of this task.
         run.await;
-        done.await.expect("a job that ended has sent its answer")
+        done.await.expect("a job that ended has sent its result")
     })
 }
 
@@ -122,7 +122,8 @@ pub(super) fn spawn(run: impl FnOnce() + Send + 'static) -> Ended {
 }
 
 impl Ended {
-    /// Outside a coroutine it is impossible to wait, and unnecessary: this happens when a whole node is dropped.
+    /// Waits for the simulated thread's end, and returns `false` if it panicked. Outside a coroutine, this returns
+    /// `true` at once: waiting is impossible there, and such a call happens only when a whole node is dropped.
     pub fn join(mut self) -> bool {
         if RUNS.get().is_null() {
             return true;
@@ -132,7 +133,7 @@ impl Ended {
     }
 }
 
-/// Waits within a coroutine. Does nothing elsewhere.
+/// Suspends the current coroutine until the future completes. Outside a coroutine, this returns at once.
 pub(super) fn wait_here(until: impl Future<Output = ()>) {
     if !RUNS.get().is_null() {
         wait_for(until);
@@ -142,9 +143,9 @@ pub(super) fn wait_here(until: impl Future<Output = ()>) {
 pub(super) fn wait_for<F: Future>(until: F) -> F::Output {
     let runs = RUNS.get();
     assert!(!runs.is_null(), "only a simulated thread may wait");
-    let mut response = None;
+    let mut output = None;
     {
-        let waits = pin!(async { response = Some(until.await) });
+        let waits = pin!(async { output = Some(until.await) });
         let waits: Pin<&mut dyn Future<Output = ()>> = waits;
         // SAFETY: only the address is taken. The future is not polled after it completed or after this stack was
         // unwound, so the erased lifetime holds.
@@ -154,18 +155,18 @@ pub(super) fn wait_for<F: Future>(until: F) -> F::Output {
         unsafe { &*runs }.suspend(waits);
         RUNS.set(runs);
     }
-    response.expect("a coroutine goes on once what it waits for is there")
+    output.expect("a coroutine resumes only after its future has completed")
 }
 
 /// Waits for a notification with the lock released. Returns whether the time limit was reached first.
 pub(super) fn listen<T>(signal: &Notify, guard: &mut MutexGuard<'_, T>, most: Option<Duration>) -> bool {
-    let mut rung = pin!(signal.notified());
-    rung.as_mut().enable();
+    let mut notified = pin!(signal.notified());
+    notified.as_mut().enable();
     MutexGuard::unlocked(guard, || match most {
         None => {
-            wait_for(rung);
+            wait_for(notified);
             false
         }
-        Some(most) => wait_for(async { tokio::time::timeout(most, rung).await.is_err() }),
+        Some(most) => wait_for(async { tokio::time::timeout(most, notified).await.is_err() }),
     })
 }

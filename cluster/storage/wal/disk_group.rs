@@ -4,16 +4,17 @@ use super::GroupLogState;
 use super::memory_log::{EntryRecord, SharedLog};
 use std::collections::BTreeMap;
 
-/// The log of a group on disk. It lacks the jobs that are still queued.
+/// The log of a group as it is on disk, without the effects of the jobs that are still queued.
 #[derive(Default)]
 pub(super) struct DiskGroup {
-    /// The same log in memory.
+    /// The group's log in memory.
     pub log: SharedLog,
     pub state: GroupLogState,
-    /// The segments with entries of the group, by seq, and the index after the last one there. May name too many
-    /// segments, never too few.
+    /// The segments that hold entries of the group: for each sequence number, the index after the group's last entry in
+    /// that segment. The map may name too many segments, but never too few.
     pub segments: BTreeMap<u64, u64>,
-    /// The newest segment with entries appended since the start. Copies don't count: they don't make a group busy.
+    /// The newest segment to which the group has appended since the start. Entries that were copied forward don't
+    /// count, because they don't make a group busy.
     pub last_append: u64,
 }
 
@@ -24,7 +25,7 @@ impl DiskGroup {
         *end = (*end).max(record.id.index + 1);
     }
 
-    /// Sets the state after a job, and forgets segments without entries between its first and its last one.
+    /// Sets the group's state after a job, and forgets the segments that no longer hold any of its entries.
     pub fn set_state(&mut self, state: GroupLogState) {
         self.state = state;
         self.segments.retain(|_, end| {

@@ -41,11 +41,10 @@ const LIST_SUFFIX: &str = ".list";
 /// Consecutive bytes in a segment of the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// The segment's seq.
+    /// The sequence number of the segment.
     pub segment: u64,
     /// Position of the first byte in the segment.
     pub position: u32,
-    /// Number of bytes.
     pub len: u32,
 }
 
@@ -57,7 +56,7 @@ pub struct Extents {
     wal_dir: PathBuf,
     dir: PathBuf,
     min_bytes: usize,
-    /// Never held during file access.
+    /// This lock is never held during file access.
     state: Mutex<ExtentState>,
     /// Wakes the sweeper.
     changed: WakeSignal,
@@ -65,11 +64,12 @@ pub struct Extents {
 
 #[derive(Default)]
 struct ExtentState {
-    /// The segments that Raft uses, and those that are kept for their extents. By seq.
+    /// The segments that Raft uses, and the segments that are kept for their extents, by sequence number.
     files: BTreeMap<u64, ExtentFile>,
-    /// Claims that are not durable yet, by seq.
+    /// Claims that are not durable yet, by the sequence number of their segment.
     unlisted: BTreeMap<u64, Vec<Claim>>,
-    /// Segments that Raft has released, and that are still in the log's directory. By seq, with their names.
+    /// The file names of the segments that Raft has released, but that are still in the log's directory, by sequence
+    /// number.
     released: BTreeMap<u64, String>,
     /// Partitions that need fewer extents than at the last sweep.
     trimmed: BTreeSet<PartitionId>,
@@ -77,21 +77,21 @@ struct ExtentState {
     sums_changed: bool,
     /// New lists for released segments, which the sweeper has yet to write.
     rebuilt: BTreeMap<u64, Vec<Claim>>,
-    /// Moved files that are mostly holes, with their lengths.
+    /// The lengths of the released files that are mostly holes, by sequence number.
     sparse: BTreeMap<u64, u64>,
-    /// Where [`Extents::pinned`] goes on among them.
+    /// The sequence number in `sparse` at which the next call of [`Extents::pinned`] continues.
     next_sparse: u64,
-    /// Oldest first.
+    /// The files that are kept open for later reads, with their sequence numbers, oldest first.
     open: VecDeque<(u64, Arc<dyn File>)>,
     stopped: bool,
 }
 
 struct ExtentFile {
-    /// Its name in the log's directory; `None` once it was moved from there.
+    /// The file's name in the log's directory. `None` once the file was moved out of that directory.
     wal_name: Option<String>,
-    /// The durable part of its list. `None`: the list is damaged.
+    /// The count and checksum of the durable claims in the segment's list. `None` if the list is damaged.
     sum: Option<ListSum>,
-    /// All readers share one handle, so that the sweeper can tell whether there are any.
+    /// The open file. All readers share this one handle, so that the sweeper can tell whether the file has readers.
     handle: Option<Weak<dyn File>>,
 }
 
@@ -120,7 +120,8 @@ impl ExtentState {
 }
 
 impl Extents {
-    /// Finds the files with extents. `segments`: those in the log's directory, by seq. Reads only their lists.
+    /// Finds the files with extents at a start. `segments` are the segments in the log's directory, with their sequence
+    /// numbers. Only the lists of these segments are read.
     pub(super) fn recover<'a>(
         fs: Arc<dyn FileSystem>,
         wal_dir: &Path,
@@ -139,7 +140,8 @@ impl Extents {
         segments.for_each(|(seq, segment)| extents.add_segment(seq, segment));
         let entries = extents.fs.list(&extents.dir)?;
         let mut state = std::mem::take(&mut *extents.state.lock());
-        // This replaces a second file of the same segment in the log's directory, which may be incomplete.
+        // A file in the extents directory takes precedence over a file of the same segment in the log's directory,
+        // which may be incomplete.
         for (seq, sum) in entries.iter().filter_map(|entry| sums::parse_data_name(&entry.name)) {
             let wal_name = None;
             let handle = None;
@@ -149,13 +151,13 @@ impl Extents {
         for entry in &entries {
             let seq = entry.name.strip_suffix(LIST_SUFFIX).and_then(|seq| seq.parse().ok());
             if seq.is_some_and(|seq| !state.is_claimed(seq)) {
-                // A crash interrupted its creation or its deletion.
+                // A crash interrupted the creation or the deletion of this list.
                 extents.fs.remove(&extents.dir.join(&entry.name))?;
             }
         }
         *extents.state.lock() = state;
         if !entries.is_empty() {
-            // A killed process may have left names in memory only.
+            // A killed process may have left directory entries that are not durable yet.
             extents.fs.sync_dir(&extents.dir)?;
         }
         Ok(extents)
@@ -179,7 +181,8 @@ impl Extents {
             match listed {
                 Ok((sum, mut claims)) => {
                     file.sum = Some(sum);
-                    // A sync of these may have been interrupted, so they are written again.
+                    // The sync of the claims after `sum.rows` may have been interrupted, so these claims are written
+                    // again.
                     let later = claims.split_off(sum.rows as usize);
                     state.unlisted.extend((!later.is_empty()).then_some((*seq, later)));
                 }
@@ -198,7 +201,8 @@ impl Extents {
 
     /// Reports a segment that the log takes into use.
     pub(super) fn add_segment(&self, seq: u64, segment: &WalSegment) {
-        // The system would read ahead into other partitions' extents. Readers prefetch their own.
+        // The kernel would read ahead into the extents of other partitions. Instead, readers prefetch the extents that
+        // they need.
         segment.file.disable_read_ahead();
         let file = ExtentFile {
             wal_name: Some(segment.name.clone()),
@@ -287,12 +291,13 @@ impl Extents {
         Ok(())
     }
 
-    /// The file of a segment, if it is open. Extents that are needed when this returns stay readable while it is held.
+    /// The file of a segment, if it is open. While the caller holds the handle, all extents that were needed when this
+    /// returned stay readable.
     pub fn opened(&self, segment: u64) -> Option<Arc<dyn File>> {
         self.state.lock().files.get(&segment)?.handle()
     }
 
-    /// The same, but opens the file if need be. Blocks.
+    /// Like [`Self::opened`], but opens the file if it is not open. Blocks.
     ///
     /// # Errors
     /// `NotFound` if the file is lost, or if none of its extents is needed any more.
@@ -301,7 +306,7 @@ impl Extents {
             return Ok(handle);
         }
         let opened = match self.fs.open(&self.data_path(segment)) {
-            // The sweeper has just moved it.
+            // The sweeper has just moved the file out of the log's directory.
             Err(e) if e.kind() == io::ErrorKind::NotFound => self.fs.open(&self.moved_path(segment))?,
             opened => opened?,
         };
@@ -350,7 +355,7 @@ impl Extents {
     /// The durable claims of a segment.
     ///
     /// # Errors
-    /// `InvalidData` if its list is damaged.
+    /// `Damaged` if the segment's list is damaged.
     fn claims(&self, seq: u64) -> Result<Vec<Claim>, ExtentError> {
         let path = self.list_path(seq);
         let sum = self.sum(seq).ok_or_else(|| ExtentError::Damaged(path.clone()))?;
@@ -360,7 +365,7 @@ impl Extents {
     }
 }
 
-/// Why a file of extents, or a list of them, can't be used.
+/// Why a file of extents, or the list of its extents, can't be used.
 #[derive(Debug, thiserror::Error)]
 enum ExtentError {
     /// Invalid: only a repair helps.

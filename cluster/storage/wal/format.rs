@@ -1,4 +1,4 @@
-//! The on-disk format of the write-ahead log. docs/internals/formats.md has the drawings, and says what each field is for.
+//! The on-disk format of the write-ahead log. docs/internals/formats.md shows the layouts, and explains each field.
 //!
 //! Numbers are little-endian, and records begin at multiples of 8.
 
@@ -11,8 +11,8 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::sync::Arc;
 
-/// Alignment of batches. No two share a disk block, so a torn write can't damage durable data, and writes need no
-/// reads.
+/// The alignment of batches, in bytes. No two batches share a disk block, so a torn write can't damage durable data,
+/// and a write never has to read a block first.
 pub(super) const PAGE: u64 = fs::PAGE as u64;
 const SEGMENT_MAGIC: &[u8; 8] = b"TSDB-WAL";
 pub(super) const RECORD_HEADER_LEN: usize = 40;
@@ -25,7 +25,7 @@ pub(super) const STATE_LEN: usize = 96;
 pub(super) enum RecordKind {
     /// An entry at the end of its group's log. Replaces the entries from its index on.
     Entry = 1,
-    /// A copy of an older entry. Replaces nothing.
+    /// A copy of an older entry, made so that the entry's old segment can be released. It replaces no later entries.
     Moved = 2,
     /// The whole state of the group.
     State = 3,
@@ -76,7 +76,7 @@ pub(super) struct RecordHeader {
     pub kind: RecordKind,
 }
 
-/// The checksum of several slices, as if they were one.
+/// The checksum of the concatenation of several slices.
 pub(super) fn crc<'a>(slices: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     slices.into_iter().for_each(|slice| digest.update(slice));
@@ -97,7 +97,7 @@ pub(super) fn align(end: u64) -> u64 {
 }
 
 impl SegmentHeader {
-    /// The first page of the segment.
+    /// Encodes the header as the first page of the segment.
     pub fn encode(&self) -> [u8; PAGE as usize] {
         let mut page = [0; PAGE as usize];
         page[..8].copy_from_slice(SEGMENT_MAGIC);
@@ -110,7 +110,8 @@ impl SegmentHeader {
         page
     }
 
-    /// `None`: the segment is unused, or the power failed during its first write.
+    /// Decodes the header in a segment's first page. `None` if the segment is unused, or if the power failed during its
+    /// first write.
     pub fn decode(page: &[u8]) -> Option<Self> {
         if page.len() < 40 || &page[..8] != SEGMENT_MAGIC || u32_at(page, 12) != crc([&page[..12], &page[16..40]]) {
             return None;
@@ -128,7 +129,7 @@ impl SegmentHeader {
 }
 
 impl RecordHeader {
-    /// Also sets `crc`, which the next record's `chain` repeats.
+    /// Encodes the header, and stores its checksum in `self.crc`. The next record repeats that checksum in its `chain`.
     pub fn encode(&mut self, salt: Salt) -> [u8; RECORD_HEADER_LEN] {
         let mut b = [0; RECORD_HEADER_LEN];
         b[..4].copy_from_slice(&salt.mark.to_le_bytes());
@@ -152,8 +153,8 @@ impl RecordHeader {
         salted.then(|| Self::read(b)).flatten()
     }
 
-    /// Decodes the record header at the start of `b` without checking salt and checksum. The caller must know that it
-    /// is one.
+    /// Decodes the record header at the start of `b` without checking its salt and checksum. The caller must know that
+    /// a record begins there.
     pub fn read(b: &[u8]) -> Option<Self> {
         if b.len() < RECORD_HEADER_LEN || b[37..RECORD_HEADER_LEN] != [0; 3] {
             return None;
@@ -184,13 +185,14 @@ pub(super) struct EncodedEntry {
     pub id: LogId,
     fixed: Vec<u8>,
     pub body: Body,
-    /// Length and checksum of the whole record body.
+    /// The length of the whole record body, in bytes.
     pub len: u32,
+    /// The checksum of the whole record body.
     pub crc: u32,
 }
 
 impl EncodedEntry {
-    /// `None` if the entry is too long.
+    /// Prepares an entry for writing. `None` if the entry is longer than `MAX_RECORD`.
     pub fn new(Entry { id, body }: Entry) -> Option<Self> {
         let (kind, parts) = match &body {
             Body::Blank => (0, 0),
@@ -220,7 +222,7 @@ impl EncodedEntry {
         })
     }
 
-    /// The record body.
+    /// The slices that make up the record body, in order.
     pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
         std::iter::once(&self.fixed[..]).chain(self.body.slices())
     }
@@ -234,7 +236,8 @@ pub(super) fn entry_id(body: &[u8]) -> Option<LogId> {
     })
 }
 
-/// Decodes an entry from its body. Payload bytes are slices of it. `None` if the body is invalid.
+/// Decodes an entry from its record body. The payload refers to the bytes of `body` without a copy. `None` if the body
+/// is invalid.
 pub(super) fn decode_entry(body: &Bytes) -> Option<Entry> {
     let id = entry_id(body)?;
     let parts = u32_at(body, 20) as usize;

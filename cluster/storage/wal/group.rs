@@ -23,18 +23,16 @@ impl GroupLog {
         Self { id, log, shared }
     }
 
-    /// The group's id.
     pub fn id(&self) -> RangeId {
         self.id
     }
 
-    /// The state of the group's log.
     pub fn state(&self) -> GroupLogState {
         self.log.lock().state
     }
 
-    /// Appends entries. They can be read when this returns; `done` is called when they are durable. Their indexes must
-    /// continue the log; an empty log may begin at any index. The log keeps the order of the calls.
+    /// Appends entries. They can be read when this returns, and `done` is called when they are durable. Their indexes
+    /// must continue the log, but an empty log may begin at any index. Entries are written in the order of the calls.
     pub fn append(&self, entries: Vec<Entry>, done: OnDurable) -> Result<(), WalError> {
         self.queue_entries(entries, done)?;
         self.shared.wake.notify_one();
@@ -63,8 +61,8 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Queues an operation that `log` already has the effect of. The caller holds its lock, so that the queue has the
-    /// same order as the memory.
+    /// Queues an operation that has already taken effect in `log`. The caller holds the lock of `log`, so that
+    /// operations enter the queue in the order in which they took effect.
     fn queue(&self, log: &MemoryLog, operation: LogOperation, done: Option<OnDurable>) {
         self.shared.push(Job {
             group: self.id,
@@ -83,8 +81,8 @@ impl GroupLog {
         self.shared.wake.notify_one();
     }
 
-    /// Saves the last committed entry, unless a later one is saved. Written only with the next state, so a restart may
-    /// bring back an earlier one.
+    /// Notes the last committed entry, unless a later entry is noted already. The value reaches the disk only with the
+    /// next write of the group's state, so a restart may bring back an earlier value.
     pub fn save_committed(&self, committed: Option<LogId>) {
         let mut log = self.log.lock();
         if log.state.committed.map(|known| known.index) < committed.map(|new| new.index) {
@@ -93,7 +91,7 @@ impl GroupLog {
         }
     }
 
-    /// Queues the state if the commit index has moved since the last call.
+    /// Queues a write of the group's state if the commit index has advanced since the last call.
     pub(super) fn write_new_commit(&self) {
         let mut log = self.log.lock();
         if std::mem::take(&mut log.has_new_commit) {
@@ -102,7 +100,7 @@ impl GroupLog {
         }
     }
 
-    /// Writes the last committed entry. `done` is called when it is durable, and so are all entries.
+    /// Writes the commit index to disk. `done` is called when the commit index and all appended entries are durable.
     pub fn sync_committed(&self, done: OnDurable) {
         self.queue(&self.log.lock(), LogOperation::SaveState, Some(done));
         self.shared.wake.notify_one();
@@ -116,7 +114,7 @@ impl GroupLog {
         self.shared.wake.notify_one();
     }
 
-    /// Purges entries up to `upto`, inclusive. Also writes the last committed entry.
+    /// Purges entries up to `upto`, inclusive. Also writes the commit index to disk.
     pub fn purge(&self, upto: LogId) {
         let mut log = self.log.lock();
         log.purge(upto);
@@ -159,7 +157,7 @@ impl GroupLog {
             let record = self.log.lock().records_from(index).next().copied();
             let record = record.filter(|record| record.id.index == index)?;
             if record.is_written() {
-                // The parts are the end of the record.
+                // The parts lie at the end of the record's body.
                 let before = record.len.checked_sub((command.size() - command.head.len()) as u32)?;
                 return Some(StoredParts {
                     segment: record.seq,
@@ -170,8 +168,8 @@ impl GroupLog {
         }
     }
 
-    /// Index of the first entry of the longest suffix with at most `bytes` bytes, all of them in the last `span` bytes
-    /// of the node's log. `span` is rounded up to whole segments.
+    /// The index of the oldest entry to keep, if the kept entries may have at most `bytes` bytes, and must all lie in
+    /// the last `span` bytes of the node's log. `span` is rounded up to whole segments.
     pub fn first_of_last(&self, bytes: u64, span: u64) -> u64 {
         let segments = span.div_ceil(self.shared.config.segment_bytes);
         let oldest = self.shared.segments.newest().saturating_sub(segments);
@@ -184,7 +182,7 @@ impl GroupLog {
         log.state.next() - last.count() as u64
     }
 
-    /// Index of the last entry that is stored in this segment or in an earlier one.
+    /// The index of the last entry that is stored in segment `seq` or in an earlier segment.
     pub fn last_up_to_segment(&self, seq: u64) -> Option<u64> {
         let log = self.log.lock();
         let last = log

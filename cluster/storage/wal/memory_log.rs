@@ -11,15 +11,16 @@ use std::sync::Arc;
 /// Shared by the handles of a group and the writer.
 pub(super) type SharedLog = Arc<Mutex<MemoryLog>>;
 
-/// The record of an entry. Raft never gives two entries the same id.
+/// Where the record of an entry is on disk. The id identifies the entry, because Raft never gives two entries the same
+/// id.
 #[derive(Clone, Copy)]
 pub(super) struct EntryRecord {
     pub id: LogId,
-    /// Its segment; 0 until it was written.
+    /// The sequence number of the record's segment. 0 until the record is written.
     pub seq: u64,
-    /// Its offset in the segment.
+    /// The record's offset in the segment.
     pub offset: u32,
-    /// Length of its body.
+    /// The length of the record's body, in bytes.
     pub len: u32,
 }
 
@@ -32,14 +33,15 @@ impl EntryRecord {
 #[derive(Default)]
 pub(super) struct MemoryLog {
     pub state: GroupLogState,
-    /// One for each entry, from `state.first` on.
+    /// The location of each entry, from index `state.first` on.
     records: VecDeque<EntryRecord>,
     /// The most recent entries, without a gap up to the end of `records`.
     cache: VecDeque<Body>,
     cached_bytes: usize,
     /// Entries before this index have been applied.
     pub applied: u64,
-    /// Whether the commit index has moved since [`Wal::write_commit_indexes`](super::Wal::write_commit_indexes).
+    /// Whether the commit index has advanced since the last call of
+    /// [`Wal::write_commit_indexes`](super::Wal::write_commit_indexes).
     pub has_new_commit: bool,
 }
 
@@ -78,7 +80,7 @@ impl MemoryLog {
         self.assert_consistent();
     }
 
-    /// Drops entries up to `upto`, inclusive. It may lie beyond the end.
+    /// Drops entries up to `upto`, inclusive. `upto` may lie beyond the end of the log.
     pub fn purge(&mut self, upto: LogId) {
         self.state.purged = self.state.purged.max(Some(upto));
         self.state.first = self.state.first.max(upto.index + 1);
@@ -94,7 +96,8 @@ impl MemoryLog {
         self.assert_consistent();
     }
 
-    /// There is one record for each index from the first to the last, and the cache is a suffix of them.
+    /// Asserts that there is one record for each index from the first to the last, and that the cache is a suffix of
+    /// these records.
     fn assert_consistent(&self) {
         let ends = self.records.front().zip(self.records.back());
         let are_all = ends.is_none_or(|(first, last)| {
@@ -108,13 +111,14 @@ impl MemoryLog {
         );
     }
 
-    /// Reports that entries before index `next` were applied. They leave the cache.
+    /// Reports that entries before index `next` were applied, so that they can leave the cache.
     pub fn applied(&mut self, next: u64, cache_bytes: usize) {
         self.applied = self.applied.max(next);
         self.shrink_cache(cache_bytes);
     }
 
-    /// Reports that an entry was written or copied. Has no effect if it was dropped meanwhile.
+    /// Records the location of an entry that was written or copied forward. Has no effect if the entry was dropped
+    /// meanwhile.
     pub fn written(&mut self, record: EntryRecord, cache_bytes: usize) {
         if let Some(at) = record.id.index.checked_sub(self.state.first)
             && let Some(known) = self.records.get_mut(at as usize)
@@ -130,7 +134,8 @@ impl MemoryLog {
         self.state.next() - self.cache.len() as u64
     }
 
-    /// Removes applied entries from the cache, and others beyond `limit` bytes, if they can be read from disk.
+    /// Evicts applied entries from the cache, and further entries while the cache exceeds `limit` bytes. An entry is
+    /// evicted only once it can be read from disk.
     fn shrink_cache(&mut self, limit: usize) {
         while !self.cache.is_empty()
             && (self.first_cached() < self.applied || self.cached_bytes > limit)
@@ -152,8 +157,8 @@ impl MemoryLog {
         self.records.range(skipped as usize..)
     }
 
-    /// Finds the entries from `from` to `to` (exclusive), until `limit` bytes are reached: those that must be read from
-    /// disk, and the cached ones behind them.
+    /// Finds the entries from `from` to `to` (exclusive), until `limit` bytes are reached. Returns the entries that
+    /// must be read from disk, and the cached entries that follow them.
     pub fn find(
         &self,
         from: u64,

@@ -1,4 +1,4 @@
-//! The queue of jobs, and the thread that writes it.
+//! The queue of write jobs, and the loop of the writer thread that empties it.
 
 use super::format::EncodedEntry;
 use super::memory_log::SharedLog;
@@ -13,7 +13,7 @@ pub(super) struct WriteQueue {
     pub closed: bool,
 }
 
-/// An operation on a group's log. It has taken effect in memory.
+/// An operation on a group's log that has taken effect in memory, and waits to be written.
 pub(super) struct Job {
     pub group: RangeId,
     pub log: SharedLog,
@@ -33,7 +33,7 @@ pub(super) enum LogOperation {
 }
 
 impl WalShared {
-    /// Queues a job. The caller must then wake the thread.
+    /// Queues a job. The caller must then wake the writer thread.
     pub(super) fn push(&self, job: Job) {
         let mut queue = self.queue.lock();
         if queue.closed {

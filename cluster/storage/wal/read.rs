@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 use std::sync::Arc;
 
-/// Records are read together if at most this many bytes lie between them. Reading so many more costs about as much as
-/// another request to the disk.
+/// Two records are fetched in one read if at most this many bytes lie between them. Reading a gap of this size costs
+/// about as much as another request to the disk.
 const MAX_GAP: u64 = 64 << 10;
 
 /// An entry that must be read from disk. Its segment is not reused while this is held.
@@ -32,7 +32,7 @@ impl StoredEntry {
         WalError::Corrupt(format!("{} at {offset}: entry {}", self.segment.name, id.index))
     }
 
-    /// The body of the record at the start of `bytes`, if it is the expected one.
+    /// The body of the record at the start of `bytes`, if that record is intact and belongs to this entry.
     fn body(&self, bytes: &Bytes, group: RangeId) -> Option<Bytes> {
         let EntryRecord { seq, len, .. } = self.record;
         let head = RecordHeader::read(bytes)?;
@@ -43,7 +43,8 @@ impl StoredEntry {
     }
 }
 
-/// Reads the record bodies of a group's entries, and verifies them. A segment that fails is marked as damaged.
+/// Reads the record bodies of a group's entries, and verifies them. If a read or a check fails, the segment is marked
+/// as damaged.
 pub(super) fn read_bodies(segments: &Segments, group: RangeId, entries: &[StoredEntry]) -> io::Result<Vec<Bytes>> {
     let begin = |entry: &StoredEntry| u64::from(entry.record.offset);
     let end = |entry: &StoredEntry| begin(entry) + RECORD_HEADER_LEN as u64 + u64::from(entry.record.len);
@@ -59,7 +60,8 @@ pub(super) fn read_bodies(segments: &Segments, group: RangeId, entries: &[Stored
         let read = first.segment.file.read_exact_at(&mut bytes, begin(first));
         read.inspect_err(note_damage)?;
         let bytes = bytes.freeze();
-        // A slice keeps all bytes in memory, also those of other groups.
+        // A slice would keep the whole buffer in memory, including the bytes of other groups. So bodies are copied out
+        // of a buffer that is mostly unneeded.
         let needed: u64 = run.iter().map(|entry| u64::from(entry.record.len)).sum();
         let is_sparse = bytes.len() as u64 > 2 * needed;
         for entry in run {

@@ -1,8 +1,8 @@
 //! Recovery: reads the log when it is opened.
 //!
-//! Segments are read in the order of their seq, records in the order they were written. The log ends at the first bad
-//! record. If there is evidence that this record was once durable, it is damage, and recovery fails. Such evidence is
-//! a later record, or the log's [`Anchor`].
+//! Segments are read in the order of their sequence numbers, and records in the order in which they were written. The
+//! log ends at the first bad record. If there is evidence that this record was once durable, the log is damaged, and
+//! recovery fails. Such evidence is a later record, or the log's [`Anchor`].
 
 use super::disk_group::DiskGroup;
 use super::format::{self, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, Salt, SegmentHeader};
@@ -21,7 +21,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How far behind the end to search for later batches. No write is longer, except for a single huge record.
+/// How many bytes after the log's end are searched for later batches. No write is longer than this, except for the
+/// write of a single huge record.
 const LOOK_AHEAD: usize = 24 << 20;
 
 pub(super) struct Recovered {
@@ -31,15 +32,16 @@ pub(super) struct Recovered {
     pub groups: BTreeMap<RangeId, DiskGroup>,
 }
 
-/// A group during recovery.
+/// The log of one group, as far as recovery has replayed it.
 #[derive(Default)]
 struct Replay {
     state: GroupLogState,
-    /// By index. May temporarily have a gap at the front, from purged or copied entries.
+    /// The entries by index. The first entries may be missing for a while, because they were purged or were copied to a
+    /// later segment.
     entries: BTreeMap<u64, EntryRecord>,
 }
 
-/// Segments with a valid header, by seq.
+/// The segments with a valid header, by sequence number.
 type UsedSegments = BTreeMap<u64, (SegmentHeader, Arc<WalSegment>)>;
 
 pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig) -> Result<Recovered, OpenError> {
@@ -49,7 +51,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     let (used, spare) = find_segments(&*files, dir)?;
     let anchor = open_anchor(&*files, dir, &used)?;
     let anchored = anchor.point();
-    // Released segments may still have their headers. Those before a gap surely were released.
+    // Released segments may still have their headers. All segments before a gap in the sequence numbers were surely
+    // released.
     let newest = used.keys().next_back().copied().unwrap_or(1);
     let mut begin = newest;
     while used.contains_key(&begin.wrapping_sub(1)) {
@@ -57,8 +60,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     }
     let mut replays: BTreeMap<RangeId, Replay> = BTreeMap::new();
     let mut tail: Option<WalTail> = None;
-    // A bad record before the newest segment. It is damage, or the segment was released and was being rewritten when
-    // the power failed. In the latter case no entry is missing.
+    // Describes a bad record before the newest segment, if there is one. Either the record is damaged, or its segment
+    // was released and was being reused when the power failed. In the latter case no entry is missing.
     let mut bad: Option<String> = None;
     for (seq, (header, segment)) in used.range(begin..) {
         if let Some(before) = &tail
@@ -71,7 +74,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         let durable = if *seq == anchored.sequence { anchored.offset } else { 0 };
         tail = Some(read_segment(*header, segment, *seq == newest, durable, &mut replays)?);
     }
-    // The first write of a segment after the anchor's may be torn, and lack ranges that only earlier segments have.
+    // Replay must begin no later than the anchor's segment. The first write of a later segment may be torn, so that it
+    // lacks ranges that only earlier segments have.
     if begin > anchored.sequence.max(1) {
         let why = bad.unwrap_or_else(|| format!("it is missing, or {} is outdated", Anchor::path(dir).display()));
         return Err(OpenError::Corrupt(format!("segment {}: {why}", anchored.sequence)));
@@ -84,11 +88,12 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         })?;
         groups.insert(id, group);
     }
-    // Only now: on a full disk, unneeded segments are removed at once.
+    // `Segments::new` must run only after the log has proved complete: on a full disk, it removes unneeded segments at
+    // once.
     let used = used.into_iter().map(|(seq, (_, segment))| (seq, segment)).collect();
     let segments = Segments::new(files.clone(), dir, config, used, begin, spare)?;
-    // A killed process may have left names and data in memory only. A name matters even if no file has data yet: the
-    // first segment may reuse the file.
+    // A killed process may have left file names and data that are not durable yet. A name matters even if no file has
+    // data yet, because the first segment may reuse that file.
     files.sync_dir(dir)?;
     if let Some(tail) = &tail {
         tail.segment.file.sync_data()?;
@@ -105,7 +110,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     })
 }
 
-/// Opens the anchor, and checks that the segments are its own and reach it. A log without any segment gets a new one.
+/// Opens the anchor, and checks that the segments belong to its log and reach its sequence number. A log without any
+/// segment gets a new anchor if it has none.
 fn open_anchor(files: &dyn FileSystem, dir: &Path, used: &UsedSegments) -> Result<Anchor, OpenError> {
     let name = Anchor::path(dir);
     let anchor = match Anchor::open(files, dir)? {
@@ -125,7 +131,8 @@ fn open_anchor(files: &dyn FileSystem, dir: &Path, used: &UsedSegments) -> Resul
     Ok(anchor)
 }
 
-/// Makes the log in `dir` end wherever its newest segment ends. **Acknowledged writes after that are given up.**
+/// Rewrites the anchor so that the log in `dir` ends wherever its newest segment ends. **Acknowledged writes after that
+/// end are given up.**
 ///
 /// # Errors
 /// The newest segment is lost as a whole, or the anchor can't be written.
@@ -136,7 +143,7 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
     if let Ok(Some(anchor)) = Anchor::open(files, dir)
         && anchor.point().sequence > header.seq
     {
-        // Its number would be used again, although partition logs may refer to it.
+        // The lost segment's number would be used again, although partition logs may still refer to it.
         let lost = anchor.point().sequence;
         return Err(OpenError::Corrupt(format!("segment {lost} is lost completely")));
     }
@@ -149,8 +156,8 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
     Ok(())
 }
 
-/// The extents in `dir`, from all files whose header is intact, whatever else is damaged. Nothing is verified, and
-/// recovery may write: use an [`Overlay`](crate::fs::Overlay).
+/// Opens the extents of a damaged log in `dir`, from all files whose header is intact. Nothing is verified. The call
+/// may write, so pass an [`Overlay`](crate::fs::Overlay) as `files`.
 ///
 /// # Errors
 /// The directories can't be read.
@@ -167,7 +174,7 @@ pub fn salvage_extents(files: Arc<dyn FileSystem>, dir: &Path) -> io::Result<Ext
     Extents::recover(files, dir, usize::MAX, segments)
 }
 
-/// Opens all segments. Returns those with a header, and the others.
+/// Opens all segment files. Returns the segments that have a valid header, and the spare segments.
 fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Vec<Arc<WalSegment>>), OpenError> {
     let mut used = UsedSegments::new();
     let mut spare = Vec::new();
@@ -218,7 +225,8 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
     Ok((used, spare))
 }
 
-/// Replays the records of a segment. They are known to reach the offset `durable`. Returns the end of the log so far.
+/// Replays the records of a segment. `durable` is the offset up to which the segment is known to have been synced.
+/// Returns the end of the log so far.
 fn read_segment(
     header: SegmentHeader,
     segment: &Arc<WalSegment>,
@@ -266,11 +274,12 @@ fn read_segment(
     })
 }
 
-/// The offset, header and body of the record after one that ends at `end`. `expected`: its segment, chain and salt.
+/// Finds the record that follows the offset `end`, and returns its offset, header and body. The record must have the
+/// sequence number, chain and salt of `expected`.
 pub(super) fn next_record(bytes: &[u8], end: usize, expected: SegmentHeader) -> Option<(usize, RecordHeader, &[u8])> {
     // A batch may end anywhere; the next one begins at a page boundary.
-    let places = [format::align(end as u64) as usize, end.next_multiple_of(PAGE as usize)];
-    places.into_iter().find_map(|at| {
+    let offsets = [format::align(end as u64) as usize, end.next_multiple_of(PAGE as usize)];
+    offsets.into_iter().find_map(|at| {
         let head = RecordHeader::decode(bytes.get(at..)?, expected.salt)
             .filter(|head| head.seq == expected.seq && head.chain == expected.chain)?;
         Some((at, head, body(bytes, at, head)?))
@@ -290,13 +299,13 @@ fn has_record(
     salt: Option<Salt>,
     condition: impl Fn(&RecordHeader) -> bool,
 ) -> bool {
-    // Most of the range was never written. A comparison skips it much faster than a search.
+    // Most of the range was never written. Comparing a page with zeros skips it much faster than a search for records.
     const EMPTY: [u8; PAGE as usize] = [0; _];
     let end = range.end.min(bytes.len());
     let pages = (range.start..end).step_by(EMPTY.len());
     let written = pages.filter(|at| !bytes[*at..].starts_with(&EMPTY));
-    let mut places = written.flat_map(|at| (at..end.min(at + EMPTY.len())).step_by(8));
-    places.any(|at| {
+    let mut offsets = written.flat_map(|at| (at..end.min(at + EMPTY.len())).step_by(8));
+    offsets.any(|at| {
         let head = match salt {
             Some(salt) => RecordHeader::decode(&bytes[at..], salt),
             None => RecordHeader::read(&bytes[at..]),
@@ -330,7 +339,8 @@ impl Replay {
             RecordKind::Truncate => {
                 let from = u64::from_le_bytes(body.try_into().ok()?);
                 self.entries.split_off(&from);
-                // The term may be wrong. `finish` takes it from the entry.
+                // The term of the new last entry may be wrong here. `finish` later takes the correct term from the
+                // entry itself.
                 self.state.last = match self.state.last {
                     Some(last) if from > self.state.first => Some(LogId {
                         index: last.index.min(from - 1),

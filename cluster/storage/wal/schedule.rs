@@ -2,9 +2,9 @@
 //!
 //! | rule | applies | gains |
 //! |---|---|---|
-//! | [`in_flight`]: large commands take turns | while small records arrive | small ones find short queues, on all members |
+//! | [`in_flight`]: large commands wait for a permit | while small records arrive | small ones find short queues, on all members |
 //! | [`priority`]: small appends get a write of their own | if that saves time | they wait for no other range |
-//! | [`gather`]: writes keep a least interval | while many small appends arrive independently | fewer writes |
+//! | [`gather`]: writes keep a minimum interval | while many small appends arrive independently | fewer writes |
 //!
 //! docs/internals/storage.md has the measurements.
 
@@ -24,21 +24,24 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Records below this size switch the in-flight limit on. The last batches of a bulk producer are rarely that small.
+/// A command with records below this size switches the in-flight limit on. The last batches of a bulk producer are
+/// rarely that small.
 const SMALL_BYTES: usize = 12 << 10;
-/// The in-flight limit applies for this long after such records.
+/// The in-flight limit applies for this long after the last command with small records.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
 /// The lowest in-flight limit. It admits one request of 1 MiB.
 const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
-/// A write is worth a sync of its own if it takes this many times as long as the smallest one.
+/// A write is worth a sync of its own if it takes this many times as long as the quickest write.
 const SYNC_RATIO: f64 = 8.0;
-/// A period of a [`RecentMinimum`] has at least this length, and this many durations.
+/// The shortest duration of one period of a [`RecentMinimum`].
 const MIN_PERIOD: Duration = Duration::from_secs(1);
+/// The least number of samples in one period of a [`RecentMinimum`].
 const MIN_SAMPLES: u32 = 16;
-/// A turn lasts at most as long as this many large writes. So slow or stalled followers can't keep turns for ever.
+/// A permit lasts at most as long as this many large writes, so that slow or stalled followers can't hold permits for
+/// ever.
 const PERMIT_WRITES: u32 = 8;
 
-/// The policy of one node's log.
+/// Decides when large commands are proposed, and when and in which order one node's log writes its jobs.
 pub struct WriteScheduler {
     /// See [`WalConfig::large_bytes`](super::WalConfig::large_bytes).
     large_bytes: usize,
@@ -49,10 +52,11 @@ pub struct WriteScheduler {
 
 struct Measured {
     last_small: Option<Instant>,
-    /// What a write and its sync cost, however small they are.
+    /// The fixed cost of a write and its sync: the shortest duration that was measured recently.
     least_write: RecentMinimum,
-    /// The moving averages of the duration and the size of large writes.
+    /// The moving average of the duration of large writes.
     large_write: Duration,
+    /// The moving average of the size of large writes.
     large_write_bytes: usize,
 }
 
@@ -72,8 +76,9 @@ impl WriteScheduler {
         }
     }
 
-    /// Waits until a leader may propose a command, at most half a second. Drop the result once that is committed or
-    /// refused. Only a large command waits, and only while small records are written, too. Cancel-safe.
+    /// Waits until a leader may propose a command, but at most half a second. Drop the returned permit once the command
+    /// is committed or refused. Only a large command waits, and only while small records are being written, too.
+    /// Cancel-safe.
     pub async fn acquire(&self, command: &Payload) -> Option<WritePermit> {
         let bytes = command.size();
         if bytes < self.large_bytes {
@@ -83,7 +88,8 @@ impl WriteScheduler {
         self.in_flight.enter(bytes, limit, lasts).await
     }
 
-    /// Puts queued jobs into the order of their writes. Returns how many of the first get a write of their own.
+    /// Sorts queued jobs into the order in which they are written. Returns the number of jobs at the front that get a
+    /// separate write.
     pub(super) fn order(&self, jobs: &mut Vec<Job>) -> usize {
         let mut measured = self.measured.lock();
         if jobs.iter().any(has_small_records) {
@@ -129,13 +135,14 @@ impl WriteScheduler {
 }
 
 impl Measured {
-    /// See [`SYNC_RATIO`]. Slow syncs raise it. A disk that is only busy does not, because its rate falls, too.
+    /// The size from which a write is worth a sync of its own: see [`SYNC_RATIO`]. Slow syncs raise this size. A disk
+    /// that is only busy does not, because its throughput falls, too.
     fn bytes_worth_a_sync(&self) -> usize {
         let least = threads::spin_time(self.least_write.value.unwrap_or_default());
         (SYNC_RATIO * least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
     }
 
-    /// The in-flight limit in bytes and the longest turn, if the limit applies.
+    /// The in-flight limit in bytes and the longest duration of a permit. `None` while the limit does not apply.
     fn in_flight_limit(&self) -> Option<(usize, Duration)> {
         self.last_small.filter(|at| at.elapsed() < APPLIES_FOR)?;
         Some((
@@ -158,7 +165,8 @@ fn is_small(command: &Payload) -> bool {
     command.has_records() && command.size() < SMALL_BYTES
 }
 
-/// The shortest of the durations in this period and the last. Load lengthens the others.
+/// The shortest duration that was measured in the current and the previous period. The minimum is used because load
+/// lengthens all other samples.
 struct RecentMinimum {
     value: Option<Duration>,
     period_begun: Instant,
@@ -186,7 +194,8 @@ impl RecentMinimum {
         }
     }
 
-    /// For a duration that is only an upper bound: it ends no period.
+    /// Lowers the minimum to `duration` if that is shorter, without counting a sample. For durations that are only an
+    /// upper bound, and must not end a period.
     fn lower(&mut self, duration: Duration) {
         self.of_period = self.of_period.min(duration);
         self.value = Some(self.value.unwrap_or(duration).min(duration));

@@ -30,11 +30,10 @@ pub struct Space {
     pub free: u64,
     /// Free space as the file system reports it.
     pub unallocated: u64,
-    /// Size of the disk.
     pub size: u64,
-    /// If less is free, the disk counts as full.
+    /// The disk counts as full if less than this is free.
     pub headroom: u64,
-    /// Whether records are refused.
+    /// Whether the disk counts as full, so that records are refused.
     pub full: bool,
 }
 
@@ -43,7 +42,7 @@ pub struct Space {
 pub(super) struct WalSegment {
     pub file: Arc<dyn File>,
     pub name: String,
-    /// The end of its last durable record, and that record's checksum.
+    /// The offset at which the segment's last durable record ends, and that record's checksum.
     durable: Mutex<(u32, u32)>,
 }
 
@@ -72,18 +71,18 @@ pub(super) struct Segments {
     pub files: Arc<dyn FileSystem>,
     pub dir: PathBuf,
     config: WalConfig,
-    /// In use, by seq.
+    /// The segments in use, by sequence number.
     live: RwLock<BTreeMap<u64, Arc<WalSegment>>>,
-    /// Not in use. Some may still be held by a reader.
+    /// The files that are kept for reuse. A reader may still hold some of them.
     spare: Mutex<Vec<Arc<WalSegment>>>,
     next_name: AtomicU64,
-    /// Whether `preparer` runs.
+    /// Whether the `preparer` thread is running.
     preparing: AtomicBool,
     preparer: Mutex<Option<Thread>>,
     full: AtomicBool,
-    /// Free bytes at the last check.
+    /// The free bytes at the last check, less all reservations.
     free: AtomicU64,
-    /// The same, without subtracting reservations.
+    /// The free bytes at the last check, as the file system reported them.
     unallocated: AtomicU64,
     /// The bytes of all reservations.
     pub reserved: Arc<AtomicU64>,
@@ -98,7 +97,7 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    /// `used`: the segments with a header, by seq. Those before `first_live` were released.
+    /// `used` are the segments with a valid header, by sequence number. The segments before `first_live` were released.
     pub fn new(
         files: Arc<dyn FileSystem>,
         dir: &Path,
@@ -137,18 +136,18 @@ impl Segments {
         Ok(segments)
     }
 
-    /// A segment in use. It is not reused while this is held.
+    /// The segment in use with this sequence number. Its file is not reused while the caller holds it.
     pub fn get(&self, seq: u64) -> Result<Arc<WalSegment>, WalError> {
         let segment = self.live.read().get(&seq).cloned();
         segment.ok_or_else(|| WalError::Corrupt(format!("segment {seq} is missing")))
     }
 
-    /// The seq of the newest segment in use.
+    /// The sequence number of the newest segment in use.
     pub fn newest(&self) -> u64 {
         self.live.read().last_key_value().map_or(0, |(seq, _)| *seq)
     }
 
-    /// The seqs of the segments in use.
+    /// The sequence numbers of the segments in use.
     pub fn live_seqs(&self) -> Vec<u64> {
         self.live.read().keys().copied().collect()
     }
@@ -217,7 +216,7 @@ impl Segments {
             let limit = if self.full.load(Ordering::Acquire) {
                 SPARES_OF_A_FULL_DISK
             } else {
-                // The log will soon need as many again, and a new file costs more than a kept one.
+                // The log will soon need as many segments again, and creating a file costs more than keeping one.
                 self.config.spare_segments.max(live.len())
             };
             let kept = live.split_off(&seq);
@@ -237,7 +236,7 @@ impl Segments {
         }
     }
 
-    /// Adds released segments to those kept for reuse and removes files beyond `limit`.
+    /// Adds released segments to the spare segments, and deletes the spare files beyond `limit`.
     fn spare(&self, more: impl IntoIterator<Item = Arc<WalSegment>>, limit: usize) {
         let mut spare = self.spare.lock();
         spare.extend(more);
@@ -255,13 +254,13 @@ impl Segments {
         }
     }
 
-    /// The space of a full disk; `None` if it is not full.
+    /// The disk's space if the disk is full, and otherwise `None`.
     pub fn full_space(&self) -> Option<Space> {
         let was_full = self.full.load(Ordering::Acquire);
         was_full.then(|| self.space()).filter(|space| space.full)
     }
 
-    /// The free space. Checked again if the last check is old.
+    /// The disk's free space. It is measured again if the last check is older than `CHECK_INTERVAL`.
     pub fn space(&self) -> Space {
         let last_check = self.last_check.try_lock().map(|last_check| *last_check);
         if last_check.is_some_and(|last_check| last_check.elapsed() >= CHECK_INTERVAL) {
@@ -278,7 +277,7 @@ impl Segments {
 
     fn refresh_free_space(&self) {
         *self.last_check.lock() = Instant::now();
-        // Read first, so that a write that ends meanwhile is counted at least once.
+        // Reservations are read before the free space, so that a write that ends in between is counted at least once.
         let reserved = self.reserved.load(Ordering::Relaxed);
         // The other directories may not exist yet.
         let others = self.config.other_dirs.iter();
@@ -350,7 +349,7 @@ impl Segments {
         }
     }
 
-    /// Waits for a segment in preparation. No file is touched afterwards.
+    /// Waits for the thread that prepares a spare segment. No file is touched after this returns.
     pub fn close(&self) {
         if let Some(thread) = self.preparer.lock().take() {
             let _ = thread.join();
@@ -371,7 +370,7 @@ impl Segments {
                 }
                 file.set_len(segment_bytes)?;
             } else {
-                // An old file's header must not reappear here after a crash.
+                // The new file may get the blocks of an old segment, whose header must not reappear after a crash.
                 file.write_all_at(&[0; PAGE as usize], 0)?;
             }
             file.sync_data()?;
@@ -391,7 +390,7 @@ impl Segments {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Blocks {
     Reserved,
-    /// They are written once, so that later syncs need no journal commit.
+    /// The blocks are filled with zeros in advance, so that later syncs need no commit of the file system's journal.
     Zeroed,
 }
 

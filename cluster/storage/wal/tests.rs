@@ -25,7 +25,7 @@ fn small() -> WalConfig {
     }
 }
 
-/// Without spare segments, only the writer touches the files.
+/// Settings without spare segments, so that only the writer thread touches the files.
 fn without_spares() -> WalConfig {
     WalConfig {
         spare_segments: 0,
@@ -61,7 +61,7 @@ fn vote(term: u64) -> Vote {
     }
 }
 
-/// Appends and waits.
+/// Appends entries, and waits until they are durable.
 fn append(group: &GroupLog, entries: Vec<Entry>) -> Result<(), WalError> {
     let (reported, done) = mpsc::channel();
     let reported = Box::new(move |r| reported.send(r).unwrap());

@@ -1,6 +1,7 @@
 //! Verifies the log's files while it is open, so that damage is known before a start needs them.
 //!
-//! A damaged segment is taken out of use: the writer begins the next one, and the ranges purge their entries in it.
+//! A damaged segment is taken out of use: the writer begins the next segment, and the ranges purge their entries in the
+//! damaged one.
 
 use super::Wal;
 use super::format::{PAGE, RECORD_HEADER_LEN, SegmentHeader};
@@ -10,11 +11,12 @@ use std::collections::BTreeSet;
 use std::io;
 use tokio::sync::watch;
 
-/// Bytes read at once. Fresh memory for a whole segment would cost more than its checksums.
+/// The bytes that verification reads at once. Allocating fresh memory for a whole segment would cost more than its
+/// checksums.
 const READ_BYTES: usize = 256 << 10;
 
 impl Wal {
-    /// The segments that a start would need, oldest first.
+    /// The sequence numbers of the segments that a restart would need, oldest first.
     pub fn segments(&self) -> Vec<u64> {
         self.shared.segments.live_seqs()
     }
@@ -47,12 +49,14 @@ impl Wal {
         }
     }
 
-    /// The segments in use that are known to be damaged. Each stays until no group has entries in it or before it.
+    /// Watches the segments in use that are known to be damaged. A segment stays in the set until no group has entries
+    /// in it or in an earlier segment.
     pub fn damaged_segments(&self) -> watch::Receiver<BTreeSet<u64>> {
         self.shared.segments.damaged.subscribe()
     }
 
-    /// A number that grows with each durable write. It is lower after a start only if the files are an older copy.
+    /// A number that grows with each durable write. If it is lower after a restart, the files were replaced by an older
+    /// copy.
     pub fn durable_end(&self) -> u64 {
         self.shared.segments.durable_end()
     }
@@ -72,7 +76,8 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
     if durable == 0 {
         return Ok(0);
     }
-    // By its name, as a start would. The open file may have been removed or replaced.
+    // The file is opened by its name, as a restart would do. The file behind the open handle may have been removed or
+    // replaced.
     let file = segments.files.open(&segments.dir.join(&segment.name))?;
     let durable = durable as usize;
     let mut bytes = vec![0; durable.min(READ_BYTES)];

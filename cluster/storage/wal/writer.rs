@@ -1,11 +1,11 @@
 //! The writer: takes all queued jobs, does one write and one fdatasync, then completes every job.
 //!
 //! Records are gathered in private pages and written with direct I/O. Adding pages to the page cache costs more than
-//! the copy, and the log is rarely read back: only after a crash or for a member that lags far behind.
+//! this copy, and the log is rarely read back: only after a crash, or for a member that lags far behind.
 //!
 //! Large parts are different: they become extents, which consumers read. They go straight from the request's buffer
-//! into the page cache. So does the rest of their segment, because direct I/O must not race with readers of the same
-//! file.
+//! into the page cache. The rest of their segment is also written through the page cache, because direct I/O must not
+//! race with readers of the same file.
 
 mod idle;
 mod records;
@@ -26,19 +26,19 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A write ends once it has this many bytes, so that its jobs don't wait for all queued bytes.
+/// A batch is written and synced once it has this many bytes, so that its jobs don't wait for all queued bytes.
 const MAX_WRITE: u64 = 8 << 20;
-/// Bytes per system call.
+/// The size of the buffer that gathers records, and so the most gathered bytes per system call.
 const GATHER_BYTES: usize = 4 << 20;
-/// Interval between attempts of a write that met a full disk.
+/// The pause before a write is tried again on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The end of the durable log.
 pub(super) struct WalTail {
     pub seq: u64,
     pub segment: Arc<WalSegment>,
-    /// End of the last durable record in this segment; 0 if not even its header is. The next batch begins at the next
-    /// page.
+    /// The offset at which the last durable record in this segment ends. 0 if not even the segment's header is durable.
+    /// The next batch begins at the next page boundary.
     pub synced: u32,
     /// Checksum of the last record.
     pub chain: u32,
@@ -58,28 +58,30 @@ impl WalTail {
     }
 }
 
-/// Collects the records of many jobs in a batch, and makes them durable together. Dropped after an error: all jobs then
-/// fail.
+/// Collects the records of many jobs in a batch, and makes them durable together. The writer is dropped after an error,
+/// which fails all jobs.
 pub(super) struct Writer {
     shared: Arc<WalShared>,
     tail: WalTail,
     pub anchor: Anchor,
     groups: BTreeMap<RangeId, DiskGroup>,
-    /// The end of the batch, which is not yet written. Earlier pages of a long batch were written, but not synced.
+    /// The last pages of the batch, which are not yet written. Earlier pages of a long batch were written, but not
+    /// synced.
     pages: Pages,
     /// Offset of `pages` in the segment.
     pages_at: u64,
     /// Time spent on writing earlier pages of the batch.
     write_time: Duration,
-    /// Entries in the batch. Reported to their logs once they are durable.
+    /// The entries in the batch. Their locations are reported to their groups' logs once the batch is durable.
     written: Vec<(SharedLog, EntryRecord)>,
-    /// Completed once the batch is durable.
+    /// The callbacks of the batch's jobs. They are called once the batch is durable.
     done: Vec<OnDurable>,
     /// Whether segments may be unneeded once the batch is durable.
     may_release: bool,
-    /// Bytes of large parts in this segment. All bytes from before a restart count.
+    /// The bytes of large parts in the current segment. After a restart, all bytes that the segment already has count
+    /// as large.
     large_bytes: u64,
-    /// When this segment was begun.
+    /// When the writer began the current segment.
     segment_begun: Instant,
     /// The newest segment when [`Self::copy_idle_groups`] last ran.
     last_copy: u64,
@@ -114,7 +116,8 @@ impl Writer {
                 advanced => advanced?,
             }
         }
-        // The states at the beginning of the segment may have been in a torn write.
+        // The groups' states are written again, because a torn write may have lost those at the beginning of the
+        // segment.
         writer.put_beginning()?;
         if writer.tail.synced == 0 {
             // The header is durable before any payload, so that recovery knows the salt.
@@ -123,13 +126,13 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Writes all queued jobs, small appends before large ones. `None` after an error.
+    /// Writes all queued jobs, small appends before large ones. Returns the writer, or `None` after an error.
     pub fn write_queue(mut self) -> Option<Self> {
         let mut jobs = std::mem::take(&mut self.shared.queue.lock().jobs);
         let others = jobs.len() - self.shared.scheduler.order(&mut jobs);
         let mut jobs = jobs.into_iter();
         while let Some(mut job) = jobs.next() {
-            // A job with large parts writes before the flush.
+            // The timer starts here, because a job with large parts already writes to the disk before the flush.
             self.shared.timer.begin();
             let done = job.done.take();
             let added = self.add(job);
@@ -153,7 +156,8 @@ impl Writer {
         Some(self)
     }
 
-    /// Ends the log cleanly: writes the last committed ids, and proves that everything before them was durable.
+    /// Ends the log cleanly: writes each group's commit index. These last records also prove to recovery that
+    /// everything before them was durable.
     pub fn finish(mut self) -> io::Result<()> {
         for group in self.groups.values_mut() {
             group.state.committed = group.log.lock().state.committed;
@@ -194,8 +198,8 @@ impl Writer {
                 return Ok(());
             }
         }
-        // Not before the record is in the batch: an earlier write must not release segments that only this job makes
-        // unneeded.
+        // The state must change only after the job's record is in the batch. Otherwise an earlier flush could release
+        // segments that only this job makes unneeded.
         self.group(id, &log).set_state(state);
         Ok(())
     }
@@ -281,13 +285,13 @@ impl Writer {
         Ok(())
     }
 
-    /// The oldest segment that has entries of a group.
+    /// The sequence number of the oldest segment that holds entries of any group.
     fn oldest_needed(&self) -> u64 {
         let oldest = self.groups.values().filter_map(|group| group.segments.keys().next());
         oldest.min().copied().unwrap_or(self.tail.seq)
     }
 
-    /// Retries while the disk is full. Gives up when the log is closed.
+    /// Retries `op` while the disk is full. Gives up when the log is closed.
     fn retry_while_full<T>(&mut self, mut op: impl FnMut(&mut Self) -> io::Result<T>) -> io::Result<T> {
         let mut reported = false;
         loop {
@@ -301,7 +305,7 @@ impl Writer {
                         return Err(error);
                     }
                     self.shared.wake.wait_for(&mut queue, RETRY_INTERVAL);
-                    // A full disk is not a slow one.
+                    // Restarts the timer, so that the wait for space does not make the disk count as slow.
                     self.shared.timer.begin();
                 }
                 done => return done,
@@ -311,7 +315,7 @@ impl Writer {
 }
 
 impl Drop for Writer {
-    /// Without its writer the log accepts no jobs. Those that wait get the reason.
+    /// Closes the queue, because no job can be written without the writer. All waiting jobs get the log's error.
     fn drop(&mut self) {
         if std::thread::panicking() {
             let error = WalError::Failed("the writer panicked".into());
@@ -330,7 +334,8 @@ impl Drop for Writer {
     }
 }
 
-/// The place of [`Bug::AckBeforeSync`]. Gets the jobs that wait for the next sync.
+/// Implements the planted bug [`Bug::AckBeforeSync`]. `waiting` are the callbacks of the jobs that wait for the next
+/// sync.
 fn planted_ack_before_sync(waiting: &mut Vec<OnDurable>) {
     if planted::has(Bug::AckBeforeSync) {
         waiting.drain(..).for_each(|done| done(Ok(())));

@@ -1,4 +1,4 @@
-//! HTTP requests to a registry, and whose fault it is if one fails.
+//! HTTP requests to a Schema Registry. Their errors distinguish a problem of the schema from a problem of the registry.
 
 use crate::frame::SchemaId;
 use crate::secret::Secret;
@@ -20,11 +20,11 @@ pub struct RegistryConfig {
     pub auth: Option<Secret>,
     /// Certificate authorities in PEM form, instead of the system's.
     pub ca: Option<PathBuf>,
-    /// Whether decoding checks records against their JSON Schema. It does by default.
+    /// Whether decoding validates records against their JSON Schema. Default: true.
     pub validate: Option<bool>,
 }
 
-/// Largest response, in bytes. A schema and its references may take that much together, too.
+/// The size limit of a response, in bytes. The same limit applies to a schema and its references together.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// A schema as the registry describes it.
@@ -32,9 +32,9 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 pub(crate) struct Registered {
     pub(crate) schema: String,
     id: Option<u32>,
-    /// Outside the default context, it begins with the context: `:.staging:payments-value`.
+    /// The schema's subject. Outside the default context, it begins with the context: `:.staging:payments-value`.
     pub(crate) subject: Option<String>,
-    /// Absent for Avro.
+    /// The schema's type, such as `PROTOBUF` or `JSON`. Absent for Avro.
     #[serde(rename = "schemaType")]
     pub(crate) kind: Option<String>,
     pub(crate) references: Option<Vec<Reference>>,
@@ -43,22 +43,22 @@ pub(crate) struct Registered {
 /// A reference of one schema to another.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Reference {
-    /// What the schema calls it: an imported file, a `$ref` or an Avro type.
+    /// The name by which the referring schema knows the other schema: an imported file, a `$ref` or an Avro type.
     pub(crate) name: String,
     pub(crate) subject: String,
     pub(crate) version: i32,
 }
 
-/// Why there is no schema.
+/// Why a schema could not be obtained from the registry.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SchemaFailure {
-    /// The registry answers, and does not know the schema.
+    /// The registry responds, but does not know the schema.
     #[error("the registry does not know it")]
     Unknown,
-    /// The schema is there, and cannot be compiled.
+    /// The registry has the schema, but the schema cannot be compiled.
     #[error("it cannot be used: {0}")]
     Unusable(String),
-    /// The registry does not answer as it should. Nothing is known of the schema.
+    /// The registry does not respond as it should, so nothing is known about the schema.
     #[error("{0}")]
     Registry(String),
 }
@@ -66,7 +66,7 @@ pub(crate) enum SchemaFailure {
 #[derive(Debug)]
 pub(crate) struct RegistryClient {
     http: reqwest::Client,
-    /// For one request.
+    /// The time limit for one request.
     timeout: Duration,
     base: Url,
     auth: Option<Secret>,
@@ -98,7 +98,7 @@ impl RegistryClient {
         url
     }
 
-    /// Reads the schema that `id` stands for in records of `subject`, and returns it with its address.
+    /// Reads the schema that `id` stands for in records of `subject`. Returns the schema's URL and the schema.
     pub(crate) async fn by_id(&self, subject: &str, id: SchemaId) -> Result<(String, Registered), SchemaFailure> {
         let url = match id {
             SchemaId::Guid(guid) => self.url(&["schemas", "guids", &guid.to_string()]),
@@ -107,8 +107,9 @@ impl RegistryClient {
                 let mut in_context = url.clone();
                 in_context.query_pairs_mut().append_pair("subject", subject);
                 match self.schema(with_deleted(in_context.clone())).await {
-                    // The producer may name subjects after records. Confluent's registry then falls back to the default
-                    // context by itself; others may not.
+                    // The producer may name subjects after record types, so this subject may not exist. Confluent's
+                    // registry then falls back to the default context by itself, but other registries may not. So the
+                    // id is requested again without a subject.
                     Err(SchemaFailure::Unknown) => url,
                     found => return Ok((in_context.into(), found?)),
                 }
@@ -142,7 +143,7 @@ impl RegistryClient {
         serde_json::from_slice(&body).map_err(|e| not_a_registry(&format!("the response is not a schema: {e}")))
     }
 
-    /// Asks for the supported schema types: the registry must answer, and accept the credentials.
+    /// Checks that the registry responds and accepts the credentials, by requesting the supported schema types.
     pub(crate) async fn check(&self) -> Result<(), SchemaFailure> {
         let response = self.get(self.url(&["schemas", "types"])).await?;
         let body = body(expect_ok(response)?).await?;
@@ -150,18 +151,20 @@ impl RegistryClient {
         serde_json::from_slice::<Vec<String>>(&body).map(drop).map_err(wrong)
     }
 
-    /// Tells a registry that does not know a schema from a wrong address, which must not cost any record.
+    /// Checks that a 404 really means an unknown schema, and not a wrong registry address. A wrong address must not
+    /// cause any record to be treated as bad.
     async fn confirm_not_found(&self, response: Response) -> Result<(), SchemaFailure> {
         #[derive(Deserialize)]
         struct Refusal {
             error_code: i64,
         }
         let body = body(response).await?;
-        // Subject, version or schema not found.
+        // These are the registry's codes for an unknown subject, version or schema.
         if serde_json::from_slice::<Refusal>(&body).is_ok_and(|r| (40_401..=40_403).contains(&r.error_code)) {
             return Ok(());
         }
-        // Older registries have no GUIDs, and answer like any web server.
+        // Older registries have no endpoint for GUIDs, and return a plain 404 like any web server. So the address is
+        // checked separately.
         self.check().await
     }
 
@@ -182,7 +185,7 @@ impl RegistryClient {
     }
 }
 
-/// Includes deleted schemas: records that were written with them are still there.
+/// Makes a request include deleted schemas, because records that were written with them still exist.
 fn with_deleted(mut url: Url) -> Url {
     url.query_pairs_mut().append_pair("deleted", "true");
     url

@@ -1,5 +1,5 @@
-//! JSON that converters of Kafka Connect write. It holds decimals as bytes, and dates and times as numbers. Only the
-//! names in its schema tell what they mean.
+//! Decodes the JSON that Kafka Connect's converters write. That JSON holds decimals as bytes, and dates and times as
+//! numbers. Only the type names in its schema say what these values mean.
 
 use crate::temporal::Temporal;
 use crate::{decimal, json};
@@ -34,16 +34,16 @@ pub fn decode(bytes: &[u8]) -> Result<Box<RawValue>, String> {
     Ok(convert(conversion.as_ref(), envelope.payload))
 }
 
-/// How a value becomes typed JSON. Values that stay as they are have none.
+/// How a value is converted to typed JSON. A value that stays as it is has no conversion.
 #[derive(Debug)]
 pub(crate) enum Conversion {
     Temporal(Temporal),
-    /// With its scale.
+    /// A decimal with this scale.
     Decimal(i64),
     VariableDecimal,
-    /// By field name.
+    /// The conversions of an object's fields, by field name.
     Fields(BTreeMap<String, Self>),
-    /// For each item of an array, or each value of a map.
+    /// The conversion of each item of an array, or of each value of a map.
     Each(Box<Self>),
 }
 
@@ -55,13 +55,14 @@ impl Conversion {
                     .filter_map(|field| Some((field["field"].as_str()?, Self::of_connect_schema(field)?))),
             ),
             "array" => Self::each(Self::of_connect_schema(&schema["items"])),
-            // A map with other keys is a list of pairs.
+            // A map whose keys are not strings is written as a list of pairs, and is not converted.
             "map" if schema["keys"]["type"] == "string" => Self::each(Self::of_connect_schema(&schema["values"])),
             _ => None,
         })
     }
 
-    /// For a JSON Schema of Confluent's `JsonSchemaConverter`, which has the names as titles.
+    /// The conversion for a JSON Schema of Confluent's `JsonSchemaConverter`, which puts Kafka Connect's type names
+    /// into `title`.
     pub(crate) fn of_json_schema(schema: &Value) -> Option<Self> {
         if let Some([null, optional]) = schema
             .as_object()?
@@ -101,13 +102,14 @@ impl Conversion {
         item.map(|item| Self::Each(Box::new(item)))
     }
 
-    /// `None` if the value has another form than its schema says, such as `null`.
+    /// Converts a value. `None` if the value does not have the form that its schema describes, for example if it is
+    /// `null`.
     fn apply(&self, value: &RawValue) -> Option<Box<RawValue>> {
         let text = value.get();
         let decimal = |base64: &str, scale| decimal::text(&STANDARD.decode(base64).ok()?, scale).ok();
         let converted = match self {
             Self::Temporal(temporal) => to_raw_value(&temporal.json(text.parse().ok()?)),
-            // With `decimal.format=NUMERIC`.
+            // With `decimal.format=NUMERIC`, the converter writes a decimal as a JSON number.
             Self::Decimal(_) if text.parse::<f64>().is_ok() => to_raw_value(text),
             Self::Decimal(scale) => to_raw_value(&decimal(&json::string(value).ok()?, *scale)?),
             Self::VariableDecimal => {

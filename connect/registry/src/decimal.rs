@@ -2,14 +2,15 @@
 
 use num_bigint::{BigInt, Sign};
 
-/// Longest unscaled value, in bytes: about 2,400 digits. Conversion takes time that grows with its square.
+/// The longest unscaled value, in bytes: about 2,400 digits. The time of a conversion grows with the square of the
+/// length.
 const MAX_UNSCALED_BYTES: usize = 1000;
 
-/// Most digits that the scale may add.
+/// The largest absolute scale. It limits the zeros that the scale may add to the text.
 const MAX_SCALE: i64 = 10_000;
 
-/// `unscaled` (two's complement, big-endian) / 10^`scale`, without an exponent and with all digits of the scale:
-/// `12.30`.
+/// Formats `unscaled` / 10^`scale` without an exponent and with all digits of the scale, such as `12.30`. `unscaled` is
+/// in two's complement, big-endian.
 pub(crate) fn text(unscaled: &[u8], scale: i64) -> Result<String, String> {
     if unscaled.len() > MAX_UNSCALED_BYTES || !(-MAX_SCALE..=MAX_SCALE).contains(&scale) {
         return Err(format!(

@@ -2,26 +2,25 @@
 //!
 //! ```text
 //!   0x00  schema id, 4 bytes, big-endian     Confluent's serializers by default; Karapace, Redpanda and Apicurio alike
-//!   0x01  schema GUID, 16 bytes              the same, with identifiers that are equal in all registries
+//!   0x01  schema GUID, 16 bytes              an identifier that is equal in all registries
 //! ```
 //!
-//! Either stands before the payload, or is the value of the header `__key_schema_id` or `__value_schema_id`. For
-//! Protobuf, [`message_indexes`] follow it. Source: Confluent's "Wire format" and its Python and JavaScript clients.
+//! The identifier either precedes the payload, or is the value of the header `__key_schema_id` or `__value_schema_id`.
+//! For Protobuf, [`message_indexes`] follow the identifier. Source: Confluent's "Wire format" and its Python and
+//! JavaScript clients.
 
 use uuid::Uuid;
 
-/// Whether bytes are a record's key or its value. The two have schemas of their own.
+/// Whether bytes are a record's key or its value. Key and value have separate schemas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
 #[display(rename_all = "lowercase")]
 pub enum Part {
-    /// The key.
     Key,
-    /// The value.
     Value,
 }
 
 impl Part {
-    /// Its subject in a topic, as Confluent's serializers name it by default.
+    /// The subject for the keys or values of a topic, as Confluent's serializers name it by default.
     pub(crate) fn subject(self, topic: &str) -> String {
         format!("{topic}-{self}")
     }
@@ -30,14 +29,14 @@ impl Part {
 /// Identifies a schema in a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum SchemaId {
-    /// A number that the registry gave: 1 to 2,147,483,647.
+    /// An id that the registry has assigned: 1 to 2,147,483,647.
     Number(u32),
     /// A fingerprint of the schema and its references.
     Guid(Uuid),
 }
 
 impl SchemaId {
-    /// The bytes before a payload of this schema.
+    /// The bytes that precede a payload written with this schema.
     pub(crate) fn prefix(self) -> Vec<u8> {
         match self {
             Self::Number(id) => [&[0x00], &id.to_be_bytes()[..]].concat(),
@@ -49,12 +48,12 @@ impl SchemaId {
 /// A record's key or value, split into its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// The schema that it was written with.
+    /// The schema that the key or value was written with.
     pub schema: SchemaId,
-    /// Where the message indexes are if the schema is Protobuf: behind the identifier in the header, or, if absent, at
-    /// the start of `payload`.
+    /// The bytes after the identifier, if the identifier came from a header. For Protobuf, they hold the message
+    /// indexes. If this is `None`, the indexes are at the start of `payload`.
     pub header_rest: Option<&'a [u8]>,
-    /// The bytes behind the identifier.
+    /// The key or value, without the identifier.
     pub payload: &'a [u8],
 }
 
@@ -68,7 +67,7 @@ impl<'a> Frame<'a> {
             Part::Key => "__key_schema_id",
             Part::Value => "__value_schema_id",
         };
-        // The last one counts: a program that copies a record with its headers appends a new one.
+        // The last header with this name counts: a program that copies a record with its headers appends a new header.
         let header = headers.iter().rev().find(|(key, _)| key == name);
         if let Some(value) = header.and_then(|(_, value)| value.as_deref()) {
             let (schema, rest) = identifier(value).map_err(|e| format!("header {name}: {e}"))?;
@@ -115,15 +114,17 @@ fn identifier(bytes: &[u8]) -> Result<(SchemaId, &[u8]), String> {
     }
 }
 
-/// Reads the path of a Protobuf message in its file, and returns the bytes behind it: a count, then the position of
-/// each message in its parent, all as zigzag varints. Count 0 stands for the file's first message.
+/// Reads the path of a Protobuf message in its file. Returns the path and the remaining bytes.
+///
+/// The path is encoded as a count, and then the position of each message in its parent, all as zigzag varints. Count 0
+/// stands for the file's first message.
 pub(crate) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), String> {
     let malformed = || "the Protobuf message indexes after the schema id are cut off or malformed".to_owned();
     let (count, mut rest) = varint(bytes).ok_or_else(malformed)?;
     if count == 0 {
         return Ok((vec![0], rest));
     }
-    // Each takes a byte or more.
+    // Each index takes at least one byte, so a count above the remaining length is malformed.
     let count = usize::try_from(count)
         .ok()
         .filter(|c| *c <= rest.len())
@@ -137,7 +138,8 @@ pub(crate) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), Strin
     Ok((path, rest))
 }
 
-/// A zigzag varint of up to 64 bits, as Avro and Confluent's frames have them, and the bytes behind it.
+/// Reads a zigzag varint of up to 64 bits, as Avro and Confluent's frames use them. Returns the number and the
+/// remaining bytes.
 pub(crate) fn varint(mut bytes: &[u8]) -> Option<(i64, &[u8])> {
     let value = prost::encoding::decode_varint(&mut bytes).ok()?;
     Some(((value >> 1) as i64 ^ -((value & 1) as i64), bytes))

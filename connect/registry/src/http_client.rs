@@ -6,21 +6,21 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-/// The innermost reason of an error, such as "connection refused". The outer ones only repeat the address.
+/// The innermost cause of an error, such as "connection refused". The outer errors only repeat the address.
 pub fn root_cause(error: &dyn Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| (*cause).source());
     causes.last().map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-/// Scheme, host and port of an address, for messages. Its other parts may hold secrets.
+/// The scheme, host and port of a URL, for use in messages. The URL's other parts may hold secrets.
 pub fn origin(url: &str) -> String {
     Url::parse(url).map_or_else(|_| "(invalid URL)".into(), |url| url.origin().ascii_serialization())
 }
 
-/// A client for `url` that follows no redirects. `ca` replaces the system's certificate authorities; `setting` names it
-/// in errors. At most `connections` idle connections are kept.
+/// Builds a client for `url` that follows no redirects. The file `ca` replaces the system's certificate authorities,
+/// and `setting` is the name by which errors refer to that file. At most `connections` idle connections are kept.
 pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) -> Result<Client, ConfigError> {
-    // Fails if a provider is installed already, which is then the one to use.
+    // This fails if a crypto provider is installed already. That provider is then used.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let invalid = |e: &dyn std::fmt::Display| ConfigError(format!("{setting}: {e}"));
     let mut builder = Client::builder()
@@ -38,7 +38,7 @@ pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) ->
         }
         builder = builder.tls_certs_only(ca_certificates);
     } else if url.scheme() == "http" {
-        // The system may have no CAs, and none are needed.
+        // Plain HTTP needs no CA certificates, and the system may have none to load.
         builder = builder.tls_certs_only([]);
     }
     let advice = "name a file of CA certificates, or install the system's";

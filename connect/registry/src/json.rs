@@ -13,32 +13,34 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The beginning of 1970.
+/// The Unix epoch, 1970-01-01T00:00:00.
 pub(crate) const EPOCH: DateTime = date(1970, 1, 1).at(0, 0, 0, 0);
 
-/// Levels that JSON text may be nested. Many parsers read no deeper.
+/// The most levels that JSON text may be nested. Many parsers read no deeper.
 const MAX_TEXT_DEPTH: usize = 127;
 
-/// Memory that one decoded key or value may take, in bytes by estimate.
+/// The most memory that one decoded key or value may take, in estimated bytes.
 const MAX_BYTES: usize = 64 << 20;
 
-/// The same for each byte that it is decoded from, beyond the first MiB. A few bytes can stand for millions of values.
+/// The most memory that a decoded key or value may take for each encoded byte, beyond a first MiB. Without this limit,
+/// a few bytes could stand for millions of values.
 const MAX_GROWTH: usize = 512;
 
-/// Values within values, beyond which bytes are refused. Receivers would not parse such JSON either.
+/// The most levels that a decoded value may be nested. Deeper data is refused, because receivers would not parse such
+/// JSON either.
 pub(crate) const MAX_DEPTH: usize = 100;
 
 /// What is left of the memory and of [`MAX_DEPTH`] while one key or value is decoded.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    /// In bytes, at the beginning.
+    /// The size of the whole budget, in bytes.
     given: usize,
     bytes: usize,
     depth: usize,
 }
 
 impl Budget {
-    /// A budget to decode `len` bytes with.
+    /// The budget for decoding `len` bytes.
     pub(crate) fn new(len: usize) -> Self {
         let given = len.saturating_mul(MAX_GROWTH).saturating_add(1 << 20).min(MAX_BYTES);
         Self {
@@ -48,15 +50,15 @@ impl Budget {
         }
     }
 
-    /// Takes one value with `len` bytes of text.
+    /// Charges the budget for one value with `len` bytes of text. Fails if the budget is used up.
     pub(crate) fn take(&mut self, len: usize) -> Result<(), String> {
-        // A JSON value takes 32 bytes, and what holds it in a list or object about as much again.
+        // A JSON value takes 32 bytes, and its slot in a list or object takes about as much again.
         let left = self.bytes.checked_sub(64).and_then(|left| left.checked_sub(len));
         self.bytes = left.ok_or_else(|| format!("decoded it takes more than {} MiB", self.given >> 20))?;
         Ok(())
     }
 
-    /// Begins a value within the current one. [`Budget::leave`] ends it.
+    /// Enters a nested value, and fails if it is nested too deeply. [`Budget::leave`] ends the nested value.
     pub(crate) fn enter(&mut self) -> Result<(), String> {
         self.depth = (self.depth.checked_sub(1)).ok_or_else(|| format!("nested deeper than {MAX_DEPTH} levels"))?;
         Ok(())
@@ -67,7 +69,8 @@ impl Budget {
     }
 }
 
-/// JSON as its producer wrote it, so that numbers keep all their digits, but on one line and without a byte order mark.
+/// Validates JSON, and returns it as its producer wrote it, so that numbers keep all their digits. Only line breaks
+/// become spaces, and a byte order mark is removed.
 ///
 /// # Errors
 /// A sentence that says what is wrong with the bytes.
@@ -83,12 +86,12 @@ pub fn verbatim(bytes: &[u8]) -> Result<Box<RawValue>, String> {
     RawValue::from_string(value.get().replace(['\r', '\n'], " ")).map_err(invalid)
 }
 
-/// UTF-8 without the byte order mark that .NET and tools on Windows put before it.
+/// Strips the byte order mark that .NET and tools on Windows put before UTF-8 text.
 pub fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
 }
 
-/// The text behind any byte order mark, which may announce UTF-16.
+/// Returns text as UTF-8 without a byte order mark. Converts it from UTF-16 if its byte order mark says so.
 fn utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let text: Result<String, _> = match bytes.as_chunks() {
         ([[0xff, 0xfe], units @ ..], []) => char::decode_utf16(units.iter().copied().map(u16::from_le_bytes)).collect(),
@@ -101,8 +104,8 @@ fn utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     }
 }
 
-/// Refuses JSON that is nested so deeply that readers would fail on it. Parsing without building a tree does not
-/// notice.
+/// Refuses JSON that is nested so deeply that its receivers would fail to parse it. Parsing into a `RawValue` does not
+/// check the depth.
 pub fn check_depth(json: &[u8]) -> Result<(), String> {
     let mut depth = 0usize;
     let mut in_text = false;
@@ -135,12 +138,12 @@ pub(crate) fn members(value: &RawValue) -> Result<BTreeMap<String, &RawValue>, &
     serde_json::from_str(value.get()).map_err(|_| "expected an object")
 }
 
-/// Base64 with padding, in the standard alphabet.
+/// Encodes bytes as a JSON string: base64 with padding, in the standard alphabet.
 pub(crate) fn bytes(bytes: &[u8]) -> Value {
     Value::String(STANDARD.encode(bytes))
 }
 
-/// A number, or `"NaN"`, `"Infinity"` or `"-Infinity"`.
+/// Converts a double to a JSON number, or to `"NaN"`, `"Infinity"` or `"-Infinity"`.
 pub(crate) fn double(value: f64) -> Value {
     match serde_json::Number::from_f64(value) {
         Some(number) => Value::Number(number),
@@ -155,7 +158,7 @@ pub(crate) fn float(value: f32) -> Value {
     double(format!("{value:e}").parse().unwrap_or_else(|_| value.into()))
 }
 
-/// A fraction of a second: nothing, or a point and 3, 6 or 9 digits.
+/// Formats a fraction of a second: an empty string for 0, or else a decimal point and 3, 6 or 9 digits.
 pub(crate) fn fraction(nanoseconds: u32) -> String {
     match nanoseconds {
         0 => String::new(),
@@ -172,7 +175,7 @@ pub(crate) fn date_time(seconds: i64, nanoseconds: u32) -> Option<String> {
     (time.year() >= 0).then(|| format!("{time}{}", fraction(nanoseconds)))
 }
 
-/// Days since 1970 as `2026-11-29`, with the same limits.
+/// Formats days since 1970 as a date such as `2026-11-29`. `None` outside the years 0 to 9999.
 pub(crate) fn day(days: i32) -> Option<String> {
     let text = date_time(i64::from(days) * 86_400, 0)?;
     text.split_once('T').map(|(day, _)| day.to_owned())

@@ -12,15 +12,14 @@ use serde_json::value::RawValue;
 use std::collections::HashMap;
 use std::error::Error;
 
-/// Begins the [`address`] of each reference.
+/// The prefix of the [`address`] of each referenced schema.
 const REFERENCES: &str = "registry://references/";
 
-/// A compiled schema.
 #[derive(Debug)]
 pub(crate) struct JsonSchema {
-    /// `None` if not even the schema's outline can be compiled.
+    /// `None` if neither the schema nor its simplified outline can be compiled. Records are then not validated.
     validator: Option<Validator>,
-    /// Says which checks are left out and why, if any are.
+    /// If validation is partial or disabled: which checks are skipped, and why.
     pub(crate) warning: Option<String>,
     /// Set if a converter of Kafka Connect wrote the schema, and it has decimals, dates or times.
     conversion: Option<Conversion>,
@@ -28,8 +27,8 @@ pub(crate) struct JsonSchema {
 }
 
 impl JsonSchema {
-    /// Compiles `text`. `references` are the documents that its `$ref`s name. Nothing else is read, from no host or
-    /// file.
+    /// Compiles `text`. `references` holds the name and text of each document that a `$ref` may point to. Nothing is
+    /// loaded from the network or from files.
     pub(crate) fn parse<'a>(text: &str, references: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
         let references: Vec<(&str, &str)> = references.collect();
         let names: Vec<&str> = references.iter().map(|(name, _)| *name).collect();
@@ -37,7 +36,7 @@ impl JsonSchema {
             let text = json::without_bom(text.as_bytes());
             let mut schema = json_tree::parse(text).map_err(|e| format!("{name} is not valid JSON: {e}"))?;
             bind_references(&mut schema, &names);
-            // Another `$schema` would have to be fetched.
+            // Drop an unknown `$schema`, because the validator would have to fetch it.
             if matches!(Draft::Draft7.detect(&schema), Draft::Unknown) {
                 schema.as_object_mut().and_then(|members| members.remove("$schema"));
             }
@@ -75,7 +74,8 @@ impl JsonSchema {
 
     pub(crate) fn decode(&self, bytes: &[u8], validate: bool) -> Result<Box<RawValue>, String> {
         let value = json::verbatim(bytes)?;
-        // The converter's records break their own schema: it calls a decimal a number, and writes base64.
+        // Skip validation: Kafka Connect's converter declares a decimal as a number but writes base64, so its records
+        // violate their own schema.
         if self.conversion.is_some() {
             return Ok(convert(self.conversion.as_ref(), &value));
         }
@@ -88,7 +88,8 @@ impl JsonSchema {
         Ok(value)
     }
 
-    /// Checks a value to publish. Other readers may be strict, so `null` does not count as absent.
+    /// Validates a value before it is published. Unlike in `decode`, a `null` member does not count as absent, because
+    /// other consumers may be strict.
     pub(crate) fn validate(&self, value: &RawValue) -> Result<(), String> {
         let value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
         self.validator
@@ -99,15 +100,15 @@ impl JsonSchema {
 
 fn compile(schema: &Value, documents: HashMap<String, Value>) -> Result<Validator, String> {
     let mut options = jsonschema::options()
-        // For `$ref: "customer.json"` in a schema without an address of its own.
+        // Resolves a relative reference, such as `$ref: "customer.json"`, in a schema without a base URI.
         .with_base_uri("registry:///")
         .with_retriever(References(documents))
-        // The standard has formats and content types for information, and Confluent's clients do not check them.
+        // The standard treats formats and content types as annotations, and Confluent's clients do not validate them.
         .should_validate_formats(false)
         .without_content_media_type_support("application/json")
         .without_content_encoding_support("base64");
     if schema.get("$schema").is_none() {
-        // The registry's default.
+        // Draft 7 is the Schema Registry's default.
         options = options.with_draft(Draft::Draft7);
     }
     options.build(schema).map_err(|e| describe(&e))
@@ -117,7 +118,7 @@ fn check(validator: &Validator, value: &Value) -> Result<(), String> {
     validator.validate(value).map_err(|e| describe(&e))
 }
 
-/// The text does not show the record's values, because it ends in logs.
+/// Describes a validation error. The record's values are masked, because the text is logged.
 fn describe(error: &ValidationError<'_>) -> String {
     match error.instance_path().as_str() {
         "" => error.masked().to_string(),
@@ -125,13 +126,13 @@ fn describe(error: &ValidationError<'_>) -> String {
     }
 }
 
-/// The address that stands for the reference at `index`.
+/// The synthetic URI of the referenced schema at `index`.
 fn address(index: usize) -> String {
     format!("{REFERENCES}{index}")
 }
 
-/// Replaces each `$ref` to one of `names` by its [`address`]. The registry matches a name as it is written, whatever
-/// the base address of the document is.
+/// Replaces each `$ref` to one of `names` with that reference's [`address`]. The registry matches reference names
+/// literally, and ignores the document's base URI.
 fn bind_references(schema: &mut Value, names: &[&str]) {
     match schema {
         Value::Array(items) => items.iter_mut().for_each(|item| bind_references(item, names)),
@@ -149,13 +150,13 @@ fn bind_references(schema: &mut Value, names: &[&str]) {
     }
 }
 
-/// The document of an address, without `./` before it, and its fragment from `#` on.
+/// Splits a URI into its document, without a leading `./`, and its fragment, including the `#`.
 fn split_fragment(address: &str) -> (&str, &str) {
     let (document, fragment) = address.split_at(address.find('#').unwrap_or(address.len()));
     (document.trim_start_matches("./"), fragment)
 }
 
-/// Documents by the names under which the registry has them as references.
+/// The referenced documents, keyed by their reference names in the registry.
 struct References(HashMap<String, Value>);
 
 impl Retrieve for References {

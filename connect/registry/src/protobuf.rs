@@ -22,16 +22,16 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// Name of the schema itself among the files that it imports.
+/// The file name given to the schema itself, to distinguish it from the files that it imports.
 const ROOT_FILE: &str = "the schema";
 
-/// A compiled schema. `I` is what its user wants to know of each message type.
+/// A compiled schema. `I` is data that the caller attaches to each message type.
 #[derive(Debug)]
 pub(crate) struct ProtobufSchema<I> {
     messages: Vec<Declared<I>>,
 }
 
-/// A message type as it was declared, with those declared in it.
+/// A declared message type, with its nested message types.
 #[derive(Debug)]
 struct Declared<I> {
     descriptor: MessageDescriptor,
@@ -58,7 +58,8 @@ impl<I> ProtobufSchema<I> {
         })
     }
 
-    /// Decodes a message. `header_rest` holds the message indexes, or else `bytes` begins with them.
+    /// Decodes a message. The message indexes, which select its type, are read from `header_rest` if given, and
+    /// otherwise from the start of `bytes`.
     pub(crate) fn decode(&self, header_rest: Option<&[u8]>, bytes: &[u8]) -> Result<(Value, &I), String> {
         let (path, payload) = match header_rest {
             Some(rest) => (message_indexes(rest)?.0, bytes),
@@ -72,7 +73,8 @@ impl<I> ProtobufSchema<I> {
         Ok((json::canonical(&decoded, payload.len())?, &message.info))
     }
 
-    /// Appends the message indexes and the message that decodes to `value`. Its type is `name`, or the file's first.
+    /// Appends the message indexes and the Protobuf encoding of `value` to `out`. `name` selects the message type, and
+    /// defaults to the first one in the file.
     pub(crate) fn encode(&self, value: &RawValue, name: Option<&str>, out: &mut Vec<u8>) -> Result<(), String> {
         let path = name.map_or_else(|| Some(vec![0]), |name| path_of(&self.messages, name));
         let found = path.and_then(|path| Some((self.find(&path)?, path)));
@@ -92,7 +94,7 @@ impl<I> ProtobufSchema<I> {
     }
 }
 
-/// The position of the message with this full name, and those of the messages around it, from the outside in.
+/// The message indexes of the type with the full name `name`: one index for each nesting level, outermost first.
 fn path_of<I>(messages: &[Declared<I>], name: &str) -> Option<Vec<usize>> {
     messages.iter().enumerate().find_map(|(index, message)| {
         let is_it = message.descriptor.full_name() == name;
@@ -124,7 +126,7 @@ impl<I> Declared<I> {
     }
 }
 
-/// Reads a file in either form. Other files import it as `name`.
+/// Parses a file that is given as `.proto` text or as a base64 descriptor. Other files import it as `name`.
 fn file(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     let encoded = STANDARD.decode(text.trim()).ok();
     let mut file = match &encoded {
@@ -141,7 +143,8 @@ fn file(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     Ok(file)
 }
 
-/// `protoc` declares a message for each map field. Java's client, which sets the rule for indexes, does not count them.
+/// Moves the entry types that `protoc` generates for map fields behind the declared messages. Java's client defines the
+/// message indexes, and does not count entry types.
 fn move_map_entries_last(messages: &mut [DescriptorProto]) {
     messages.sort_by_key(is_map_entry);
     for message in messages {

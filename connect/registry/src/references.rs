@@ -3,13 +3,13 @@
 use super::client::{MAX_RESPONSE_BYTES, Reference, Registered, RegistryClient, SchemaFailure};
 use super::schema::SchemaSource;
 
-/// References of references.
+/// The maximum length of a chain of references.
 const MAX_DEPTH: usize = 20;
 
-/// Schemas that one schema may refer to, through others or itself.
+/// The maximum number of schemas that one schema may refer to, directly or indirectly.
 const MAX_REFERENCES: usize = 200;
 
-/// Reads the references of `root`.
+/// Fetches all schemas that `root` refers to, directly or indirectly.
 pub(crate) async fn resolve(client: &RegistryClient, root: Registered) -> Result<SchemaSource, SchemaFailure> {
     let mut resolver = Resolver {
         client,
@@ -39,7 +39,8 @@ fn qualified(schema: &Registered) -> Vec<Reference> {
 
 struct Resolver<'a> {
     client: &'a RegistryClient,
-    /// Subjects and versions of the schemas whose references are being resolved, from the outside in.
+    /// Subjects and versions of the schemas whose references are being resolved, outermost first. Used to detect
+    /// cycles.
     open: Vec<(String, i32)>,
     found: Vec<(String, String)>,
     bytes: usize,

@@ -1,4 +1,4 @@
-//! Finds the schema of a record, and keeps it compiled.
+//! Looks up the schema of a record, and caches it in compiled form.
 
 use crate::client::{RegistryClient, RegistryConfig, SchemaFailure};
 use crate::frame::{Frame, Part, SchemaId};
@@ -11,9 +11,9 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Text of the schemas that are kept, in bytes. Compiled they take several times as much.
+/// The cache's capacity, in bytes of schema text. The compiled schemas take several times as much memory.
 const CACHE_BYTES: u64 = 8 << 20;
-/// Subjects whose latest schema is kept.
+/// The maximum number of subjects whose latest schema is cached.
 const MAX_LATEST_SUBJECTS: u64 = 1000;
 /// Time after which the latest schema of a subject is read again.
 const LATEST_LIFETIME: Duration = Duration::from_secs(60);
@@ -24,21 +24,21 @@ pub enum CodecError {
     /// The record is at fault. No later attempt can succeed.
     #[error("{0}")]
     Record(String),
-    /// The registry did not answer, refused the credentials, or has a schema that cannot be compiled.
+    /// The registry did not respond, refused the credentials, or has a schema that cannot be compiled.
     #[error("schema registry: {0}")]
     Registry(String),
 }
 
-/// How long a registry may take, and when what it says is believed.
+/// Timeouts, retries and cache times for requests to the registry.
 #[derive(Debug, Clone)]
 pub struct Timing {
-    /// For one request.
+    /// The timeout of one request.
     pub request: Duration,
-    /// Attempts to find a schema that the registry does not know. A follower of the registry may not have it yet.
+    /// How often an unknown schema is requested. A follower of the registry may not have a new schema yet.
     pub attempts: u32,
-    /// Between these attempts.
+    /// The pause between two requests for an unknown schema.
     pub pause: Duration,
-    /// How long a schema that is unknown or cannot be used counts as such before it is read again.
+    /// How long the cache remembers that a schema is unknown or unusable.
     pub refusal: Duration,
 }
 
@@ -60,21 +60,22 @@ pub struct Registry {
     timing: Timing,
     /// See [`RegistryConfig::validate`].
     validate: bool,
-    /// By subject and id. An id is unique only within a context of the registry, and the subject selects the context.
+    /// Compiled schemas by subject and id. An id is unique only within a context of the registry, and the subject
+    /// selects the context.
     schemas: Cache<(String, SchemaId), CachedSchema>,
-    /// By subject.
+    /// The latest schema of each subject, for encoding.
     latest: Cache<String, Arc<Schema>>,
 }
 
-/// What is known of a schema.
+/// A compiled schema, or the reason why it is unknown or unusable.
 #[derive(Debug, Clone)]
 struct CachedSchema {
     schema: Result<Arc<Schema>, CodecError>,
-    /// Length of its text.
+    /// The length of the schema's text, which is the entry's weight in the cache.
     bytes: u32,
 }
 
-/// Schemas never change, so they stay until there is no room. Refusals end.
+/// Expires cached failures after this duration. A compiled schema never changes, so it stays until it is evicted.
 struct RefusalExpiry(Duration);
 
 impl<K> Expiry<K, CachedSchema> for RefusalExpiry {
@@ -84,12 +85,12 @@ impl<K> Expiry<K, CachedSchema> for RefusalExpiry {
 }
 
 impl Registry {
-    /// A client that connects at the first record that needs it.
+    /// Creates a client. It connects only when a record first needs a schema.
     pub fn new(config: &RegistryConfig) -> Result<Self, ConfigError> {
         Self::with_timing(config, Timing::default())
     }
 
-    /// [`Registry::new`] with other times.
+    /// Like [`Registry::new`], but with custom timeouts and retries.
     pub fn with_timing(config: &RegistryConfig, timing: Timing) -> Result<Self, ConfigError> {
         let schemas = Cache::builder()
             .max_capacity(CACHE_BYTES)
@@ -110,8 +111,8 @@ impl Registry {
 
     /// Decodes a key or value of `topic` by the schema that its frame or the headers name.
     ///
-    /// The first record of a schema waits for the registry; others of that schema wait with it. The future may be
-    /// dropped at any time.
+    /// If the schema is not cached, the call waits for the registry. Concurrent calls for the same schema share one
+    /// request. The future may be dropped at any time.
     pub async fn decode(
         &self,
         topic: &str,
@@ -149,13 +150,14 @@ impl Registry {
         encoded.map_err(|what| CodecError::Record(format!("it does not match the schema of {subject}: {what}")))
     }
 
-    /// Whether the registry answers and accepts the credentials.
+    /// Checks that the registry responds and accepts the credentials.
     pub async fn check(&self) -> Result<(), CodecError> {
         let checked = self.client.check().await;
         checked.map_err(|e| CodecError::Registry(e.to_string()))
     }
 
-    /// Reads and compiles a schema. An error may pass at any time, and is not kept.
+    /// Fetches and compiles a schema. An unknown or unusable schema gives an `Ok` entry that caches the failure. An
+    /// `Err` is transient, and is not cached.
     async fn load(&self, subject: &str, id: SchemaId) -> Result<CachedSchema, SchemaFailure> {
         let mut attempt = 1;
         let found = loop {
@@ -196,7 +198,7 @@ impl Registry {
     }
 
     async fn compile(&self, id: SchemaId, url: String, source: SchemaSource) -> Result<Arc<Schema>, SchemaFailure> {
-        // Compiling may take milliseconds.
+        // Compiling may take milliseconds, so it must not block the async runtime.
         let compiled = tokio::task::spawn_blocking(move || Schema::compile(id, &url, &source)).await;
         let compiled = compiled.unwrap_or_else(|_| Err("compiling it failed".into()));
         let mut schema = compiled.map_err(SchemaFailure::Unusable)?;

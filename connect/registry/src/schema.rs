@@ -18,7 +18,7 @@ pub struct Decoded {
     pub schema: Option<Arc<SchemaInfo>>,
 }
 
-/// What an event says of the schema of its record.
+/// The description of a record's schema that is included in the record's event.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct SchemaInfo {
     /// Identifier in the registry: a number, or a GUID as text.
@@ -29,25 +29,24 @@ pub struct SchemaInfo {
     /// Full name of the record or message type. JSON schemas have their title, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Address of the schema.
+    /// The schema's URL at the registry.
     #[serde(skip)]
     pub url: String,
 }
 
-/// What a registry holds of a schema.
+/// The uncompiled text of a schema and of its references, as fetched from the registry.
 #[derive(Debug, Clone, Default)]
 pub struct SchemaSource {
     /// `AVRO`, `PROTOBUF` or `JSON`.
     pub kind: String,
-    /// The schema's text.
     pub text: String,
-    /// Names and texts of the schemas that it refers to, and of theirs. Each stands behind those that it refers to
-    /// itself.
+    /// The name and text of each schema that this schema refers to, directly or indirectly. Each entry comes after the
+    /// entries that it depends on.
     pub references: Vec<(String, String)>,
 }
 
 impl SchemaSource {
-    /// Length of all its texts.
+    /// The total length of the schema's text and its references, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.text.len() + self.references.iter().map(|(_, text)| text.len()).sum::<usize>()
     }
@@ -70,7 +69,7 @@ enum Compiled {
 }
 
 impl Schema {
-    /// Compiles a schema, which may take milliseconds. `url` is its address, for events.
+    /// Compiles a schema, which may take milliseconds. `url` is the schema's URL at the registry, which events include.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the schema.
@@ -137,7 +136,8 @@ impl Schema {
         })
     }
 
-    /// The frame that decodes to `json`. `message` names a Protobuf message other than the schema's first.
+    /// Encodes `json` as a complete frame: the schema id, then the payload. `message` names a Protobuf message other
+    /// than the schema's first.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the JSON.

@@ -10,23 +10,17 @@ use std::path::PathBuf;
 pub enum Secret {
     /// The content of a file, without the line break at its end.
     #[debug("{{ file = {file:?} }}")]
-    File {
-        /// Where it is.
-        file: PathBuf,
-    },
+    File { file: PathBuf },
     /// The value of an environment variable.
     #[debug("{{ env = {env:?} }}")]
-    Env {
-        /// The variable's name.
-        env: String,
-    },
-    /// The text itself. Not for passwords.
+    Env { env: String },
+    /// A value written directly in the configuration. Must not be used for passwords.
     #[debug("\"..\"")]
     Literal(String),
 }
 
 impl Secret {
-    /// Reads the value. Files are read each time, so that a rotated secret is taken at the next call.
+    /// Reads the value. A file is read on every call, so a rotated secret takes effect at the next call.
     pub fn read(&self) -> Result<String, ConfigError> {
         match self {
             Self::Literal(text) => Ok(text.clone()),

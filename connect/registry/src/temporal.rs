@@ -8,21 +8,22 @@ const MILLIS: i64 = 1_000;
 const MICROS: i64 = 1_000_000;
 const NANOS: i64 = 1_000_000_000;
 
-/// What an integer counts. The variants hold its units per second.
+/// The meaning of an integer that holds a date or time. A variant's field is the number of units per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Temporal {
     /// Days since 1970.
     Date,
-    /// Since midnight.
+    /// A time of day, counted from midnight.
     Time(i64),
-    /// Since 1970 in UTC.
+    /// An instant, counted from the start of 1970 in UTC.
     Timestamp(i64),
-    /// Since 1970, without a time zone.
+    /// A date and time without a time zone, counted from the start of 1970.
     LocalTimestamp(i64),
 }
 
 impl Temporal {
-    /// The logical type of Avro with this name, if it fits the type below it.
+    /// Looks up the Avro logical type `logical`. `None` if it is no date or time type, or does not apply to the
+    /// underlying type `below`.
     pub(crate) fn of_avro(below: &str, logical: &str) -> Option<Self> {
         Some(match (below, logical) {
             ("int", "date") => Self::Date,
@@ -38,7 +39,7 @@ impl Temporal {
         })
     }
 
-    /// The type of Kafka Connect or Debezium with this name.
+    /// Looks up a date or time type of Kafka Connect or Debezium by its schema name.
     pub(crate) fn of_connect(name: &str) -> Option<Self> {
         Some(match name {
             "org.apache.kafka.connect.data.Date" | "io.debezium.time.Date" => Self::Date,
@@ -69,7 +70,8 @@ impl Temporal {
         text.map_or_else(|| number.into(), Value::String)
     }
 
-    /// The number that `text` stands for. `None` if the text has another form, or holds more than the number can.
+    /// Parses `text` into the stored integer. `None` if the text has the wrong format, or exceeds the integer's
+    /// precision or range.
     pub(crate) fn parse(self, text: &str) -> Option<i64> {
         let local = |text: &str| {
             let has_offset = text.get(10..)?.contains(['+', '-']);

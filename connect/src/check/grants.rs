@@ -1,14 +1,14 @@
-//! What a connector needs to be allowed, and the commands that allow it.
+//! The permissions that a connector needs, and the commands that grant them.
 
 use crate::config::{ConnectorConfig, KafkaProperties};
 use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
 use rdkafka::error::RDKafkaErrorCode;
 use std::collections::BTreeMap;
 
-/// What a connector does with topics and groups.
+/// The topics and groups that a connector must be allowed to use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// Topics, and what is done with each.
+    /// The operations needed on each topic.
     pub(super) topics: BTreeMap<String, Vec<Operation>>,
     /// Consumer groups that are joined.
     pub(super) groups: Vec<String>,
@@ -34,17 +34,17 @@ impl Needs {
         needs
     }
 
-    /// Adds a topic that is read.
+    /// Adds the permission to read `topic`.
     pub fn reads(&mut self, topic: &str) {
         self.add(topic, Operation::Read);
     }
 
-    /// Adds a topic that is written.
+    /// Adds the permission to write to `topic`.
     pub fn writes(&mut self, topic: &str) {
         self.add(topic, Operation::Write);
     }
 
-    /// Adds a group that is joined.
+    /// Adds the permission to join `group`.
     pub fn joins(&mut self, group: String) {
         self.groups.push(group);
     }
@@ -57,7 +57,7 @@ impl Needs {
     }
 }
 
-/// The commands that grant what is missing, one per line.
+/// The commands that grant the missing permissions: TessariQL for a tessaridb store, and otherwise `kafka-acls`.
 pub(super) fn commands(
     kafka: &KafkaProperties,
     cluster: &ClusterInspector,
@@ -82,8 +82,9 @@ pub(super) fn commands(
     apache(kafka.get("bootstrap.servers").unwrap_or_default(), user, missing)
 }
 
-/// Whether a node reads a name as namespace, database and topic. With `--kafka-plain-names`, dots are part of the
-/// topic's name. Only such a node takes a name with one dot, and any user may learn that.
+/// Whether the node interprets `name` as `namespace.database.topic`. With `--kafka-plain-names`, dots are part of the
+/// topic's name instead. That mode is detected by describing a name with one dot, which is valid only in that mode and
+/// needs no permission.
 fn is_full_name(cluster: &ClusterInspector, name: &str) -> bool {
     const ONE_DOT: &str = "connect.check";
     let invalid = ReportedAccess::Refused(RDKafkaErrorCode::InvalidTopic);
@@ -117,8 +118,8 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
         .collect()
 }
 
-/// Grants all that the connector needs, so that its user can have the role none. A name without a database
-/// is one of the node's `--kafka-database`, which has to be selected first.
+/// `GRANT` statements for everything that the connector needs, so that its user can have the role `none`. A topic name
+/// without a database belongs to the node's `--kafka-database`, which the operator must select first.
 fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> Vec<String> {
     let grants = needs.topics.iter().map(|(name, operations)| {
         let names: Vec<String> = operations.iter().map(|o| o.to_string().to_lowercase()).collect();
@@ -136,7 +137,7 @@ fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> 
     grants.chain(groups).collect()
 }
 
-/// A word for a shell.
+/// Quotes `word` for a shell, if necessary.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

@@ -1,4 +1,4 @@
-//! Whether the run and the registry can be reached. Nothing is delivered for that.
+//! Checks that the handler and the Schema Registry are reachable, without delivering a record.
 
 use crate::config::{Deliver, RegistryConfig};
 use reqwest::{Method, RequestBuilder};
@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tessaridb_registry::{CodecError, Registry, http_client};
 
-/// Time that an address may take to answer.
+/// The timeout of a probe request.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks the run's address for its options, or looks for the command. `Ok` says what was found.
+/// Sends an OPTIONS request to an HTTP handler, or checks that a handler's command exists. `Ok` describes what was
+/// found.
 pub(super) async fn run(config: &Deliver) -> Result<String, String> {
     if let Some(command) = &config.exec {
         let program = command.first().map(String::as_str).unwrap_or_default();
@@ -30,17 +31,17 @@ pub(super) async fn run(config: &Deliver) -> Result<String, String> {
     respond(request).await
 }
 
-/// Asks the registry which kinds of schemas it has.
+/// Checks that the registry responds, by requesting its supported schema types.
 pub(super) async fn registry(config: &RegistryConfig) -> Result<String, String> {
     let registry = Registry::new(config).map_err(|e| e.to_string())?;
     match registry.check().await {
-        Ok(()) => Ok("answers".into()),
+        Ok(()) => Ok("responds".into()),
         Err(CodecError::Registry(reason) | CodecError::Record(reason)) => Err(reason),
     }
 }
 
-/// Any response shows that somebody listens. Only refused credentials and gateways without a server behind them are
-/// trouble: many servers do not know OPTIONS.
+/// Sends a probe request, and judges the response. Many servers do not support OPTIONS, so any status counts as
+/// success, except for refused credentials and gateway errors.
 async fn respond(request: RequestBuilder) -> Result<String, String> {
     match request.timeout(PROBE_TIMEOUT).send().await {
         Ok(response) => match response.status() {
@@ -58,7 +59,8 @@ async fn respond(request: RequestBuilder) -> Result<String, String> {
     }
 }
 
-/// The file that a known interpreter is told to run. Arguments of other programs may mean anything.
+/// The script that `command` passes to a known interpreter. `None` for other programs, whose arguments may mean
+/// anything.
 fn script(command: &[String]) -> Option<&str> {
     const INTERPRETERS: &str = "python node deno bun ruby perl php sh bash java";
     const EXTENSIONS: &str = "py js mjs cjs ts rb pl php sh java jar";
@@ -68,7 +70,7 @@ fn script(command: &[String]) -> Option<&str> {
         .rsplit('/')
         .next()?
         .trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    // After these options, code or the name of a module follows.
+    // These options are followed by inline code or a module name, not by a script.
     let mut arguments = arguments
         .iter()
         .take_while(|argument| !is_in("-c -e -m -r -cp", argument));
@@ -81,7 +83,7 @@ fn script(command: &[String]) -> Option<&str> {
     script.map(String::as_str).filter(|_| is_in(INTERPRETERS, name))
 }
 
-/// The program that a command name starts: a path, or a name in one of the directories of `path`.
+/// Finds the executable for `program`, which is either a path or a name in one of the directories of `path`.
 fn find(program: &str, path: &std::ffi::OsStr) -> Option<PathBuf> {
     let is_program = |path: &Path| {
         path.metadata()

@@ -14,26 +14,26 @@ use std::sync::Arc;
 #[derive(derive_more::Debug, Clone, Default)]
 pub struct KafkaProperties {
     given: BTreeMap<String, Secret>,
-    /// What librdkafka gets, with passwords in clear text.
+    /// The properties that are passed to librdkafka, with passwords in clear text.
     #[debug(skip)]
     resolved: BTreeMap<String, String>,
     tokens: Option<Arc<Tokens>>,
 }
 
-/// What a client is made for. It decides which properties are set for the user.
+/// What a client is used for. The purpose selects the default properties, and the properties that are filtered out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// Joins the consumer group.
     Consume,
     /// Publishes records and dead letters.
     Produce,
-    /// Asks for metadata only.
+    /// Only queries metadata.
     Inspect,
 }
 
-/// Properties that carry the connector's promises. A file that sets another value is refused.
+/// Properties that the connector's guarantees depend on. A file that sets another value is refused.
 const FIXED_PROPERTIES: [(&str, &str); 7] = [
-    // Where the committed offset is no longer in the log. `source.from` says where a new group begins.
+    // Applies only if the committed offset is no longer in the log. `source.from` decides where a new group begins.
     ("auto.offset.reset", "earliest"),
     ("isolation.level", "read_committed"),
     ("enable.auto.commit", "false"),
@@ -96,7 +96,7 @@ const PRODUCER_ONLY: [&str; 16] = [
 ];
 
 impl KafkaProperties {
-    /// A property that is no secret, as the file gives it.
+    /// The value of a property that is not secret. A value from a file or variable is available only after `resolve`.
     pub fn get(&self, name: &str) -> Option<&str> {
         match self.given.get(name) {
             Some(Secret::Literal(text)) => Some(text),
@@ -120,8 +120,8 @@ impl KafkaProperties {
         Ok(())
     }
 
-    /// Shares a new client, and supplies it with tokens if it authenticates with them. `handle` returns its librdkafka
-    /// instance.
+    /// Wraps a new client in an `Arc`. If the client authenticates with OAuth tokens, also starts supplying them.
+    /// `handle` returns the client's librdkafka instance.
     pub(crate) fn share<C: Send + Sync + 'static>(&self, client: C, handle: fn(&C) -> *mut rd_kafka_t) -> Arc<C> {
         let client = Arc::new(client);
         if let Some(tokens) = &self.tokens {
@@ -160,15 +160,16 @@ impl KafkaProperties {
         Ok(())
     }
 
-    /// The configuration of a client for `purpose`: the file's properties over our defaults, and the fixed ones over
-    /// both.
+    /// The configuration of a client for `purpose`. The file's properties override our defaults, and the fixed
+    /// properties override both.
     pub fn client(&self, purpose: Purpose) -> ClientConfig {
         let mut config = ClientConfig::new();
-        // A topic that is made later is found within half a minute.
+        // With this refresh interval, a topic that is created later is found within 30 seconds.
         config
             .set("client.id", "tessaridb-connect")
             .set("topic.metadata.refresh.interval.ms", "30000");
-        // The OpenSSL in this program does not know where the system keeps its CAs. It reads these variables.
+        // The bundled OpenSSL does not know where the system keeps its CAs. Unless one of these variables gives the
+        // location, librdkafka must search the usual paths.
         let is_named = |variable| std::env::var_os(variable).is_some();
         if !is_named("SSL_CERT_FILE") && !is_named("SSL_CERT_DIR") {
             config.set("ssl.ca.location", "probe");
@@ -180,9 +181,10 @@ impl KafkaProperties {
                     .set("fetch.queue.backoff.ms", "20")
                     .set("queued.min.messages", "1000")
                     .set("queued.max.messages.kbytes", "1024")
-                    // Counts compressed bytes, and librdkafka decompresses all that it fetches.
+                    // Kept small, because the limit counts compressed bytes and librdkafka decompresses all that it
+                    // fetches.
                     .set("fetch.message.max.bytes", "131072");
-                // The group protocol of KIP-848 assigns on the cluster, and refuses the property.
+                // With KIP-848, the broker assigns the partitions, and librdkafka refuses this property.
                 if !self.uses_consumer_protocol() {
                     config.set("partition.assignment.strategy", "cooperative-sticky");
                 }
@@ -218,7 +220,8 @@ impl KafkaProperties {
                 let hint = nearest(name, COMMON_PROPERTIES.iter().copied())
                     .filter(|near| near != name)
                     .map_or_else(String::new, |near| format!(" (did you mean {near}?)"));
-                // The error's own text has the value, which may be a secret under a wrong name.
+                // Do not use the error's own text: it includes the value, which may be a secret under a misspelled
+                // name.
                 let shown = match (&e, &self.given[name]) {
                     (KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, ..), _) => "no such property",
                     (KafkaError::ClientConfig(_, reason, ..), Secret::Literal(_)) => reason,
@@ -231,7 +234,7 @@ impl KafkaProperties {
     }
 }
 
-/// Properties that say how to reach the cluster and as whom.
+/// Whether a property configures the connection to the cluster or the authentication.
 fn is_connection(name: &str) -> bool {
     [
         "bootstrap.",
@@ -248,7 +251,7 @@ fn is_connection(name: &str) -> bool {
     .any(|prefix| name.starts_with(prefix))
 }
 
-/// Names that users misspell, for hints only.
+/// Common property names. They are used only to suggest a correction for a misspelled name.
 const COMMON_PROPERTIES: [&str; 24] = [
     "bootstrap.servers",
     "security.protocol",

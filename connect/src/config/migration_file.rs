@@ -1,4 +1,4 @@
-//! The file of `connect move`.
+//! The configuration file of `connect move`.
 
 use super::{ConfigError, KafkaProperties, Secret, invalid, parse_toml, read_file};
 use bytesize::ByteSize;
@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 pub struct MigrationConfig {
     /// How to reach the old cluster.
     pub kafka: KafkaProperties,
-    /// What moves, and where to.
+    /// What is migrated, and to which store.
     #[serde(rename = "move")]
     pub section: MigrationSection,
 }
 
-/// `[move]`: what moves, and where to.
+/// `[move]`: what is migrated, and to which store.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MigrationSection {
@@ -29,17 +29,17 @@ pub struct MigrationSection {
     pub authority: Option<PathBuf>,
     /// `<namespace>.<database>`. The default is the database of the store's Kafka clients.
     pub database: Option<String>,
-    /// An owner of the store.
+    /// The user to authenticate as, who must be an owner of the store.
     pub user: Option<String>,
-    /// The password of that user.
+    /// The password of `user`.
     pub password: Option<Secret>,
-    /// The topics that move.
+    /// The topics to migrate.
     #[serde(default)]
     pub topics: TopicSelection,
     /// Whether ACLs become grants.
     #[serde(default = "default_acls")]
     pub acls: bool,
-    /// Uncompressed bytes of records per second that `copy` and `verify` read at most.
+    /// The maximum rate at which `copy` and `verify` read, in uncompressed record bytes per second.
     pub rate: Option<ByteSize>,
 }
 
@@ -56,7 +56,8 @@ impl TopicSelection {
         self.names.is_empty() && self.patterns.is_empty()
     }
 
-    /// A topic that begins with `__` is selected only by its name, or by a pattern that begins so.
+    /// Whether `topic` is selected. A topic that begins with `__` is selected only by its name, or by a pattern that
+    /// begins with `^__`.
     pub(crate) fn contains(&self, topic: &str) -> bool {
         let is_ordinary = !topic.starts_with("__");
         let matches = |pattern: &Regex| {
@@ -93,7 +94,7 @@ impl TryFrom<Vec<String>> for TopicSelection {
 }
 
 impl MigrationConfig {
-    /// Reads and checks the file at `path`, and Kafka's secrets.
+    /// Reads and validates the file at `path`, and reads the secrets of `[kafka]`.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let mut config: Self = parse_toml(&read_file(path)?, path)?;
         config.kafka.check()?;
@@ -112,7 +113,7 @@ impl MigrationConfig {
 }
 
 impl MigrationSection {
-    /// The address of the store's route. An error does not repeat `to`: it may hold a secret.
+    /// The URL of the store's migration endpoint. An error does not quote `to`, which may hold a secret.
     pub(crate) fn url(&self) -> Result<Url, ConfigError> {
         let implied = if self.authority.is_some() { "https" } else { "http" };
         let (scheme, address) = self.to.split_once("://").unwrap_or((implied, &self.to));

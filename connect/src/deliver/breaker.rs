@@ -1,14 +1,15 @@
-//! Stops deliveries to a run that takes none, so that its records wait instead of failing one by one.
+//! A circuit breaker: pauses deliveries to a handler that accepts nothing, so that records wait instead of failing one
+//! by one.
 
 use std::time::{Duration, Instant};
 
 /// Failures in a row that open the breaker.
 const FAILURE_THRESHOLD: u32 = 5;
-/// If the records may be at fault, the first pause is the usual one divided by this.
+/// If the records may have caused the outage, the first pause is the base pause divided by this number.
 const FIRST_PAUSE_DIVISOR: u32 = 64;
 
-/// Stops deliveries to a run that takes none. While it is open, one delivery at a time probes the run. Pure: times are
-/// given to it.
+/// A circuit breaker for the handler. While it is open, only one delivery at a time is admitted, as a probe. It reads
+/// no clock: the caller passes the time.
 #[derive(Debug)]
 pub struct Breaker {
     base: Duration,
@@ -16,12 +17,12 @@ pub struct Breaker {
     open: Option<Open>,
 }
 
-/// Why the run takes no records.
+/// Why the handler accepts no records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outage {
-    /// It is down or overloaded.
+    /// The handler is down or overloaded.
     Unavailable,
-    /// The records that it got may be the cause, so the first probes follow each other quickly.
+    /// The delivered records may be the cause, so the first probes follow each other quickly.
     Unclear,
 }
 
@@ -37,7 +38,7 @@ struct Open {
 }
 
 impl Breaker {
-    /// A closed breaker that probes every `base`.
+    /// Creates a closed breaker. `base` is the usual pause between probes while it is open.
     pub fn new(base: Duration) -> Self {
         Self {
             base,
@@ -58,18 +59,20 @@ impl Breaker {
         }
     }
 
-    /// The run answered, whatever it said of the record. Returns whether the breaker was open.
+    /// Closes the breaker because the handler responded, whether or not it accepted the record. Returns whether the
+    /// breaker was open.
     pub fn on_response(&mut self) -> bool {
         self.failures = 0;
         self.open.take().is_some()
     }
 
-    /// The run failed. Returns whether this opened the breaker.
+    /// Counts a failed delivery. `pause` is the minimum wait that the handler requested. Returns whether this failure
+    /// opened the breaker.
     pub fn failed(&mut self, now: Instant, reason: &str, outage: Outage, pause: Option<Duration>) -> bool {
         self.failures = self.failures.saturating_add(1);
         if let Some(open) = &mut self.open {
             reason.clone_into(&mut open.reason);
-            // Deliveries that had begun before the breaker opened also end here. They are no probes.
+            // Deliveries that began before the breaker opened also fail here. They do not count as probes.
             if open.probing {
                 open.probing = false;
                 open.failed_probes += 1;
@@ -103,7 +106,7 @@ impl Breaker {
         true
     }
 
-    /// The probe ended without news of the run. The next one may start at once.
+    /// Ends a probe that gave no information about the handler. The next probe may start at once.
     pub fn abandoned(&mut self) {
         if let Some(open) = &mut self.open {
             open.probing = false;
@@ -120,7 +123,7 @@ impl Breaker {
         self.open.as_ref().map(|open| (open.failed_probes, open.outage))
     }
 
-    /// When the next probe may start, if one is due.
+    /// When the next probe may start. `None` if the breaker is closed, or a probe is in flight.
     pub fn next_probe(&self) -> Option<Instant> {
         self.open
             .as_ref()

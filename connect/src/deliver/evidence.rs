@@ -1,22 +1,23 @@
 //! Decides whether a failed attempt counts against its record.
 //!
-//! A firewall and an expired token both answer 403. A bad record and a broken database both cause a 500. Only the
-//! deliveries of other records show which it is: a record is at fault if it fails before and after a time in which the
-//! run worked.
+//! The status alone does not show whether the record or the handler is at fault. A firewall rule and an expired token
+//! both cause a 403, and a bad record and a broken database both cause a 500. Only the deliveries of other records can
+//! decide: a record is at fault if it fails both before and after a period in which the handler worked.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// A run works if it accepts more than this many records at once for each that it accepts after a failure.
+/// The handler counts as working if the records that it accepts without a failure outnumber those that it accepts after
+/// a failure by more than this factor.
 const DIRECT_PER_RECOVERED: u64 = 4;
 
-/// What the run has accepted. Pure: times are given to it.
+/// Statistics of the records that the handler has accepted. It reads no clock: the caller passes the time.
 #[derive(Debug, Default)]
 pub struct Evidence {
-    /// Records that the run accepted without failing on them.
+    /// Records that the handler accepted without failing on them.
     direct: u64,
-    /// Records that the run accepted after it had failed on them. Those failures were its own fault.
+    /// Records that the handler accepted after it had failed on them. Those failures were the handler's fault.
     recovered: u64,
     /// When the latest accepted delivery began.
     latest_start: Option<Instant>,
@@ -24,7 +25,7 @@ pub struct Evidence {
     in_outage: Option<Arc<AtomicBool>>,
 }
 
-/// The evidence at the time of a record's failure.
+/// A snapshot of the `Evidence` counters, taken when a record failed.
 #[derive(Debug)]
 pub struct FailureMark {
     at: Instant,
@@ -34,7 +35,7 @@ pub struct FailureMark {
 }
 
 impl Evidence {
-    /// The run accepted a delivery that began at `started`. The record has a `mark` if it failed before.
+    /// Counts an accepted delivery that began at `started`. `mark` is set if the record had failed before.
     pub fn accept(&mut self, started: Instant, mark: Option<&FailureMark>) {
         match mark {
             Some(_) => self.recovered += 1,
@@ -44,7 +45,7 @@ impl Evidence {
         self.in_outage = None;
     }
 
-    /// The run failed on a record, which keeps the mark.
+    /// Notes a failed delivery. The caller stores the returned mark with the record.
     pub fn fail(&mut self, now: Instant) -> FailureMark {
         FailureMark {
             at: now,
@@ -54,20 +55,22 @@ impl Evidence {
         }
     }
 
-    /// The failures since the last accepted record were part of an outage.
+    /// Marks all failures since the last accepted record as part of an outage, so that they do not count against their
+    /// records.
     pub fn end_outage(&mut self) {
         if let Some(in_outage) = self.in_outage.take() {
             in_outage.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether the run has accepted a delivery that began after this failure. An earlier one proves nothing: it may
-    /// have passed just before a token expired.
+    /// Whether the handler has accepted a delivery that began after the marked failure. An earlier delivery proves
+    /// nothing: it may have succeeded just before a token expired.
     pub fn has_accepted_since(&self, mark: &FailureMark) -> bool {
         self.latest_start > Some(mark.at)
     }
 
-    /// Whether the run worked for other records at this failure, and since.
+    /// Whether the handler has worked for other records since the marked failure, and that failure was not part of an
+    /// outage.
     pub fn has_worked_since(&self, mark: &FailureMark) -> bool {
         self.has_accepted_since(mark)
             && !mark.in_outage.load(Ordering::Relaxed)

@@ -1,8 +1,8 @@
 //! Delivery to a command on this machine: one event per line in, one verdict per line out.
 //!
-//! The command stays alive and may answer in any order, so it can work on as many events at once as
-//! `source.concurrency` allows. It is started at the first event, and again at the next event after it ended.
-//! If it ends or hangs with events unanswered, it gets those again one at a time, to find the cause.
+//! The command keeps running and may respond in any order, so it can work on as many events at once as
+//! `source.concurrency` allows. It is started at the first event, and restarted at the next event if it has exited. If
+//! it exits or hangs with events in flight, those events are delivered again one at a time, to find the cause.
 
 mod pending_events;
 
@@ -28,13 +28,13 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 /// Longest line that is read from a command, in bytes.
 const MAX_LINE_BYTES: usize = 1024 * 1024;
 
-/// Bytes of a message that are printed at once.
+/// The maximum bytes of the command's standard error that are printed as one line.
 const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// Time that a command has to end after its standard input was closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// More turns than there can be deliveries.
+/// The size of the `permits` semaphore. It exceeds any possible number of concurrent deliveries.
 const ALL_PERMITS: u32 = 1 << 24;
 
 /// A command that gets events on its standard input.
@@ -43,9 +43,9 @@ pub struct ExecRun {
     command: Vec<String>,
     timeout: Duration,
     terminal: Option<Terminal>,
-    /// The queue and the task of [`supervise`], from the first event on.
+    /// The request queue and the task of [`supervise`]. `None` until the first event.
     supervisor: Mutex<Option<(mpsc::Sender<Request>, JoinHandle<()>)>>,
-    /// A delivery takes one turn, or all of them if it must be alone.
+    /// A delivery takes one permit, or all permits if it must run alone.
     permits: Semaphore,
 }
 
@@ -61,8 +61,8 @@ struct Request {
 struct VerdictLine {
     /// The event's `id`.
     id: String,
-    /// HTTP status: the same table as for an endpoint. Required, so that a line that only repeats the event accepts
-    /// nothing.
+    /// An HTTP status code, interpreted as for an HTTP handler. The field is required, so that a command that only
+    /// echoes the event does not accept it by accident.
     status: u16,
     #[serde(default, deserialize_with = "any_text")]
     run: Option<String>,
@@ -88,7 +88,7 @@ impl ExecRun {
         }
         drop(permit);
         let _alone = self.permits.acquire_many(ALL_PERMITS).await;
-        // Ends in the second round at the latest: a new process then receives this event only.
+        // The loop runs at most twice: the second iteration starts a new process, which receives only this event.
         loop {
             if let Ok(verdict) = self.send(event).await {
                 return verdict;
@@ -154,7 +154,7 @@ async fn supervise(
             continue;
         };
         let waiting = Mutex::new(PendingEvents::default());
-        // Comes last, so that it watches the events that were just written.
+        // Polled last in the `select!`, so that it also watches the events that were just written.
         let cancelled = poll_fn(|context| waiting.lock().poll_cancelled(context));
         let reason = tokio::select! {
             biased;
@@ -162,13 +162,14 @@ async fn supervise(
             reason = read(&mut output, timeout, &waiting) => reason,
             () = cancelled => "had events whose delivery was interrupted",
         };
-        // It must not go on with cancelled events: the partition's next owner delivers later ones of their keys.
+        // Kill the command at once if it has cancelled events: the partition's next owner may already deliver later
+        // events with the same keys.
         let grace = if waiting.lock().has_cancelled() {
             Duration::ZERO
         } else {
             EXIT_TIMEOUT
         };
-        // It may still print while it cleans up.
+        // Keep draining the command's output, because it may still print while it cleans up.
         tokio::spawn(async move { tokio::io::copy(&mut output, &mut tokio::io::sink()).await });
         let reason = format!("{} {}", command[0], end(child, reason, grace).await);
         let waiting = waiting.into_inner();
@@ -215,7 +216,7 @@ async fn write(
             input.flush().await
         };
         if written.await.is_err() {
-            // Its last responses may still be in the pipe.
+            // Give the reader time: the command's last responses may still be in the pipe.
             tokio::time::sleep(EXIT_TIMEOUT).await;
             return "closed its standard input";
         }
@@ -224,7 +225,8 @@ async fn write(
     "is no longer needed"
 }
 
-/// Hands answers to the deliveries that wait for them. Ends if the command ends or hangs.
+/// Reads the command's verdicts, and passes each to its waiting delivery. Returns the reason if the command exits or
+/// hangs.
 async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<PendingEvents>) -> &'static str {
     let mut lines = FramedRead::new(output, LinesCodec::new_with_max_length(MAX_LINE_BYTES));
     loop {
@@ -254,7 +256,8 @@ fn take(line: &str, waiting: &Mutex<PendingEvents>) {
     }
 }
 
-/// Prints what the command says to people. Any bytes are taken, so that no message can harm the command.
+/// Prints the command's standard error, line by line. Invalid UTF-8 and long lines are tolerated, so that no message
+/// blocks or breaks the command.
 async fn forward(messages: impl AsyncRead + Unpin, mut print: impl FnMut(&str)) {
     let _guard = ExitOnPanic("the reader of the command's messages");
     let mut messages = BufReader::new(messages);
@@ -266,13 +269,13 @@ async fn forward(messages: impl AsyncRead + Unpin, mut print: impl FnMut(&str)) 
     }
 }
 
-/// Ends the command, and says how it ended.
+/// Waits up to `grace` for the command to exit, and then kills it. Returns a description of how it ended.
 async fn end(mut child: Child, reason: &'static str, grace: Duration) -> String {
     let ended = tokio::time::timeout(grace, child.wait()).await;
     match ended {
         Ok(Ok(status)) => format!("ended with {status}"),
         _ => {
-            // Whatever the command has started ends with it.
+            // Kill the whole process group, including the command's child processes.
             if let Some(group) = child.id().and_then(|id| i32::try_from(id).ok()) {
                 // SAFETY: the child leads a process group of its own, and has not been waited for.
                 unsafe { libc::killpg(group, libc::SIGKILL) };

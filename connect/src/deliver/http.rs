@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tessaridb_registry::http_client::{self, root_cause};
 
-/// Bytes of a response that are read. The rest is not needed.
+/// The maximum bytes of a response body that are read. The rest is ignored.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// An HTTP endpoint that gets one POST per event.
@@ -29,7 +29,7 @@ pub struct HttpRun {
     timeout: Duration,
 }
 
-/// What a run may say in the body of its response.
+/// The optional fields of a handler's response body.
 #[derive(Debug, Default, Deserialize)]
 struct ResponseBody {
     #[serde(default, deserialize_with = "any_text")]
@@ -76,7 +76,8 @@ impl HttpRun {
         verdict
     }
 
-    /// A token that was replaced on disk is taken as soon as the run refuses the old one.
+    /// Reloads the secret headers after the handler has refused the credentials, to pick up a token that was replaced
+    /// on disk.
     async fn read_secrets_again(&self) {
         let secrets = self.secrets.clone();
         match tokio::task::spawn_blocking(move || read(&secrets)).await {
@@ -105,7 +106,7 @@ async fn judge(mut response: Response, sent: &HeaderMap) -> Verdict {
         .and_then(|v| v.to_str().ok())
         .and_then(retry_after);
     let mut body = Vec::new();
-    // A response that breaks off after an accepting status is still an accepting answer.
+    // Errors while reading the body are ignored: a 2xx status accepts the record even if the body breaks off.
     while let Ok(Some(chunk)) = response.chunk().await {
         let capacity = MAX_RESPONSE_BYTES.saturating_sub(body.len());
         body.extend_from_slice(&chunk[..chunk.len().min(capacity)]);
@@ -114,11 +115,11 @@ async fn judge(mut response: Response, sent: &HeaderMap) -> Verdict {
         }
     }
     let parsed: ResponseBody = serde_json::from_slice(&body).unwrap_or_default();
-    let said = parsed
+    let message = parsed
         .error
         .unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
     let run = parsed.run.map(|run| redact(run, sent));
-    Verdict::of_status(status.as_u16(), &redact(said, sent), run, pause)
+    Verdict::of_status(status.as_u16(), &redact(message, sent), run, pause)
 }
 
 /// Removes the request's secrets from a response that repeats them, with or without a scheme such as `Bearer`.

@@ -1,34 +1,35 @@
-//! Tells a record that the run refuses from a run that refuses everything.
+//! Distinguishes a bad record, which the handler refuses, from a broken handler that refuses everything.
 //!
-//! A refusal is undecided until other deliveries show whose fault it is. The record is at fault if the run accepts
-//! another one, or if no other can be tried. The run is at fault if it refuses too many different records in a row.
+//! A refusal is undecided until other deliveries show whose fault it is. The record is at fault if the handler accepts
+//! another record, or if there is no other record to try. The handler is at fault if it refuses too many different
+//! records in a row.
 
 use std::time::Instant;
 
 /// Whose fault a refusal is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blame {
-    /// The run refused the record before, and has accepted others since.
+    /// The handler refused the record before, and has accepted other records since.
     Record,
-    /// The run accepts nothing.
+    /// The handler accepts nothing.
     Run,
-    /// Other deliveries will show.
+    /// Not known yet. The outcomes of other deliveries will decide.
     Undecided,
 }
 
-/// What the run has accepted and refused. Pure: times are given to it.
+/// Counts the records that the handler has accepted and refused. It reads no clock: the caller passes the time.
 #[derive(Debug, Default)]
 pub struct Refusals {
     limit: u32,
     accepted: u64,
     /// Different records that were refused since the last accepted one.
     in_a_row: u32,
-    /// Since when the run is at fault, and what it said last.
+    /// Since when the handler is at fault, and the reason for its last refusal.
     fault: Option<(Instant, String)>,
 }
 
 impl Refusals {
-    /// The run is at fault from `limit` refusals in a row on.
+    /// Creates a tracker that blames the handler once it has refused `limit` different records in a row.
     pub fn new(limit: u32) -> Self {
         Self {
             limit,
@@ -36,15 +37,15 @@ impl Refusals {
         }
     }
 
-    /// The run accepted a record. All undecided refusals are their records' fault.
+    /// Counts an accepted record. The caller can now blame all undecided refusals on their records.
     pub fn accept(&mut self) {
         self.accepted += 1;
         self.in_a_row = 0;
         self.fault = None;
     }
 
-    /// The run refused a record. `mark` belongs to the record, and begins as `None`. With [`Blame::Run`], all undecided
-    /// refusals are the run's fault, too.
+    /// Counts a refusal, and decides whose fault it is. The caller stores `mark` with the record, initially as `None`.
+    /// If the result is [`Blame::Run`], all undecided refusals are the handler's fault, too.
     pub fn refuse(&mut self, mark: &mut Option<u64>, reason: &str, now: Instant) -> Blame {
         match mark.replace(self.accepted) {
             Some(before) if before < self.accepted && self.fault.is_none() => return Blame::Record,
@@ -59,7 +60,7 @@ impl Refusals {
         Blame::Run
     }
 
-    /// Since when the run refuses everything, and why.
+    /// Since when the handler refuses everything, and why.
     pub fn fault(&self) -> Option<(Instant, &str)> {
         self.fault.as_ref().map(|(since, reason)| (*since, reason.as_str()))
     }

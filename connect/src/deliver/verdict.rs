@@ -1,49 +1,50 @@
-//! Whose fault a failed delivery is. Everything else follows from that: see `docs/connect/connect.md`.
+//! Classifies the outcome of a delivery. The class decides about retries and dead letters: see
+//! `docs/connect/connect.md`.
 
 use reqwest::StatusCode;
 use serde::Deserializer;
 use serde_json::Value;
 use std::time::{Duration, SystemTime};
 
-/// Longest pause that a run may ask for with `Retry-After`.
+/// Longest pause that a handler may ask for with `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
-/// Characters of a response that an error shows.
+/// The maximum characters of a response that an error message quotes.
 const MAX_REASON_CHARS: usize = 300;
 
-/// What became of a delivery.
+/// The outcome of a delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// The run has the record.
+    /// The handler has accepted the record.
     Accepted {
-        /// How the run names what it started.
+        /// The handler's own label for the work that it started.
         run: Option<String>,
     },
-    /// The run will never take this record.
+    /// The handler will never accept this record.
     Refused(Failure),
-    /// The run cannot take this record now, but may take others.
+    /// The handler cannot accept this record now, but may accept other records.
     Busy(Failure),
-    /// The run failed while it had the record. The record may be the cause.
+    /// The handler failed while it had the record. The record may be the cause.
     Failed(Failure),
-    /// The run is down or overloaded. The record is not the cause.
+    /// The handler is down or overloaded. The record is not the cause.
     Unavailable(Failure),
-    /// The address, the credentials or the form of the request are wrong. If the run accepts other records, a
-    /// firewall or a rule objects to this record instead.
+    /// The URL, the credentials or the form of the request are wrong. If the handler accepts other records, the cause
+    /// is instead a firewall or rule that blocks this record.
     Misconfigured(Failure),
 }
 
 /// Why a delivery failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Failure {
-    /// HTTP status, if the run answered.
+    /// The HTTP status, if the handler responded.
     pub status: Option<u16>,
-    /// One line for people.
+    /// A one-line description for logs and dead letters.
     pub reason: String,
-    /// Pause that the run requested.
+    /// Pause that the handler requested.
     pub retry_after: Option<Duration>,
 }
 
 impl Failure {
-    /// A failure without a response of the run.
+    /// A failure for which the handler sent no response.
     pub fn because(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
@@ -53,13 +54,13 @@ impl Failure {
 }
 
 impl Verdict {
-    /// The verdict of an HTTP status. `said` is what the run said of it.
-    pub fn of_status(status: u16, said: &str, run: Option<String>, retry_after: Option<Duration>) -> Self {
+    /// Classifies an HTTP status. `message` is the handler's error text.
+    pub fn of_status(status: u16, message: &str, run: Option<String>, retry_after: Option<Duration>) -> Self {
         let name = StatusCode::from_u16(status).map_or_else(|_| status.to_string(), |code| code.to_string());
-        let printable = said.chars().map(|c| if c.is_control() { ' ' } else { c });
+        let printable = message.chars().map(|c| if c.is_control() { ' ' } else { c });
         let reason = match printable.take(MAX_REASON_CHARS).collect::<String>().trim() {
             "" => name,
-            said => format!("{name}: {said}"),
+            message => format!("{name}: {message}"),
         };
         let failure = Failure {
             status: Some(status),
@@ -73,7 +74,7 @@ impl Verdict {
             // Some services report their rate limit this way.
             403 if retry_after.is_some() => Self::Unavailable(failure),
             401 | 403 | 404 | 405 | 407 | 410 | 421 => Self::Misconfigured(failure),
-            // These are about the form of the request, which is the same for all records.
+            // These statuses concern the form of the request, which is the same for all records.
             402 | 406 | 411 | 414 | 415 | 417 | 426 | 428 | 431 => Self::Misconfigured(failure),
             400..=499 => Self::Refused(failure),
             500..=599 if retry_after.is_some() => Self::Unavailable(failure),
@@ -83,17 +84,17 @@ impl Verdict {
         }
     }
 
-    /// The run got the record and did not answer.
+    /// The verdict if the handler received the record and did not respond.
     pub fn no_response(reason: impl Into<String>) -> Self {
         Self::Failed(Failure::because(reason))
     }
 
-    /// The run did not get to the record.
+    /// The verdict if the record did not reach the handler.
     pub fn unavailable(reason: impl Into<String>) -> Self {
         Self::Unavailable(Failure::because(reason))
     }
 
-    /// Nothing gets through until a person has changed something.
+    /// The verdict if no delivery can succeed until an operator fixes the configuration.
     pub fn misconfigured(reason: impl Into<String>) -> Self {
         Self::Misconfigured(Failure::because(reason))
     }
@@ -108,13 +109,14 @@ impl Verdict {
         }
     }
 
-    /// The status of a delivery that failed, if the run answered.
+    /// The HTTP status of a failed delivery, if the handler responded.
     pub fn status(&self) -> Option<u16> {
         self.failure()?.status
     }
 }
 
-/// Reads `run` or `error` of a response. Any JSON will do: these fields are only shown to people.
+/// Deserializes the `run` or `error` field of a response as text. Any JSON value is accepted, because these fields are
+/// only displayed.
 pub(super) fn any_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(match json_tree::deserialize(deserializer)? {
         Value::Null => None,

@@ -1,4 +1,4 @@
-//! Commits what is finished.
+//! Commits the offsets of finished records.
 
 use super::group::{self, Committed, ConnectorConsumer};
 use super::partition::Partition;
@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
-/// Time until a commit is repeated that met a rebalance. None is stored while one lasts, so much can be at stake after
-/// it.
+/// The pause before retrying a commit that failed because of a rebalance. It is short because no commit succeeds during
+/// a rebalance, so much uncommitted progress may have built up.
 const REBALANCE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Sends commits, and takes their responses.
+/// Sends offset commits, and handles their responses.
 pub(super) struct Committer {
     consumer: Arc<ConnectorConsumer>,
     observer: Arc<Observer>,
-    /// Commits that the cluster has not answered.
+    /// The number of commits that await a response.
     in_flight: usize,
     due: Instant,
-    /// Why offsets were not stored that can't be committed again, because their partitions are gone.
+    /// Why a commit failed that can't be retried, because this process no longer owns any partition.
     lost: Option<String>,
 }
 
@@ -37,12 +37,12 @@ impl Committer {
         }
     }
 
-    /// Whether all commits are answered.
+    /// Whether no commit is in flight.
     pub fn is_idle(&self) -> bool {
         self.in_flight == 0
     }
 
-    /// Why a commit failed while there were no partitions, since the last call.
+    /// Returns and clears the reason of a commit that failed after all partitions were given up.
     pub fn take_lost(&mut self) -> Option<String> {
         self.lost.take()
     }
@@ -52,7 +52,7 @@ impl Committer {
         self.due = Instant::now();
     }
 
-    /// Commits the progress of all partitions, unless an earlier commit is on its way.
+    /// Commits the progress of all partitions if a commit is due and no earlier commit is in flight.
     pub fn commit_if_due(&mut self, partitions: &mut Partitions) {
         let now = Instant::now();
         if now >= self.due && self.is_idle() {
@@ -67,7 +67,7 @@ impl Committer {
         self.is_idle() && partitions.all(|partition| uncommitted(partition).is_none())
     }
 
-    /// Commits what has changed of these partitions.
+    /// Commits the progress of each of these partitions that has changed since its last commit.
     pub fn commit(&mut self, assignments: &[Assignment], partitions: &mut Partitions) {
         let mut offsets = TopicPartitionList::new();
         for assignment in assignments {
@@ -91,7 +91,8 @@ impl Committer {
         }
     }
 
-    /// Takes the response to a commit. What was not stored is committed again, as long as the partitions are here.
+    /// Handles the response to a commit. After a failure, the partitions that this process still owns are committed
+    /// again.
     pub fn on_response(&mut self, response: Committed, partitions: &mut Partitions) {
         self.in_flight = self.in_flight.saturating_sub(1);
         let reason = match response {

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-/// The records that were read and are not finished, and what is known of the run.
+/// Holds the records that were read and are not finished, and tracks the health of the handler.
 pub(super) struct Dispatcher {
     environment: Environment,
     work: Arc<Work>,
@@ -28,10 +28,11 @@ pub(super) struct Dispatcher {
     in_flight: HashMap<QueueId, AbortHandle>,
     breaker: Breaker,
     evidence: Evidence,
-    /// Since when the run seems misconfigured, and why. One record can show that, but does not open the breaker.
+    /// Since when the handler seems misconfigured, and why. A single record can reveal this without opening the
+    /// breaker.
     misconfigured: Option<(Instant, String)>,
     refusals: Refusals,
-    /// Refused records that wait until it is known whose fault that is.
+    /// Refused records that wait until it is known whether they or the handler are at fault.
     undecided: Vec<Item>,
 }
 
@@ -52,12 +53,12 @@ impl Dispatcher {
         }
     }
 
-    /// The records that wait.
+    /// The queues of the records that wait for their next step.
     pub fn scheduler(&self) -> &Scheduler<Item> {
         &self.scheduler
     }
 
-    /// The partition of each step that runs.
+    /// The partition of each step in flight, with one item per step.
     pub fn in_flight(&self) -> impl ExactSizeIterator<Item = Assignment> {
         self.in_flight.keys().map(|(assignment, _)| *assignment)
     }
@@ -67,7 +68,7 @@ impl Dispatcher {
         self.in_flight().any(|assignment| assignments.contains(&assignment))
     }
 
-    /// Since when the run takes no records, and why.
+    /// Since when the handler accepts no records, and why.
     pub fn outage(&self) -> Option<(Instant, &str)> {
         let misconfigured = self.misconfigured.as_ref().map(|(since, why)| (*since, why.as_str()));
         self.breaker.open().or_else(|| self.refusals.fault()).or(misconfigured)
@@ -86,13 +87,13 @@ impl Dispatcher {
         self.scheduler.push(item.queue, item);
     }
 
-    /// Drops the records of a partition that wait.
+    /// Drops the waiting records of a partition. Its steps in flight continue.
     pub fn revoke(&mut self, assignment: Assignment) {
         self.scheduler.revoke(assignment);
         self.undecided.retain(|item| item.queue.0 != assignment);
     }
 
-    /// Also ends its steps that run.
+    /// Drops the waiting records of a partition, and aborts its steps in flight.
     pub fn abort(&mut self, assignment: Assignment) {
         self.revoke(assignment);
         for (_, step) in self.in_flight.extract_if(|(of, _), _| *of == assignment) {
@@ -101,7 +102,7 @@ impl Dispatcher {
         }
     }
 
-    /// Starts steps as long as there are records, room, and a run that answers.
+    /// Starts steps while records are ready, `source.concurrency` is not reached, and the breaker admits deliveries.
     pub fn dispatch(&mut self) {
         let now = Instant::now();
         let concurrency = self.environment.source.concurrency;
@@ -124,7 +125,7 @@ impl Dispatcher {
         Some(due.saturating_duration_since(Instant::now()))
     }
 
-    /// Starts the next step of a record. Its queue rests until the step has finished.
+    /// Starts the next step of a record. No other record of its queue starts until the step has finished.
     fn start(&mut self, mut item: Item) {
         if item.step == ItemStep::Deliver {
             item.attempts = item.attempts.saturating_add(1);
@@ -138,7 +139,7 @@ impl Dispatcher {
         let signals = self.environment.signals.clone();
         let queue = item.queue;
         let task = self.runtime.spawn(async move {
-            // A defect that one record lays bare must not stop the others.
+            // Catch panics: a bug that one record triggers must not stop the other records.
             let step = AssertUnwindSafe(work.step(&mut item)).catch_unwind().await;
             let outcome =
                 step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
@@ -148,14 +149,14 @@ impl Dispatcher {
         self.in_flight.insert(queue, task.abort_handle());
     }
 
-    /// Takes the end of a step of `partition`.
+    /// Handles the outcome of a finished step for a record of `partition`.
     pub fn finished(&mut self, attempt: Attempt, partition: &mut Partition) {
         self.environment.observer.attempt(&attempt);
         let Attempt { mut item, outcome, .. } = attempt;
         self.in_flight.remove(&item.queue);
         item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
         if !matches!(outcome, StepOutcome::Delivered(..)) {
-            // It may have taken the place of a probe.
+            // The breaker may have admitted this step as its probe, but the step never reached the handler.
             self.breaker.abandoned();
         }
         match outcome {
@@ -211,7 +212,7 @@ impl Dispatcher {
                 if matches!(verdict, Verdict::Misconfigured(_)) && partition.ledger.attempts(item.record.offset) == 0 {
                     self.report_misconfigured(&item, failure);
                 }
-                // A record that fails again says nothing new about the run, so it does not open the breaker.
+                // A record that fails again says nothing new about the handler, so it does not open the breaker.
                 if item.failed_at.is_none() || self.breaker.open().is_some() {
                     self.run_failed(failure, Outage::Unclear);
                 }
@@ -233,7 +234,7 @@ impl Dispatcher {
         }
     }
 
-    /// Reports the run if it has rejected a record twice, and accepted nothing in between.
+    /// Logs that the handler seems misconfigured if it has rejected a record twice, and accepted nothing in between.
     fn report_misconfigured(&mut self, item: &Item, failure: &Failure) {
         let Some(mark) = &item.failed_at else { return };
         if self.misconfigured.is_none() && !self.evidence.has_accepted_since(mark) {
@@ -276,7 +277,8 @@ impl Dispatcher {
         self.scheduler.release(item.queue);
     }
 
-    /// The record is at fault: it becomes a dead letter, or waits for a person where there is no topic for that.
+    /// Handles a record that is at fault. It becomes a dead letter. Without a dead-letter topic, it blocks its key and
+    /// is retried every `retry.max`.
     fn give_up(&mut self, mut item: Item, stage: Stage) {
         if self.work.dead_letters.is_some() {
             item.step = ItemStep::DeadLetter(stage);
@@ -293,11 +295,11 @@ impl Dispatcher {
         self.hold(item, self.environment.retry.max);
     }
 
-    /// The record may be the cause of the failure. The attempt counts only if the run has worked for others since the
-    /// record's last failure.
+    /// Handles a failure that the record may have caused: retries the record, or gives it up after `retry.attempts`.
+    /// The attempt counts only if the handler has worked for other records since the record's last failure.
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let is_outage = self.breaker.open().is_some();
-        // Otherwise the old mark stays: a slow run may accept no other record within one pause.
+        // Keep the old mark until another record was accepted: a slow handler may accept none within one retry pause.
         if item.failed_at.is_none() || item.was_overtaken || is_outage {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }

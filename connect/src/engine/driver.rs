@@ -1,7 +1,8 @@
 //! The engine's thread: it owns all parts of the engine, so none of them needs a lock.
 //!
-//! Everything that happens on other threads (callbacks of librdkafka, deliveries on the async runtime) reaches it as a
-//! [`Signal`]. It never waits for a run, so the group's heartbeat and poll deadlines hold however slow the run is.
+//! Everything that happens on other threads (callbacks of librdkafka, deliveries on the async runtime) reaches the
+//! driver as a [`Signal`]. The driver never waits for the handler, so it meets the group's heartbeat and poll deadlines
+//! however slow the handler is.
 
 use super::committer::Committer;
 use super::dispatcher::Dispatcher;
@@ -20,28 +21,28 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-/// Longest time between two looks at the consumer and at what is due.
+/// The longest time between two polls of the consumer, and between two checks for work that is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two snapshots for the observer.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Something that the driver must look at.
+/// A notification for the driver.
 #[derive(Debug)]
 pub(super) enum Signal {
     /// A partition has records to read.
     Readable(Assignment),
     /// The consumer has events.
     Events,
-    /// The group moves partitions.
+    /// The group assigns or revokes partitions.
     Rebalance(Rebalance),
-    /// The cluster answered a commit.
+    /// The response to a commit has arrived.
     Committed(Committed),
-    /// The client has trouble with the cluster.
+    /// The Kafka client reported an error.
     Trouble {
         code: Option<RDKafkaErrorCode>,
         reason: String,
     },
-    /// The client's own figures, once a second.
+    /// librdkafka's statistics, sent once a second.
     Statistics(Box<Statistics>),
     /// The cluster reported the end of a partition.
     EndOffset(Assignment, i64),
@@ -49,7 +50,7 @@ pub(super) enum Signal {
     Topic(String, TopicStatus),
     /// A step of a record has ended.
     Finished(Box<Attempt>),
-    /// Finish what is in flight, and end.
+    /// A request to finish the deliveries in flight, and stop.
     Stop,
 }
 
@@ -90,7 +91,7 @@ impl Driver {
         }
     }
 
-    /// Works until a stop is requested or it cannot continue. Then commits what is finished.
+    /// Runs the engine until a stop is requested or an error occurs. Then commits the offsets of finished records.
     pub fn run(mut self) -> Result<(), EngineError> {
         let result = self.work();
         let Pipeline {
@@ -181,7 +182,7 @@ impl Driver {
         if Instant::now() < self.poll_due {
             return Ok(());
         }
-        // Also without events: this is the sign of life that `max.poll.interval.ms` asks for.
+        // Poll regularly even without events, because `max.poll.interval.ms` requires it.
         self.poll_due = Instant::now() + POLL_INTERVAL;
         (0..EVENTS_PER_TURN).try_for_each(|_| match self.consumer.poll(Duration::ZERO) {
             Some(Err(e)) => check_fatal(e.rdkafka_error_code(), &e.to_string()),
@@ -190,7 +191,7 @@ impl Driver {
     }
 }
 
-/// Fails at an error that does not pass by itself.
+/// Returns an error if `code` is permanent: a denial, or a fatal client error.
 fn check_fatal(code: Option<RDKafkaErrorCode>, reason: &str) -> Result<(), EngineError> {
     match code {
         Some(code) if EngineError::is_denial(code) => Err(EngineError::Denied(reason.to_owned())),
@@ -199,7 +200,8 @@ fn check_fatal(code: Option<RDKafkaErrorCode>, reason: &str) -> Result<(), Engin
     }
 }
 
-/// After a panic, too, the consumer must be able to close, or the process would hang, and the group with it.
+/// Releases the partitions and completes pending rebalances, even after a panic. Otherwise the consumer could not
+/// close, and both the process and its group would hang.
 impl Drop for Driver {
     fn drop(&mut self) {
         self.pipeline.partitions.clear();

@@ -1,7 +1,7 @@
 //! The consumer group's side of the engine: librdkafka's callbacks become signals to the driver.
 //!
-//! A rebalance callback only records the request. The driver answers it later, once deliveries have drained, so that no
-//! callback ever blocks librdkafka.
+//! A rebalance callback only queues the request. The driver completes the rebalance later, once deliveries have
+//! drained, so that no callback ever blocks librdkafka.
 
 use super::driver::Signal;
 use crate::librdkafka::{self, error_message};
@@ -19,51 +19,50 @@ use std::time::Duration;
 /// Time limit for a query of offsets.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The consumer of a connector.
 pub(super) type ConnectorConsumer = BaseConsumer<Callbacks>;
 
 /// Receives librdkafka's callbacks, on the thread that polls the consumer.
 #[derive(Debug)]
 pub(super) struct Callbacks {
     signals: Sender<Signal>,
-    /// The driver is gone: rebalances are answered here, so that the consumer can close.
+    /// Set once the driver is gone. The callback then completes rebalances itself, so that the consumer can close.
     closing: AtomicBool,
     pub watchdog: Watchdog,
 }
 
-/// What a rebalance asks for. Partitions stay as they are until the driver answers it.
+/// The change that a rebalance requests. The assignment stays unchanged until the driver completes the rebalance.
 #[derive(Debug)]
 pub(super) enum Rebalance {
-    /// Begin with these partitions.
+    /// Start consuming these partitions.
     Assign(TopicPartitionList),
     /// Give these partitions up.
     Revoke(TopicPartitionList),
-    /// The same, but they may have another owner already.
+    /// Give these partitions up. Unlike with `Revoke`, they may already have another owner.
     Lost(TopicPartitionList),
 }
 
 impl Rebalance {
-    /// Answers at once: gives the partitions up, or accepts none.
+    /// Completes the rebalance at once: gives up revoked partitions, and accepts no assigned ones.
     pub fn dismiss(self, consumer: &ConnectorConsumer) {
-        let responded = match (self, consumer.rebalance_protocol()) {
+        let result = match (self, consumer.rebalance_protocol()) {
             (Self::Assign(_), _) => accept(consumer, &TopicPartitionList::new()),
             (Self::Revoke(given) | Self::Lost(given), RebalanceProtocol::Cooperative) => {
                 consumer.incremental_unassign(&given)
             }
             _ => consumer.unassign(),
         };
-        if let Err(e) = responded {
+        if let Err(e) = result {
             tracing::warn!("a rebalance could not be handled: {e}");
         }
     }
 }
 
-/// What the cluster answered to a commit.
+/// The outcome of a commit.
 #[derive(Debug)]
 pub(super) enum Committed {
     /// The offsets are stored.
     Stored,
-    /// The group is about to have a new generation, and takes no commits until then.
+    /// The group is rebalancing, and accepts no commits until it has its new generation.
     Rebalancing,
     /// The offsets are not stored, for this reason.
     Failed(String),
@@ -78,7 +77,7 @@ impl Callbacks {
         }
     }
 
-    /// From now on, rebalances are answered at once.
+    /// Makes the callback complete all further rebalances at once, without the driver.
     pub fn close(&self) {
         self.closing.store(true, Ordering::Relaxed);
     }
@@ -103,8 +102,8 @@ impl ClientContext for Callbacks {
 
     fn stats_raw(&self, json: &[u8]) {
         self.watchdog.heartbeat();
-        // librdkafka does not escape its strings, such as `client.id`. The driver needs the signal even without
-        // figures.
+        // Parsing can fail because librdkafka does not escape strings such as `client.id`. Send empty statistics then,
+        // because the driver relies on the periodic signal.
         let statistics = serde_json::from_slice(json).unwrap_or_else(|_| {
             let reason = "the client's statistics are unreadable, so the lag may be unknown".into();
             self.signal(Signal::Trouble { code: None, reason });
@@ -146,7 +145,8 @@ impl ConsumerContext for Callbacks {
     }
 }
 
-/// Commits offsets, and has the response signalled. The asynchronous commit of `rdkafka` reports no response.
+/// Commits offsets asynchronously. The response arrives as a `Signal::Committed`. The asynchronous commit of `rdkafka`
+/// is not used, because it reports no response.
 pub(super) fn commit(consumer: &ConnectorConsumer, offsets: &TopicPartitionList) -> KafkaResult<()> {
     let client = consumer.client().native_ptr();
     // SAFETY: the client lives as long as `consumer`, the list is copied, and the reference to the queue is given back.
@@ -165,7 +165,7 @@ pub(super) fn commit(consumer: &ConnectorConsumer, offsets: &TopicPartitionList)
     }
 }
 
-/// The group's commits of these partitions. Blocks.
+/// Fetches the group's committed offsets of these partitions. Blocks the thread.
 pub(super) fn committed(
     consumer: &ConnectorConsumer,
     partitions: TopicPartitionList,
@@ -175,8 +175,8 @@ pub(super) fn committed(
     Ok(commits)
 }
 
-/// The offset behind the last record or transaction marker that a poll of this partition has passed. Unlike
-/// [`Consumer::position`], this does not wait for librdkafka's thread.
+/// The fetch position: the offset after the last record or transaction marker that was polled from this partition.
+/// Unlike [`Consumer::position`], this does not wait for librdkafka's thread.
 pub(super) fn position(consumer: &ConnectorConsumer, topic: &str, partition: i32) -> Option<i64> {
     let mut list = TopicPartitionList::with_capacity(1);
     list.add_partition(topic, partition);
@@ -193,7 +193,7 @@ pub(super) fn accept(consumer: &ConnectorConsumer, partitions: &TopicPartitionLi
     }
 }
 
-/// The offset where a partition of the list begins, if it is a real one.
+/// The numeric offset, or `None` for a special value such as `Invalid` or `End`.
 pub(super) fn offset(of: Offset) -> Option<i64> {
     match of {
         Offset::Offset(offset) => Some(offset),

@@ -12,42 +12,44 @@ use std::time::{Duration, Instant};
 use tessaridb_registry::{CodecError, Part};
 use tokio::sync::Semaphore;
 
-/// Events up to this size, in bytes, are delivered at once.
+/// Events up to this size, in bytes, are delivered without waiting for the memory budget of large events.
 const SMALL_EVENT_BYTES: usize = 1 << 20;
-/// Memory for larger events that are being delivered, in KiB. The memory for records bounds what they are decoded from,
-/// not what they become.
+/// The memory budget, in KiB, for events in flight that exceed `SMALL_EVENT_BYTES`. `source.buffer` bounds only the raw
+/// records, and a decoded event can be much larger.
 const LARGE_EVENTS_KIB: usize = 64 << 10;
 
 /// A record on its way through the engine.
 #[derive(Debug)]
 pub struct Item {
-    /// The record itself.
     pub record: Record,
-    /// Its queue, which rests while a step of the record runs.
+    /// The record's queue in the scheduler. No other record of the queue starts while a step of this record runs.
     pub queue: QueueId,
-    /// What is to be done next.
+    /// The record's next step.
     pub step: ItemStep,
-    /// Why it was not accepted so far.
+    /// Why the record has not been accepted so far.
     pub failures: Option<Failures>,
-    /// Its key as the event shows it, once that was decoded.
+    /// The record's key as it appears in the event. `None` until decoded, or if the record has no key.
     pub key: Option<Box<RawValue>>,
-    /// Attempts that have begun. Of a former owner's attempts, only those that counted are known.
+    /// The number of delivery attempts started. It includes only those attempts of former partition owners that counted
+    /// against the record.
     pub attempts: u32,
-    /// How often its pause has doubled.
+    /// How often the record's retry pause has doubled.
     pub retries: u8,
-    /// When its last step began, or when it was read.
+    /// When the record's last step began, or when the record was read.
     pub started: Instant,
-    /// A failure of which it may be the cause: the first since it was last overtaken.
+    /// Marks a failure that the record may have caused. A new failure replaces the mark only after the handler has
+    /// accepted another record, or during an outage.
     pub failed_at: Option<FailureMark>,
-    /// The run accepted another record between that failure and the start of this step.
+    /// Whether the handler accepted another record between `failed_at` and the start of this step.
     pub was_overtaken: bool,
-    /// The run worked between that failure and the start of this step.
+    /// Whether the handler worked for other records between `failed_at` and the start of this step. If so, another
+    /// failure counts against this record.
     pub is_suspect: bool,
-    /// How many records the run had accepted when it last refused this one.
+    /// How many records the handler had accepted when it last refused this one.
     pub refused_at: Option<u64>,
-    /// The log has said that it waits for a person.
+    /// Whether the warning that this record blocks its key has been logged.
     pub is_reported: bool,
-    /// Its last attempt failed because of the Schema Registry.
+    /// Whether the record's last attempt failed because of the Schema Registry.
     pub waits_for_registry: bool,
 }
 
@@ -73,42 +75,39 @@ impl Item {
     }
 }
 
-/// One step of a record that has ended.
+/// A finished step of a record, with its outcome.
 #[derive(Debug)]
 pub struct Attempt {
-    /// The record.
     pub item: Item,
-    /// What became of it.
     pub outcome: StepOutcome,
-    /// How long the step took.
     pub took: Duration,
 }
 
 /// What is to be done next for a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ItemStep {
-    /// Decode it and hand it to the run.
+    /// Decode the record, and deliver it to the handler.
     Deliver,
-    /// Write it to the dead-letter topic.
+    /// Write the record to the dead-letter topic.
     DeadLetter(Stage),
 }
 
-/// What became of one step.
+/// The outcome of one step.
 #[derive(Debug)]
 pub enum StepOutcome {
-    /// The run got the record.
+    /// A delivery to the handler was attempted, with this verdict.
     Delivered(Verdict, Box<Event>),
-    /// The record cannot be decoded, whatever is tried.
+    /// The record cannot be decoded, and a retry would not help.
     Undecodable(String),
-    /// The Schema Registry did not help.
+    /// The Schema Registry could not supply a usable schema. The step is retried.
     RegistryTrouble(String),
-    /// The dead-letter topic has the record.
+    /// The record is stored in the dead-letter topic.
     DeadLettered,
-    /// The dead-letter topic did not take the record.
+    /// The write to the dead-letter topic failed.
     DeadLetterFailed(String),
 }
 
-/// What the steps of all records share.
+/// The decoder, handler and dead-letter writer that the steps of all records share.
 #[derive(Debug)]
 pub struct Work {
     decoder: Decoder,
@@ -116,12 +115,11 @@ pub struct Work {
     /// The dead-letter topic, if there is one.
     pub dead_letters: Option<DeadLetters>,
     pub(super) origin: EventOrigin,
-    /// Room for large events, in KiB.
+    /// The memory budget for large events, with one permit per KiB.
     large: Semaphore,
 }
 
 impl Work {
-    /// Work for the run, and for the dead-letter topic if there is one.
     pub fn new(decoder: Decoder, run: Run, dead_letters: Option<DeadLetters>, origin: EventOrigin) -> Self {
         Self {
             decoder,
@@ -132,7 +130,7 @@ impl Work {
         }
     }
 
-    /// Does one step.
+    /// Performs the next step of `item`: a delivery, or a write to the dead-letter topic.
     pub async fn step(self: Arc<Self>, item: &mut Item) -> StepOutcome {
         match (item.step, &self.dead_letters) {
             (ItemStep::DeadLetter(stage), Some(dead_letters)) => {
@@ -154,7 +152,8 @@ impl Work {
         if first.body.len() <= SMALL_EVENT_BYTES {
             return Ok((self.run.deliver(&first, item.attempts).await, first));
         }
-        // Made again once there is room, so that none waits with its event in memory.
+        // Drop the event and build it again once there is capacity, so that no delivery holds a large event while it
+        // waits.
         let size = (first.body.len() >> 10).min(LARGE_EVENTS_KIB) as u32;
         drop(first);
         let _capacity = self.large.acquire_many(size).await;

@@ -1,4 +1,4 @@
-//! Joining the group, beginning with partitions, and giving them up without leaving work half done.
+//! Joins the group, and handles rebalances. Deliveries drain and offsets are committed before a partition is given up.
 
 use super::committer::Committer;
 use super::dispatcher::Dispatcher;
@@ -21,10 +21,10 @@ pub(super) struct Membership {
     environment: Environment,
     consumer: Arc<ConnectorConsumer>,
     subscribed: bool,
-    /// The group has answered which partitions are this process's, maybe none. Losing all partitions resets it.
+    /// Whether this process has received its assignment, which may be empty. Losing all partitions resets the flag.
     assigned: bool,
     stopping: bool,
-    /// Rebalances that are not answered.
+    /// Rebalances that wait to be handled, oldest first.
     rebalances: VecDeque<Rebalance>,
     leaving: Option<Leaving>,
     /// When offsets may be queried again.
@@ -34,11 +34,12 @@ pub(super) struct Membership {
 /// Partitions that are given up as soon as their deliveries have ended.
 struct Leaving {
     assignments: Vec<Assignment>,
-    /// The revocation to answer, which may be empty. `None` if the connector stops: the consumer then leaves by itself.
+    /// The revocation to complete, which may be empty. `None` if the connector is stopping: the consumer then leaves
+    /// the group by itself.
     revoked: Option<TopicPartitionList>,
     /// All deliveries have ended.
     drained: bool,
-    /// Deliveries that run longer are cut off.
+    /// The deadline after which deliveries that still run are aborted.
     until: Instant,
 }
 
@@ -83,12 +84,12 @@ impl Membership {
         self.stopping
     }
 
-    /// Whether no rebalance waits for its response.
+    /// Whether no rebalance is queued or in progress.
     pub fn is_settled(&self) -> bool {
         self.leaving.is_none() && self.rebalances.is_empty()
     }
 
-    /// Gives up all partitions from now on.
+    /// Starts the shutdown: all partitions are drained and given up, and no new ones are accepted.
     pub fn stop(&mut self) {
         self.stopping = true;
     }
@@ -109,7 +110,7 @@ impl Membership {
         }
     }
 
-    /// Joins the group, or takes the next step of the oldest rebalance that is not answered.
+    /// Joins the group, or takes the next step of the oldest pending rebalance.
     pub fn advance(&mut self, pipeline: &mut Pipeline) -> Result<(), EngineError> {
         if !self.subscribed && !self.stopping && Instant::now() >= self.query_due {
             self.subscribe(&mut pipeline.partitions)?;
@@ -153,7 +154,7 @@ impl Membership {
     }
 
     fn begin(&mut self, mut assigned: TopicPartitionList, pipeline: &mut Pipeline) -> Result<(), EngineError> {
-        // An unknown position must never become a reset: that would repeat or skip records.
+        // Retry if the committed offsets cannot be read. Resetting them instead would repeat or skip records.
         let commits = match group::committed(&self.consumer, assigned.clone()) {
             Ok(commits) => commits,
             Err(e) => {
@@ -211,7 +212,7 @@ impl Membership {
     fn leave_if_drained(&mut self, pipeline: &mut Pipeline) {
         let Some(mut leaving) = self.leaving.take() else { return };
         let is_busy = pipeline.dispatcher.is_busy(&leaving.assignments);
-        // The next owner begins where the cluster says, so it must know first.
+        // The next owner starts at the committed offset, so wait until the deliveries have ended and are committed.
         if is_busy || !pipeline.is_committed(&leaving.assignments) {
             if Instant::now() < leaving.until {
                 if !is_busy && !leaving.drained {
@@ -241,7 +242,7 @@ impl Membership {
         tracing::warn!("{cause}; their records are delivered again");
     }
 
-    /// Answers the rebalances that are left: librdkafka waits for that before it closes.
+    /// Completes all pending rebalances at once. librdkafka does not close while a rebalance is pending.
     pub fn dismiss_all(&mut self) {
         let revoked = self
             .leaving

@@ -2,7 +2,8 @@
 //!
 //! - A topic was deleted and created again. librdkafka reads the new topic from the old offset, which skips records.
 //!   Only the topic's id shows the change (KIP-516).
-//! - The end of a partition whose fetches rest. Without it, the lag would stand still while the run is down.
+//! - The end offset of a partition that is not being fetched. Without it, the lag would stand still while the handler
+//!   is down.
 
 use super::EngineError;
 use super::driver::Signal;
@@ -31,9 +32,8 @@ pub(super) struct Backlog {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TopicStatus {
     pub tag: TopicTag,
-    /// The number of its partitions.
     pub partitions: usize,
-    /// It replaced another topic while this process ran.
+    /// Whether the topic was deleted and created again while this process ran.
     pub recreated: bool,
 }
 
@@ -81,7 +81,7 @@ struct Poller {
 }
 
 impl Poller {
-    // Failures are not logged: the consumer meets and reports the same ones.
+    // Failures are not logged here, because the consumer runs into the same failures and reports them.
     fn run(mut self, requests: &Receiver<Vec<Backlog>>) {
         let _guard = ExitOnPanic("the monitor of topics");
         self.report_topics();
@@ -93,7 +93,8 @@ impl Poller {
                 if end.is_ok_and(|end| self.signals.send(Signal::EndOffset(backlog.assignment, end)).is_err()) {
                     return;
                 }
-                // Many partitions must not delay the news of a recreated topic.
+                // Check the topics in between, so that querying many partitions does not delay noticing a recreated
+                // topic.
                 if reported.elapsed() >= POLL_INTERVAL {
                     self.report_topics();
                     reported = Instant::now();

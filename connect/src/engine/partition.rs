@@ -1,4 +1,4 @@
-//! One partition of this process: its progress, and whether it has room for another record.
+//! One partition of this process: its progress, and whether it has capacity for another record.
 
 use super::group::Callbacks;
 use super::item::Item;
@@ -12,9 +12,9 @@ use std::time::Instant;
 /// How much a partition may read.
 #[derive(Clone, Copy)]
 pub(super) struct ReadLimit {
-    /// Its share of `source.buffer`, in bytes.
+    /// The partition's share of `source.buffer`, in bytes.
     pub share: usize,
-    /// Keys beyond the usual number.
+    /// How many keys the partition may read beyond `MAX_KEYS`.
     pub read_ahead: usize,
 }
 
@@ -27,29 +27,32 @@ pub(super) struct Partition {
     pub queue: PartitionQueue<Callbacks>,
     /// Memory of the records that were read and are not finished, in bytes.
     pub bytes: usize,
-    /// Keys whose first record has failed at the run. They do not count towards [`MAX_KEYS`], so they stop no others.
+    /// Keys whose first record has failed at the handler. They do not count towards [`MAX_KEYS`], so they do not block
+    /// other keys.
     pub failed_keys: HashSet<QueueId>,
-    /// A record has failed, and only records of failed keys were read since. Attempts count only while the run accepts
-    /// others, so the partition reads beyond its share to find one. Otherwise a full buffer would never empty.
+    /// Set if a record has failed, and only records of failed keys were read since. Attempts count only while the
+    /// handler accepts other records, so the partition reads beyond its share to find a record with another key.
+    /// Otherwise a full buffer would never empty.
     pub needs_other_key: bool,
-    /// First offset behind the last record that `read_committed` may read, if the cluster reported it.
+    /// The last stable offset, which ends what `read_committed` may read. `None` until the cluster has reported it.
     pub end: Option<i64>,
-    /// Everything up to the end was read. Behind the last record there may be transaction markers, which count as
-    /// offsets.
+    /// Whether everything up to the end was read. Offsets alone do not show this, because transaction markers may
+    /// follow the last record.
     pub at_end: bool,
-    /// What was committed last.
+    /// The offset and metadata of the last commit.
     pub committed: Option<(i64, String)>,
-    /// It is being given up: nothing more is read.
+    /// Whether the partition is being given up. No more records are read then.
     pub leaving: bool,
-    /// Its topic was recreated with fewer partitions. librdkafka keeps it assigned, but the cluster refuses its
-    /// commits.
+    /// Set if the topic was recreated without this partition. librdkafka keeps the partition assigned, but the cluster
+    /// refuses its commits.
     pub absent: bool,
-    /// When a record of it was last finished, or it had none to deliver.
+    /// When a record of this partition was last finished, or when the partition last had no lag.
     pub progress: Instant,
 }
 
 impl Partition {
-    /// Offsets that are not finished. Unknown until the cluster reported the end of the partition.
+    /// The number of offsets from the first unfinished record to the end. `None` until the cluster has reported the end
+    /// of the partition.
     pub fn lag(&self) -> Option<i64> {
         if (self.at_end || self.absent) && self.ledger.open() == 0 {
             return Some(0);
@@ -57,7 +60,7 @@ impl Partition {
         self.end.map(|end| (end - self.ledger.frontier()).max(0))
     }
 
-    /// The record needs nothing more: its offset may be committed.
+    /// Marks the record as finished, so that its offset may be committed, and frees its share of the buffer.
     pub fn finish(&mut self, item: &Item) {
         self.failed_keys.remove(&item.queue);
         self.needs_other_key &= !self.failed_keys.is_empty();

@@ -1,4 +1,4 @@
-//! The partitions of this process: where they begin, and reading from those that have room.
+//! The partitions of this process: finds their start offsets, and reads records from the partitions that have capacity.
 
 use super::dispatcher::Dispatcher;
 use super::driver::Signal;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// Time that librdkafka may take to confirm a seek.
 const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Records that are read from one partition before the next has its turn.
+/// The maximum records that are read from one partition before the next partition is read.
 const RECORDS_PER_TURN: usize = 500;
 
 /// The partitions of this process.
@@ -84,7 +84,7 @@ impl Partitions {
         usize::try_from(self.environment.source.buffer.as_u64()).unwrap_or(usize::MAX)
     }
 
-    /// The partition may have records or room again.
+    /// Marks the partition for reading, because it may have new records or free capacity.
     pub fn wake(&mut self, assignment: Assignment) {
         self.readable.insert(assignment);
     }
@@ -93,7 +93,7 @@ impl Partitions {
         self.starts = starts;
     }
 
-    /// Adds the partition of a commit, and returns the offset to read it from.
+    /// Adds an assigned partition, restoring its progress from `commit`. Returns the offset to start reading at.
     pub fn begin(
         &mut self,
         commit: &TopicPartitionListElem<'_>,
@@ -149,24 +149,24 @@ impl Partitions {
         dispatcher.assign(assignment);
     }
 
-    /// Removes a partition and ends its deliveries, so that none arrives after those of the next owner.
+    /// Removes a partition and aborts its deliveries, so that none reaches the handler after the next owner's
+    /// deliveries.
     pub fn forget(&mut self, assignment: Assignment, dispatcher: &mut Dispatcher) -> Option<Partition> {
         dispatcher.abort(assignment);
         self.readable.remove(&assignment);
         self.owned.remove(&assignment)
     }
 
-    /// Lets all partitions be committed again.
+    /// Forgets what was last committed, so that the next commit includes all partitions.
     pub fn forget_commits(&mut self) {
         self.owned.values_mut().for_each(|partition| partition.committed = None);
     }
 
-    /// Lets go of all partitions.
     pub fn clear(&mut self) {
         self.owned.clear();
     }
 
-    /// Reads from each partition that has records and room.
+    /// Reads from each partition that has records and capacity.
     pub fn read(&mut self, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
         let readable: Vec<Assignment> = self.readable.iter().copied().collect();
         let used = self.owned.values().map(|partition| partition.bytes).sum();
@@ -176,7 +176,8 @@ impl Partitions {
             .try_for_each(|assignment| self.read_one(assignment, &mut reserve, dispatcher))
     }
 
-    /// `reserve` is the memory that is left for partitions that need a record of another key, in bytes.
+    /// Reads records from one partition into the dispatcher. `reserve` is the remaining memory, in bytes, for
+    /// partitions that read beyond their share to find another key.
     fn read_one(
         &mut self,
         assignment: Assignment,
@@ -206,7 +207,8 @@ impl Partitions {
                     let next = partition.ledger.next();
                     observer.cluster_trouble(&format!("{topic} {number}: the records at offset {next} are damaged"));
                     self.readable.remove(&assignment);
-                    // librdkafka would go on within the damaged batch, and take what it finds there for offsets.
+                    // Seek back. Otherwise librdkafka would continue inside the damaged batch, and interpret its bytes
+                    // as offsets.
                     return seek(&self.consumer, partition, next);
                 }
                 Some(Err(e)) => {
@@ -214,7 +216,8 @@ impl Partitions {
                     continue;
                 }
                 None => {
-                    // Only a position that these polls have moved is valid: a seek resets the old one some time later.
+                    // Use the fetch position only if these polls have changed it. After a seek, librdkafka reports the
+                    // old position for a while.
                     if let Some(position) = group::position(&self.consumer, &partition.topic, partition.number)
                         && Some(position) != first_position
                     {
@@ -245,7 +248,8 @@ impl Partitions {
                 observer.metrics.skipped.inc();
             }
         }
-        // More records may be there. If these were all skipped, no delivery wakes the driver.
+        // More records may be waiting. Signal that, because no delivery will wake the driver if all records so far were
+        // skipped.
         let _ = self.environment.signals.send(Signal::Readable(assignment));
         Ok(())
     }
@@ -286,9 +290,9 @@ impl Partitions {
         Ok(())
     }
 
-    /// Reads on from an earlier offset, where the log gives records again: the topic was made anew, its end was cut
-    /// off, or the committed offset is beyond its end. What was delivered beyond `from` is delivered again, since those
-    /// may be other records.
+    /// Restarts a partition at the earlier offset `from`. This is needed if the topic was recreated, the log was
+    /// truncated, or the committed offset is beyond the log's end. Offsets from `from` on are delivered again, since
+    /// they may now hold different records.
     fn read_again(
         &mut self,
         assignment: Assignment,
@@ -311,7 +315,8 @@ impl Partitions {
         sought
     }
 
-    /// Takes the ends of the partitions from the client's figures. Returns those whose end it may not know.
+    /// Updates the partitions' end offsets from librdkafka's statistics. Returns the partitions with unread fetched
+    /// records, whose end offset may be outdated.
     pub fn take_statistics(&mut self, statistics: &Statistics) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (assignment, partition) in &mut self.owned {
@@ -342,7 +347,7 @@ impl Partitions {
     }
 }
 
-/// Has the next record come from `offset`.
+/// Seeks, so that the partition's next record is read from `offset`.
 fn seek(consumer: &ConnectorConsumer, partition: &Partition, offset: i64) -> Result<(), EngineError> {
     let topic = &partition.topic;
     let number = partition.number;

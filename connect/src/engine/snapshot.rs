@@ -5,12 +5,12 @@ use crate::event::id;
 use crate::observe::{PartitionState, RunState, Snapshot, Waiting};
 use std::time::Duration;
 
-/// Records that are listed as waiting.
+/// The maximum number of waiting records that a snapshot lists.
 const MAX_LISTED_RECORDS: usize = 20;
-/// Without progress for this time, though there are records, a partition counts as stuck.
+/// A partition with lag counts as stuck if it makes no progress for this long.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The engine's state now.
+/// Captures the engine's current state.
 pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot {
     let Pipeline {
         partitions, dispatcher, ..
@@ -42,7 +42,7 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
     let blocked_keys = waiting.len();
     waiting.sort_by_key(|w| w.failures.since);
     waiting.truncate(MAX_LISTED_RECORDS);
-    // Without partitions, no record could show that the run is well again.
+    // Report no outage without partitions, because no delivery could then show that the handler has recovered.
     let outage = dispatcher.outage().filter(|_| !partitions.is_empty());
     Snapshot {
         assigned: membership.is_assigned(),

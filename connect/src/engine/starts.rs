@@ -1,8 +1,8 @@
 //! Where partitions without a committed offset begin.
 //!
-//! `source.from` applies once for each topic: to the partitions that it has when the group first reads it. All other
-//! partitions were added later, and begin at their start. So the offsets are queried before the process joins the
-//! group, while the commits of other members still show whether the topic is new to it.
+//! `source.from` applies once for each topic: to the partitions that exist when the group first reads the topic.
+//! Partitions that are added later begin at their start. The offsets are therefore queried before the process joins the
+//! group, while the commits of other members still show whether the topic is new to the group.
 
 use super::group::{self, ConnectorConsumer, QUERY_TIMEOUT};
 use crate::config::StartFrom;
@@ -16,11 +16,12 @@ use std::collections::HashMap;
 pub(super) struct Starts(HashMap<(String, i32), i64>);
 
 impl Starts {
-    /// Asks the cluster. Blocks.
+    /// Queries the cluster for the start offsets that `from` selects. Blocks the thread.
     pub fn query(consumer: &ConnectorConsumer, topics: &[String], from: StartFrom) -> KafkaResult<Self> {
         let mut starts = Self::default();
         let wanted = match from {
-            // Offset 0, or the first that is there. A partition without a leader must not hold up the others.
+            // No query is needed: partitions default to offset 0, or to their first retained offset. So a partition
+            // without a leader cannot delay the others.
             StartFrom::Earliest => return Ok(starts),
             StartFrom::Latest => Offset::End,
             StartFrom::Time(time) => Offset::Offset(time.as_millisecond()),
@@ -30,10 +31,11 @@ impl Starts {
             for number in 0..partitions_if_unread(consumer, topic)? {
                 open.add_partition_offset(topic, number, wanted)?;
             }
-            // The consumer is not polled meanwhile, and many topics take long.
+            // Keep the watchdog quiet: the consumer is not polled during this loop, which takes long with many topics.
             consumer.context().watchdog.heartbeat();
         }
-        // A time after the last record is answered by "end", which a second question turns into an offset.
+        // For a time after the last record, the cluster returns "end" instead of an offset. A second query resolves
+        // that to an offset.
         for _ in 0..2 {
             if open.count() == 0 {
                 break;
@@ -61,13 +63,15 @@ impl Starts {
         self.0.get(&(topic.to_owned(), number)).copied().unwrap_or(0)
     }
 
-    /// The topic was created again, so all its records are newer than this process.
+    /// Forgets the start offsets of a recreated topic. All its records are newer than this process, so it is read from
+    /// offset 0.
     pub fn forget(&mut self, topic: &str) {
         self.0.retain(|(name, _), _| name != topic);
     }
 }
 
-/// How many partitions a topic has. 0 if it does not exist, or the group has committed any of them.
+/// The number of partitions of a topic. 0 if the topic does not exist, or if the group has a committed offset in any of
+/// its partitions.
 fn partitions_if_unread(consumer: &ConnectorConsumer, topic: &str) -> KafkaResult<i32> {
     let metadata = consumer.fetch_metadata(Some(topic), QUERY_TIMEOUT)?;
     let mut partitions = TopicPartitionList::new();

@@ -16,15 +16,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::sync::Arc;
 
-/// Groups whose requests are in flight together.
+/// How many groups are queried concurrently.
 const GROUPS_AT_ONCE: usize = 64;
 
-/// What the cluster says of a group.
+/// A group, as the cluster describes it.
 #[derive(Debug, Default)]
 pub(crate) struct KafkaGroup {
     pub id: String,
-    /// The protocol type, if it is no consumer group. It is empty for share and streams groups. librdkafka cannot
-    /// describe the members of any of these, and drops their states from the response to ListGroups.
+    /// The protocol type, if the group is not a consumer group. The type is empty for share and streams groups.
+    /// librdkafka cannot describe the members of such groups, and drops their states from the ListGroups response.
     pub other_protocol: Option<String>,
     /// The client id and host of each member.
     pub members: BTreeSet<String>,
@@ -33,8 +33,8 @@ pub(crate) struct KafkaGroup {
     pub is_rebalancing: bool,
     /// Sorted by topic and partition.
     pub committed_offsets: Vec<SourceOffset>,
-    /// The topics in which an open transaction changes a committed offset. `committed_offsets` lacks such a committed
-    /// offset.
+    /// The topics in which an open transaction changes a committed offset. `committed_offsets` omits the affected
+    /// offsets.
     pub unstable: BTreeSet<String>,
 }
 
@@ -42,7 +42,8 @@ impl ClusterInspector {
     /// All groups, with only their ids and protocols.
     pub fn list_groups(&self) -> Result<Vec<KafkaGroup>, EngineError> {
         let client = self.client.client();
-        // Only the first list has all kinds of groups, and only the second one reports every broker's error.
+        // Two listings are merged. `fetch_group_list` includes all kinds of groups, but only ListConsumerGroups reports
+        // every broker's error.
         let mut protocols = BTreeMap::new();
         for group in client.fetch_group_list(None, QUERY_TIMEOUT)?.groups() {
             protocols.insert(group.name().to_owned(), Some(group.protocol_type().to_owned()));
@@ -73,14 +74,16 @@ impl ClusterInspector {
     }
 }
 
-/// Reads the members and committed offsets of groups. It remembers their coordinators, so replace it after an error.
+/// Reads the members and committed offsets of groups. The client caches group coordinators, so create a new inspector
+/// after an error.
 pub(crate) struct GroupInspector(Arc<BaseConsumer<Callbacks>>);
 
 impl ConsumerContext for Callbacks {}
 
 impl GroupInspector {
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
-        // A client without a group crashes if OffsetFetch fails with NOT_COORDINATOR. It never joins this group.
+        // librdkafka crashes in a client without `group.id` if OffsetFetch fails with NOT_COORDINATOR. The client never
+        // joins this group.
         let consumer: BaseConsumer<_> = kafka
             .client(Purpose::Inspect)
             .set("group.id", "tessaridb-connect")
@@ -89,8 +92,8 @@ impl GroupInspector {
         Ok(Self(kafka.share(consumer, |consumer| consumer.client().native_ptr())))
     }
 
-    /// Fills in listed groups. Members are read first, so the committed offsets include the last commit of one that has
-    /// left.
+    /// Fills in the members and committed offsets of groups from `list_groups`. Members are read first, so the offsets
+    /// include the last commit of any member that has left.
     pub fn describe(&self, groups: &mut [KafkaGroup]) -> Result<(), EngineError> {
         for chunk in groups.chunks_mut(GROUPS_AT_ONCE) {
             let consumers = chunk.iter_mut().filter(|group| group.other_protocol.is_none());
@@ -131,7 +134,7 @@ impl GroupInspector {
 }
 
 impl KafkaGroup {
-    /// The topics that the group reads or has read, with repeats.
+    /// The topics that the group reads or has read. A topic may appear more than once.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         let committed = self.committed_offsets.iter().map(|offset| &offset.topic);
         committed
@@ -140,7 +143,8 @@ impl KafkaGroup {
             .map(String::as_str)
     }
 
-    /// A share group is not found, and neither is a group that was deleted since the list.
+    /// Returns false for GROUP_ID_NOT_FOUND, which a share group or a group deleted since the listing causes. Any other
+    /// error code becomes an error.
     fn is_found(&self, code: rd_kafka_resp_err_t) -> Result<bool, EngineError> {
         if code == RD_KAFKA_RESP_ERR_GROUP_ID_NOT_FOUND {
             return Ok(false);
@@ -180,7 +184,7 @@ impl KafkaGroup {
 
     fn read_offsets(&mut self, request: AdminRequest<'_>) -> Result<(), EngineError> {
         let event = request.event()?;
-        // SAFETY: as for members.
+        // SAFETY: all that is read belongs to the event. The code of a null error is NO_ERROR.
         unsafe {
             if !self.is_found(rd_kafka_event_error(event.0))? {
                 return Ok(());

@@ -41,7 +41,8 @@ impl<'a> AdminRequest<'a> {
         Ok(Owned(event, rd_kafka_event_destroy))
     }
 
-    /// Waits for a successful response. The event is also the result of its kind of request.
+    /// Waits for the response, and fails if it reports an error. The event can be passed to librdkafka's result
+    /// functions for this kind of request.
     pub fn response(self) -> Result<Owned<rd_kafka_event_t>, EngineError> {
         let event = self.event()?;
         // SAFETY: the event is alive, and owns its text.
@@ -54,7 +55,7 @@ impl<'a> AdminRequest<'a> {
     }
 }
 
-/// Takes the result of setting an option. That fails only if the kind of request has no such option.
+/// Asserts that an option was set. Setting fails only if this kind of request does not support the option.
 pub(super) fn check_option(error: *mut rd_kafka_error_t) {
     assert!(error.is_null(), "the request has no such option");
 }

@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 /// Partitions or topics in one request. librdkafka's time grows with the square of this number.
 const ITEMS_PER_REQUEST: usize = 500;
 
-/// Values by the names of their settings.
+/// A map from setting names to values.
 type Settings = BTreeMap<String, String>;
 
-/// An offset that each partition has.
+/// Which offset of a partition to query.
 #[derive(Clone, Copy)]
 pub(crate) enum OffsetKind {
     Start,
@@ -32,7 +32,7 @@ impl ClusterInspector {
         Ok(self.client.client().fetch_metadata(None, QUERY_TIMEOUT)?)
     }
 
-    /// The offset of each partition, in the same order.
+    /// Queries one offset for each of `partitions`, and returns the offsets in the same order.
     pub fn offsets(&self, partitions: &[(&str, usize)], kind: OffsetKind) -> Result<Vec<i64>, EngineError> {
         let (wanted, isolation) = match kind {
             OffsetKind::Start => (Offset::Beginning, RD_KAFKA_ISOLATION_LEVEL_READ_UNCOMMITTED),

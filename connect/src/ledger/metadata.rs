@@ -6,7 +6,8 @@
 //!   checksum | end - committed offset | for each key: offset - previous offset, attempts * 2 + has hash, hash
 //! ```
 //!
-//! The checksum also covers the committed offset and `source.order`. If an operator changes either, the text is void.
+//! The checksum also covers the committed offset and `source.order`. If an operator changes either, the metadata is
+//! ignored.
 
 use super::TopicTag;
 use crate::config::Order;
@@ -20,21 +21,22 @@ use std::collections::BTreeSet;
 pub const MAX_METADATA_BYTES: usize = 4096;
 
 const FORMAT_PREFIX: &str = "t2:";
-/// Bytes that [`MAX_METADATA_BYTES`] leaves for the keys, after the checksum and the end.
+/// Bytes that [`MAX_METADATA_BYTES`] leaves for the keys, after the checksum and the end offset.
 const KEY_BYTES: usize = (MAX_METADATA_BYTES - FORMAT_PREFIX.len() - TopicTag::LENGTH) / 4 * 3 - 4 - 10;
 
 /// Why the metadata of a commit is not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
-    /// Another program wrote it.
+    /// Another program wrote the metadata.
     #[error("another program wrote it")]
     Foreign,
-    /// It is damaged, or belongs to another offset or order.
+    /// The metadata is damaged, or belongs to another offset or order.
     #[error("it is damaged, or belongs to another offset or source.order")]
     Damaged,
 }
 
-/// Every record below `end` is finished, unless its key has a head at or before it.
+/// The progress beyond a committed offset. Every record below `end` is finished, except those at or after the head of
+/// their key.
 pub(super) struct Position {
     pub end: i64,
     pub heads: BTreeSet<Head>,
@@ -48,7 +50,8 @@ pub(super) struct Head {
     pub attempts: u32,
 }
 
-/// If a head does not fit, the position ends there. Records beyond it would be delivered again.
+/// Encodes `position` as commit metadata. If a head does not fit, the encoded position ends at that head, and later
+/// records are delivered again after a restart.
 pub(super) fn encode(frontier: i64, order: Order, position: &Position) -> String {
     let mut heads = Vec::new();
     let mut from = frontier;

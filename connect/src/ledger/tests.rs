@@ -88,7 +88,7 @@ fn a_commit_is_void_in_a_recreated_topic_but_valid_in_a_mirror() {
     }
 }
 
-/// With another hash, the records that a stored commit leaves unfinished would be skipped.
+/// If the hash function changed, the records that a stored commit marks as unfinished would be skipped.
 #[test]
 fn the_hash_of_a_key_never_changes() {
     let key = Ledger::new(0, Order::Key).take(0, Some(b"123456789"), 0);
@@ -136,7 +136,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Compares with a model that remembers every record. A restart may come before the last one has caught up.
+    /// Compares the ledger with a model that remembers every record. A restart may happen before the ledger has caught
+    /// up from the previous restart.
     #[test]
     fn nothing_unfinished_is_skipped_and_nothing_finished_repeats(
         order in prop_oneof![3 => Just(Order::Key), 1 => Just(Order::Partition), 1 => Just(Order::None)],
@@ -185,7 +186,7 @@ proptest! {
     }
 }
 
-/// Commits stay in Kafka while the connector is upgraded. Another form needs another prefix.
+/// Commits stay in Kafka while the connector is upgraded, so a new metadata format needs a new prefix.
 #[test]
 fn the_metadata_of_a_commit_has_its_released_form() {
     let mut ledger = taken([10, 11, 12], 100);

@@ -1,7 +1,7 @@
 //! Names the topic that a commit belongs to. Kafka stores commits by topic name, which a later topic can reuse.
 
-/// Hashes of a cluster's id and a topic's id. It ends the metadata of a commit, as `@` and 16 hexadecimal digits.
-/// A node recognises the groups of connectors by it.
+/// Hashes of a cluster's id and a topic's id. The tag is appended to a commit's metadata, as `@` and 16 hexadecimal
+/// digits. A tessaridb node recognises the groups of connectors by this tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 #[display("@{cluster:08x}{topic:08x}")]
 pub struct TopicTag {
@@ -21,8 +21,8 @@ impl TopicTag {
         }
     }
 
-    /// Whether offsets of the `former` topic are void in this one. Offsets from another cluster stay valid: a mirror
-    /// has copied them along with the records.
+    /// Whether this topic is a recreation of the `former` topic, whose offsets are then invalid. Offsets from another
+    /// cluster stay valid: a mirror has copied them along with the records.
     pub fn replaces(self, former: Self) -> bool {
         self.cluster == former.cluster && self.topic != former.topic
     }

@@ -1,4 +1,5 @@
-//! Selects the ACLs that move with a wave of topics. The store judges them, and turns them into grants.
+//! Selects the ACLs to migrate with a wave, a set of topics that is cut over together. The store validates the ACLs,
+//! and turns them into grants.
 
 use super::report::listed;
 use super::survey::Survey;
@@ -7,7 +8,7 @@ use crate::inspector::ClusterInspector;
 use migration_api::{Source, SourceAcl};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Codes of Kafka's protocol.
+/// Kafka's protocol codes for two resource types, a pattern type and a permission type.
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const PREFIXED: i8 = 4;
@@ -15,7 +16,7 @@ const DENY: i8 = 2;
 const ANY_USER: &str = "User:*";
 
 impl Migrator {
-    /// The ACLs for the pending topics and the groups of `source`. Reports those that stay behind.
+    /// The ACLs to migrate for the pending topics and for the groups of `source`. Reports the ACLs that are left out.
     pub(super) fn acls(&self, survey: &Survey, source: &Source) -> Result<Vec<SourceAcl>, StepError> {
         if !self.config.section.acls {
             self.report
@@ -41,7 +42,7 @@ impl Migrator {
         }
         for (principal, names) in resources {
             self.report.note(format!(
-                "ACLs of {principal} on {}: they are not part of this move. Move them with their topics, or grant them \
+                "ACLs of {principal} on {}: they are not in this migration. Move them with their topics, or grant them \
                  in the store",
                 listed(names)
             ));
@@ -50,8 +51,8 @@ impl Migrator {
     }
 }
 
-/// Splits ACLs into those that move and those that stay. Besides the ACLs of the wave, two kinds move: what the users
-/// of its topics may do with other kinds of resources, and each DENY that limits a moving ACL.
+/// Splits ACLs into those that are migrated and those that stay. Besides the ACLs that `is_of_wave` selects, two kinds
+/// are migrated: the non-topic ACLs of the users of the selected topics, and each DENY that limits a migrated ACL.
 fn select(mut acls: Vec<SourceAcl>, is_of_wave: impl Fn(&SourceAcl) -> bool) -> (Vec<SourceAcl>, Vec<SourceAcl>) {
     acls.sort();
     let (mut migrating, mut staying): (Vec<_>, Vec<_>) = acls.into_iter().partition(is_of_wave);

@@ -1,4 +1,4 @@
-//! What Kafka shows of its clients: which still use the topics, and which need a change for the store.
+//! Inspects Kafka's clients: which still use the topics, and which need a change to work with the store.
 
 use super::reader::{Span, SpanEvent, SpanReader};
 use super::report::listed;
@@ -10,15 +10,16 @@ use std::collections::BTreeSet;
 
 /// Kafka creates this topic for the first transactional producer. Its keys are the transactional ids.
 const TRANSACTION_LOG: &str = "__transaction_state";
-/// Offsets at the end of each partition that are searched for transactional ids, and for transaction markers.
+/// How many offsets at the end of each partition of the transaction log are searched for transactional ids.
 const SAMPLED_IDS: i64 = 1000;
+/// How many offsets at the end of each migrated partition are searched for transaction markers.
 const SAMPLED_RECORDS: i64 = 20;
 
 const TRANSACTION_ADVICE: &str =
     "The store refuses transactions: remove transactional.id, and use at_least_once in Kafka Streams";
 const AUTHENTICATION_ADVICE: &str = "For the store, set sasl.mechanism=PLAIN with the password of a user there";
 
-/// A line for each group that has members and reads one of the topics.
+/// A report line for each group that has members and reads one of the migrating topics.
 pub(super) fn live_groups(groups: &[KafkaGroup], is_migrating: impl Fn(&str) -> bool) -> Vec<String> {
     let lines = groups
         .iter()
@@ -39,7 +40,7 @@ pub(super) fn live_groups(groups: &[KafkaGroup], is_migrating: impl Fn(&str) -> 
 }
 
 impl Migrator {
-    /// Blocks on each sign of a client that one look at Kafka can show.
+    /// Reports a blocker for each sign that a client is still active: a group with members, or an open transaction.
     pub(super) fn check_stopped(&self, survey: &Survey, groups: &[KafkaGroup]) {
         const CURE: &str = "Stop its producer, and wait until Kafka ends it after transaction.timeout.ms";
         for line in live_groups(groups, |topic| survey.is_pending(topic)) {
@@ -64,7 +65,7 @@ impl Migrator {
         }
     }
 
-    /// Warns of groups that do not move whole, or whose members cannot be seen.
+    /// Warns of groups that also read topics outside the migration, or whose members cannot be inspected.
     pub(super) fn warn_of_groups(&self, survey: &Survey, groups: &[KafkaGroup]) {
         for group in groups {
             let id = &group.id;
@@ -72,17 +73,17 @@ impl Migrator {
             let outside = listed(group.topics().filter(|topic| !survey.topics.contains_key(*topic)));
             if is_migrating && !outside.is_empty() {
                 self.report.differs(format!(
-                    "group {id}: it also reads {outside}, outside this move. A consumer connects to only one \
+                    "group {id}: it also reads {outside}, outside this migration. A consumer connects to only one \
                      cluster: move its topics together"
                 ));
             }
             match group.other_protocol.as_deref() {
                 Some("") if is_migrating => self.report.differs(format!(
-                    "group {id}: it is a streams group, whose members the mover cannot see. Check with \
+                    "group {id}: it is a streams group, whose members the migrator cannot see. Check with \
                      kafka-streams-groups.sh that they have stopped, and set group.protocol=classic for the store"
                 )),
                 Some("") if outside.is_empty() => self.report.differs(format!(
-                    "group {id}: it seems to be a share group. Its state does not move, and the mover cannot see its \
+                    "group {id}: it looks like a share group. Its state does not move, and the migrator cannot see its \
                      members. If it reads these topics, let it finish their records, and stop it"
                 )),
                 Some("") | None => {}
@@ -140,8 +141,8 @@ impl Migrator {
         Some(found)
     }
 
-    /// Warns of transactional producers. Their markers leave offsets without a record, which compaction does, too, but
-    /// not at the end of a partition.
+    /// Warns of transactional producers. They are detected by their markers, which leave offsets without a record.
+    /// Compaction leaves such gaps too, but never at the end of a partition.
     pub(super) fn warn_of_transactions(&self, survey: &Survey, reader: &SpanReader) -> Result<(), StepError> {
         let mut spans = Vec::new();
         let mut topics = BTreeSet::new();
@@ -179,7 +180,8 @@ impl Migrator {
         Ok(())
     }
 
-    /// The ids that were used last, if the user may read them. librdkafka has no ListTransactions.
+    /// The most recently used transactional ids, read from the transaction log because librdkafka has no
+    /// ListTransactions. `None` if the user may not read that log.
     fn transactional_ids(&self) -> Option<BTreeSet<String>> {
         let inspector = &self.kafka.inspector;
         let log = inspector.topics(&[TRANSACTION_LOG]).ok()?.remove(TRANSACTION_LOG)?;
@@ -195,7 +197,7 @@ impl Migrator {
         let reader = SpanReader::new(&self.config.kafka, [TRANSACTION_LOG].into_iter()).ok()?;
         let mut ids = BTreeSet::new();
         let read = reader.read(&spans, |_, event| {
-            // A key has its version, 0, and the length of the id in two bytes each.
+            // A key starts with its version (0) and the length of the id, in two bytes each.
             if let SpanEvent::Record(record) = event
                 && let Some([0, 0, _, _, id @ ..]) = record.key
             {
@@ -211,7 +213,7 @@ impl Migrator {
     }
 }
 
-/// The last `count` offsets of partitions with these starts and ends.
+/// A span over the last `count` offsets of each partition. `partitions` yields each partition's start and end offset.
 fn tails(topic: &str, partitions: impl Iterator<Item = (i64, i64)>, count: i64) -> Vec<Span<'_>> {
     let spans = partitions.enumerate().map(|(partition, (start, end))| Span {
         topic,

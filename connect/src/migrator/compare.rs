@@ -1,4 +1,4 @@
-//! Compares a topic in Kafka with its copy, record by record.
+//! Compares a topic in Kafka with its copy in the store, record by record.
 
 use super::keys::{KeyTable, Side};
 use super::progress::Progress;
@@ -15,10 +15,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 use tokio::runtime::Handle;
 
-/// Keys of a compacted partition that one pass compares. They take about 60 MB.
+/// The maximum keys of a compacted partition that one pass compares. That many keys take about 60 MB.
 const MAX_KEYS: usize = 1_500_000;
 
-/// Its key is random, so no producer can choose records with equal hashes.
+/// The hasher for fingerprints. It is seeded randomly, so no producer can craft records with colliding hashes.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// A record with hashes in place of its bytes.
@@ -62,7 +62,7 @@ impl Fingerprint {
     }
 }
 
-/// The records of the store's batches.
+/// Decodes batches from the store, and returns the fingerprint of each record.
 pub(super) fn fingerprints(batches: Bytes) -> Result<Vec<Fingerprint>, StepError> {
     let mut found = Vec::new();
     for batch in split_batches(batches) {
@@ -85,9 +85,9 @@ fn undecodable(error: impl std::fmt::Display) -> StepError {
 struct StoreCursor<'a> {
     store: &'a StoreClient,
     topic: u64,
-    /// `from` is the offset behind the decoded batches.
+    /// The span to read. Its `from` advances to the offset after the batches decoded so far.
     span: Span<'a>,
-    /// The partition's offsets, as of the last response.
+    /// The partition's start and end offsets, as of the last response.
     bounds: Bounds,
     batches: Bytes,
     records: VecDeque<Fingerprint>,
@@ -149,7 +149,7 @@ impl<'a> StoreCursor<'a> {
     }
 }
 
-/// What the comparison of a topic has found.
+/// The result of comparing a topic.
 #[derive(Default)]
 pub(super) struct Comparison {
     /// Records that are the same on both sides.
@@ -160,10 +160,10 @@ pub(super) struct Comparison {
     pub undecided_keys: usize,
 }
 
-/// One pass over a partition.
+/// The state of one comparison pass over a partition.
 #[derive(Default)]
 struct Pass {
-    /// Only a compacted partition has it.
+    /// The last value of each key. `None` unless the partition is compacted.
     keys: Option<KeyTable>,
     equal: usize,
     has_unpaired: bool,
@@ -183,7 +183,7 @@ impl Pass {
         }
     }
 
-    /// Takes a record at an offset where the other side has none.
+    /// Handles a record that exists only on `side`. In a compacted partition, that alone is not yet a difference.
     fn unpaired(&mut self, side: Side, record: &Fingerprint) {
         self.has_unpaired = true;
         match (&mut self.keys, side) {
@@ -232,12 +232,14 @@ impl Pass {
         Ok(())
     }
 
-    /// Judges the last values of the keys. Returns the first hash of the next pass, if one is needed.
+    /// Compares the last value of each key on both sides. If another pass is needed, returns the key hash at which it
+    /// starts.
     fn compare_keys(&mut self, cursor: &mut StoreCursor<'_>) -> Result<Option<u64>, StepError> {
         let (true, Some(mut keys)) = (self.has_unpaired, self.keys.take()) else {
             return Ok(None);
         };
-        // Later records replace values in the store. Each later offset without a record may have been a tombstone.
+        // Ignore keys that were rewritten in the store after the cut-over. Each later offset without a record may have
+        // been a tombstone, and so may explain one missing key.
         let end = cursor.bounds.end;
         let mut removed = end - cursor.span.to;
         while let Some(later) = cursor.next_below(end)? {
@@ -256,7 +258,8 @@ impl Pass {
 }
 
 impl Migrator {
-    /// Compares each partition from the later of its two starts to its declared end.
+    /// Compares each partition over the offsets that both sides should have: from the later of the two start offsets to
+    /// the end that was declared to the store.
     pub(super) fn compare(&self, reader: &SpanReader, topic: &SurveyedTopic) -> Result<Comparison, StepError> {
         let mut result = Comparison::default();
         let Some(copy) = &topic.copy else {

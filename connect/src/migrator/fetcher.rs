@@ -1,6 +1,7 @@
 //! Fetches spans of partitions with one client, whose fetches have a fixed size.
 //!
-//! It uses librdkafka's simple consumer, which has no group: it commits nothing, and its errors name their partition.
+//! The client is librdkafka's simple consumer, which has no group: it commits nothing, and its errors name their
+//! partition.
 
 use super::StepError;
 use super::kafka::GRANT_ADVICE;
@@ -23,10 +24,11 @@ use std::time::{Duration, Instant};
 
 /// Partitions that are read at the same time.
 const PARTITIONS_AT_ONCE: usize = 16;
-/// A read fails after this time without a record and with fewer than [`STALL_BYTES`] of other data.
+/// A read fails if this much time passes without a record, and with fewer than [`STALL_BYTES`] of other data.
 const STALL_TIME: Duration = Duration::from_secs(30);
+/// Receiving this many bytes restarts the stall timer, even if they contain no committed record.
 const STALL_BYTES: u64 = 4 << 20;
-/// librdkafka's memory for a record, without its bytes.
+/// The memory that librdkafka needs for each record, in addition to the record's bytes.
 const RECORD_OVERHEAD_BYTES: usize = 400;
 
 /// A consumer for a fixed set of topics. The client is the last field, because it must be dropped last.
@@ -38,24 +40,25 @@ pub(super) struct SpanFetcher {
     consumer: Arc<BaseConsumer<ReceivedBytes>>,
 }
 
-/// A partition that is being fetched, until this is dropped.
+/// A span that is being fetched. Dropping it stops the fetching.
 struct ActiveSpan {
     index: usize,
     topic: *mut rd_kafka_topic_t,
     partition: i32,
-    /// The offset behind the last record so far.
+    /// The offset after the last record received so far.
     next: i64,
 }
 
 impl Drop for ActiveSpan {
     fn drop(&mut self) {
-        // SAFETY: the reader owns the topic, and outlives its reads.
+        // SAFETY: the fetcher owns the topic, and outlives its reads.
         unsafe { rd_kafka_consume_stop(self.topic, self.partition) };
     }
 }
 
 impl SpanFetcher {
-    /// A client that fetches `fetch_bytes`, or one batch, whenever fewer than `queued_records` wait.
+    /// Creates a client that fetches whenever fewer than `queued_records` records are queued. A fetch returns up to
+    /// `fetch_bytes`, or one batch if that is larger.
     pub fn new(
         kafka: &KafkaProperties,
         names: &[&str],
@@ -72,13 +75,14 @@ impl SpanFetcher {
             .set("enable.partition.eof", "true")
             .set("fetch.max.bytes", fetch_bytes)
             .set("max.partition.fetch.bytes", fetch_bytes)
-            // It must not exceed the size of a fetch, and does not limit the records that are read.
+            // librdkafka requires that this setting does not exceed the fetch size. It does not limit the records that
+            // are read.
             .set("message.max.bytes", fetch_bytes)
             .set("receive.message.max.bytes", "2147483647")
             .set("queued.min.messages", queued_records.to_string())
             .set("queued.max.messages.kbytes", "4096")
             .set("fetch.queue.backoff.ms", "1")
-            // A fetch that waits at the end of one partition delays the next partition.
+            // Keep the wait short: a fetch that waits at the end of one partition delays the next partition.
             .set("fetch.wait.max.ms", "2")
             .set("statistics.interval.ms", "10000")
             .create_with_context(ReceivedBytes::default())
@@ -159,11 +163,12 @@ impl SpanFetcher {
         }
     }
 
-    /// The memory in bytes that the first fetch of a span takes. The client must not fetch ahead.
+    /// Measures the memory, in bytes, that the decompressed first fetch of a span takes. The client must be configured
+    /// not to fetch ahead.
     pub fn measure_fetch(&self, span: &Span<'_>) -> Result<usize, StepError> {
         let _active = self.start(0, span);
         let first = self.receive(span)?;
-        // SAFETY: the queue is alive. It gets all records of a fetch at once.
+        // SAFETY: the queue is alive. librdkafka adds all records of a fetch to the queue at once.
         let queued = unsafe { rd_kafka_queue_length(self.queue.0) };
         let others = (0..queued).map_while(|_| FetchedMessage::receive(&self.queue, 0));
         let size = |message: FetchedMessage| match message.fields().err.into() {
@@ -176,7 +181,7 @@ impl SpanFetcher {
     fn start(&self, index: usize, span: &Span<'_>) -> ActiveSpan {
         let topic = self.topics[span.topic].0;
         let partition = span.partition as i32;
-        // SAFETY: the reader owns the topic and the queue.
+        // SAFETY: the fetcher owns the topic and the queue.
         let status = unsafe { rd_kafka_consume_start_queue(topic, partition, span.from, self.queue.0) };
         assert_eq!(status, 0, "librdkafka refuses {span:?}");
         ActiveSpan {
@@ -200,7 +205,7 @@ impl SpanFetcher {
             if let Some(message) = FetchedMessage::receive(&self.queue, 100) {
                 return Ok(message);
             }
-            // A long run of aborted records yields no message.
+            // Count received bytes as progress, because a long sequence of aborted records yields no message.
             if received() > before + STALL_BYTES {
                 since = Instant::now();
                 before = received();

@@ -1,4 +1,4 @@
-//! The old cluster: queries that are repeated while its leaders move.
+//! Queries the source Kafka cluster, with retries that outlast leader changes.
 
 use super::StepError;
 use crate::config::KafkaProperties;
@@ -7,7 +7,7 @@ use crate::inspector::{ClusterInspector, GroupInspector, KafkaGroup, Operation};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// How long a query is repeated.
+/// How long a failing query is retried.
 const RETRY_TIME: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
@@ -15,7 +15,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 pub(super) const GRANT_ADVICE: &str = "With kafka-acls.sh, allow the user of [kafka] Describe on the cluster and on \
     all groups, and Read and DescribeConfigs on the topics";
 
-/// The connection to Kafka for everything but records.
+/// The connection to Kafka for metadata, settings, groups and ACLs. Records are read by separate clients.
 pub(super) struct SourceCluster {
     properties: KafkaProperties,
     pub inspector: ClusterInspector,
@@ -36,7 +36,7 @@ impl SourceCluster {
         })
     }
 
-    /// Repeats `query` until it succeeds, is denied, or the time is over.
+    /// Retries `query` until it succeeds, is denied, or `RETRY_TIME` has passed.
     pub fn query<T>(&self, query: impl Fn(&ClusterInspector) -> Result<T, EngineError>) -> Result<T, StepError> {
         let start = Instant::now();
         loop {
@@ -49,7 +49,7 @@ impl SourceCluster {
                 Err(e) => {
                     tracing::debug!("{e}; trying again");
                     std::thread::sleep(RETRY_PAUSE);
-                    // librdkafka keeps a former leader until it gets new metadata.
+                    // Refresh the metadata: until then, librdkafka keeps using a former leader.
                     let _ = self.inspector.metadata();
                     continue;
                 }
@@ -68,12 +68,13 @@ impl SourceCluster {
         })
     }
 
-    /// All groups, with their members and positions.
+    /// All groups, with their members and committed offsets.
     pub fn groups(&self) -> Result<Vec<KafkaGroup>, StepError> {
         self.id()?;
         self.query(|inspector| {
             let mut groups = inspector.list_groups()?;
-            // In a cluster without groups, the client's search for a coordinator would create `__consumer_offsets`.
+            // Skip this if there are no groups: the client's coordinator lookup would make Kafka create
+            // `__consumer_offsets`.
             if !groups.is_empty() {
                 let client = self
                     .groups

@@ -4,21 +4,22 @@ use super::compare::Fingerprint;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// One of the two copies.
+/// The side of the comparison that a record comes from.
 #[derive(Clone, Copy)]
 pub(super) enum Side {
     Kafka,
     Store,
 }
 
-/// Stands for the offset of a key that is missing or deleted.
+/// The placeholder offset of a key that is missing or deleted.
 const NO_VALUE: i64 = -1;
 
-/// The keys whose hashes lie in a range. If they are too many, the range shrinks, and the rest needs another pass.
+/// Tracks the keys whose hashes lie in a range. If the table exceeds `max_keys`, the range shrinks, and the excluded
+/// keys need another pass.
 pub(super) struct KeyTable {
     hashes: RangeInclusive<u64>,
     max_keys: usize,
-    /// The offset of each key's value on each side.
+    /// By key hash: the offset of the key's last value in Kafka and in the store.
     values: BTreeMap<u64, [i64; 2]>,
 }
 
@@ -32,7 +33,7 @@ impl KeyTable {
         }
     }
 
-    /// Takes the next record of one side.
+    /// Adds the next record of one side. A tombstone clears the key's value on that side.
     pub fn add(&mut self, side: Side, record: &Fingerprint) {
         let Some(key) = record.key.filter(|key| self.hashes.contains(key)) else {
             return;
@@ -63,7 +64,7 @@ impl KeyTable {
         different.map(|offsets| offsets.map(|offset| (offset != NO_VALUE).then_some(offset)))
     }
 
-    /// The first hash of the next pass, if one is needed.
+    /// The key hash at which the next pass starts. `None` if this pass has covered all remaining keys.
     pub fn next_pass(&self) -> Option<u64> {
         self.hashes.end().checked_add(1)
     }

@@ -1,4 +1,4 @@
-//! A message of librdkafka as a record, without a copy of its bytes.
+//! Views a librdkafka message as a record, without copying its bytes.
 
 use crate::librdkafka::{Owned, nullable_slice};
 use rdkafka::bindings::rd_kafka_resp_err_t::*;
@@ -7,7 +7,7 @@ use rdkafka::bindings::*;
 use record::{CopiedRecord, HeaderView, Offset, TimestampType};
 use std::ptr::{null, null_mut};
 
-/// A record or an error of one partition.
+/// A message from librdkafka, which holds either a record or an error of one partition.
 pub(super) struct FetchedMessage(Owned<rd_kafka_message_t>);
 
 impl FetchedMessage {
@@ -23,7 +23,7 @@ impl FetchedMessage {
         unsafe { &*self.0.0 }
     }
 
-    /// The record of a message that is no error. `None` if its headers cannot be parsed.
+    /// The message's record. Call this only if the message is not an error. `None` if its headers cannot be parsed.
     pub fn record(&self) -> Option<CopiedRecord<'_>> {
         let fields = self.fields();
         let mut list = null_mut();

@@ -1,4 +1,4 @@
-//! `move plan`: lists what moves, what blocks and what will differ.
+//! `move plan`: lists what will be migrated, what blocks the migration, and what will differ.
 
 use super::clients::live_groups;
 use super::reader::{Span, SpanEvent, SpanReader};
@@ -7,7 +7,8 @@ use super::round::Renewals;
 use super::survey::{Survey, SurveyedTopic};
 use super::{Migrator, StepError, repeat};
 
-/// `plan` warns of a shorter `delete.retention.ms`, because it is likely to pass between `copy` and `finish`.
+/// `plan` warns of a `delete.retention.ms` below this value, because tombstones are then likely to expire between
+/// `copy` and `finish`.
 const SHORT_TOMBSTONE_MS: i64 = 3_600_000;
 /// Offsets that are searched for a partition's first record. Markers and aborted records may come before it.
 const FIRST_OFFSETS: i64 = 100;
@@ -27,7 +28,7 @@ impl Migrator {
             let source = self.whole_source(&survey, &groups)?;
             for (id, committed_offsets) in &source.groups {
                 let topics = listed(committed_offsets.iter().map(|committed| &committed.topic));
-                let committed_offsets = counted(committed_offsets.len(), "position");
+                let committed_offsets = counted(committed_offsets.len(), "committed offset");
                 self.report
                     .line("moves", format!("group {id}: {committed_offsets} in {topics}"));
             }
@@ -49,7 +50,7 @@ impl Migrator {
                     .into(),
             );
             self.dry_run(source)?;
-            self.done("the move can go ahead. Next: `move copy`".into())
+            self.done("the migration can go ahead. Next: `move copy`".into())
         })
     }
 
@@ -82,7 +83,8 @@ impl Migrator {
         ));
     }
 
-    /// Kafka deletes only whole segments, so it may have records that the store's retention deletes at once.
+    /// Warns if the store's retention will delete records sooner than Kafka. Kafka deletes only whole segments, so it
+    /// may still have records that are past their retention.
     pub(super) fn warn_of_expired(&self, survey: &Survey, reader: &SpanReader) -> Result<(), StepError> {
         let mut spans = Vec::new();
         let mut limits_ms = Vec::new();

@@ -5,21 +5,21 @@ use bytesize::ByteSize;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use std::time::{Duration, Instant};
 
-/// The clock is read once for this many bytes.
+/// The rate is checked and the display updated only once per this many bytes.
 const STEP_BYTES: u64 = 8 << 10;
 /// After a stall, a pass may exceed its rate to make up for this much time.
 const MAX_BURST: Duration = Duration::from_millis(250);
 
-/// A bar on a terminal, and otherwise a log line from time to time.
+/// Reports progress as a bar on a terminal, and otherwise as a periodic log line.
 pub(super) struct Progress {
     title: &'static str,
     bar: Option<ProgressBar>,
     total_offsets: u64,
     offsets: u64,
     bytes: u64,
-    /// Bytes per second.
+    /// The rate limit, in bytes per second.
     rate: Option<ByteSize>,
-    /// The time at which the rate allows `throttled_bytes`.
+    /// The earliest time at which the rate limit allows `throttled_bytes` to have been read.
     due: Instant,
     throttled_bytes: u64,
     started: Instant,
@@ -50,7 +50,7 @@ impl Progress {
         }
     }
 
-    /// Counts what was read, and sleeps for as long as the rate demands.
+    /// Counts the offsets and bytes that were read, and sleeps as long as the rate limit requires.
     pub fn advance(&mut self, offsets: i64, bytes: usize) {
         self.offsets += offsets.unsigned_abs();
         self.bytes += bytes as u64;

@@ -1,7 +1,7 @@
 //! Reads the committed records of spans of Kafka's partitions.
 //!
-//! The size of a fetch counts compressed bytes, and librdkafka decompresses a whole response at once. So the reader
-//! samples each topic, and reads those that expand very much with small fetches.
+//! The fetch size counts compressed bytes, and librdkafka decompresses a whole response at once. To bound memory, the
+//! reader samples each topic, and uses small fetches for topics with a very high compression ratio.
 
 use super::StepError;
 use super::fetcher::SpanFetcher;
@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 const SMALL_FETCH_BYTES: &str = "4096";
 /// The default of `fetch.max.bytes`.
 const LARGE_FETCH_BYTES: &str = "262144";
-/// Records that large fetches read ahead.
+/// How many records the client with large fetches reads ahead.
 const QUEUED_RECORDS: usize = 2000;
-/// If a small fetch takes this much memory, it is fast enough, and a large one could take 100 MB.
+/// A topic is read with small fetches if one small fetch decompresses to this many bytes. Small fetches are then fast
+/// enough, and a large fetch could take 100 MB.
 const EXPANDED_BYTES: usize = 1536 << 10;
-/// A span of so few offsets is not worth a sample.
+/// Spans with at most this many offsets are not sampled.
 const SHORT_SPAN: i64 = 4;
 
 /// The offsets `from..to` of a partition.
@@ -31,7 +32,7 @@ pub(super) struct Span<'a> {
     pub to: i64,
 }
 
-/// What a span yields: its records in order, then one of the other two.
+/// An event while reading a span: first its records in order, then either `Complete` or `Gone`.
 pub(super) enum SpanEvent<'a> {
     Record(CopiedRecord<'a>),
     Complete,
@@ -74,7 +75,8 @@ impl SpanReader {
         Ok(())
     }
 
-    /// Samples the longest span of each new topic, in two places: one large batch must not slow the whole topic down.
+    /// Chooses the fetch size for each topic not yet sampled, by sampling its longest span. The span is sampled at two
+    /// offsets, so that one large batch does not force small fetches on the whole topic.
     fn sample(&self, spans: &[Span<'_>]) -> Result<(), StepError> {
         let mut sampled = self.allows_large.borrow_mut();
         let mut spans = Vec::from_iter(spans.iter().filter(|span| span.to - span.from > SHORT_SPAN));

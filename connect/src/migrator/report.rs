@@ -1,4 +1,4 @@
-//! The findings of a command: one line for each, on standard output.
+//! Prints the findings of a command to standard output, one per line.
 
 use super::StepError;
 use migration_api::Findings;
@@ -16,21 +16,22 @@ pub(super) struct Report {
 impl Report {
     /// Prints a line that begins with `word`.
     pub fn line(&self, word: &str, text: String) {
-        // Kafka's clients choose some of the names, and must not control the terminal.
+        // Remove control characters: Kafka's clients choose some of the names, and must not be able to control the
+        // terminal.
         let line = format!("{word:<8}{text}").replace(char::is_control, " ");
         if self.printed.borrow_mut().insert(line.clone()) {
-            // A closed pipe must not end a cut-over.
+            // Ignore write errors: a closed pipe must not abort a cut-over.
             let _ = writeln!(std::io::stdout(), "{line}");
         }
     }
 
-    /// Reports a cause for which the command fails.
+    /// Reports a problem that makes the command fail.
     pub fn blocks(&self, text: String) {
         self.is_blocked.set(true);
         self.line("blocks", text);
     }
 
-    /// Warns of something that will not be as in Kafka.
+    /// Warns of something that will behave differently in the store than in Kafka.
     pub fn differs(&self, text: String) {
         self.line("differs", text);
     }
@@ -39,13 +40,13 @@ impl Report {
         self.line("note", text);
     }
 
-    /// Reports what the store has found.
+    /// Prints the findings that the store has returned.
     pub fn add(&self, findings: Findings) {
         findings.differs.into_iter().for_each(|text| self.differs(text));
         findings.blocks.into_iter().for_each(|text| self.blocks(text));
     }
 
-    /// Fails if anything has blocked so far.
+    /// Fails if any blocking problem has been reported so far.
     pub fn check(&self) -> Result<(), StepError> {
         if self.is_blocked.get() {
             return Err(StepError::Blocked);
@@ -54,7 +55,7 @@ impl Report {
     }
 }
 
-/// The first few distinct names, and the number of the others.
+/// Joins the distinct names with commas. Beyond the first 20, only the number of remaining names is shown.
 pub(super) fn listed(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     const SHOWN: usize = 20;
     let names: BTreeSet<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();

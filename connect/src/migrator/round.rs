@@ -1,4 +1,5 @@
-//! A round: declares the topics as Kafka has them now, and copies from the store's ends to Kafka's.
+//! One round of copying: declares the topics in the store as Kafka has them now, and copies the records that the store
+//! lacks.
 
 use super::compare::{Fingerprint, fingerprints};
 use super::progress::Progress;
@@ -12,21 +13,21 @@ use migration_api::{Bounds, MigrationRequest};
 use std::collections::BTreeMap;
 use tokio::runtime::Handle;
 
-/// Requests for last records that are in flight together.
+/// How many partitions' last records are requested from the store concurrently.
 const READS_AT_ONCE: usize = 16;
 const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean leader election";
 
-/// Why topics must be copied anew, by their names.
+/// The topics whose copy must restart from the beginning, by name, each with the reason.
 pub(super) type Renewals = BTreeMap<String, &'static str>;
 
 impl SurveyedTopic {
-    /// Whether a tombstone may have come and gone in Kafka since the start of the copy's last complete round.
+    /// Whether Kafka may have written and already removed a tombstone since the copy's last complete round began.
     pub fn may_lack_tombstones(&self) -> bool {
         let Some(copy) = &self.copy else {
             return false;
         };
         let age_ms = now_ms() - copy.round_ms;
-        // The earlier setting counts, too: raising it brings back no tombstone.
+        // Also check the earlier `delete.retention.ms`: raising the setting does not bring back removed tombstones.
         let exceeds_earlier = copy.tombstone_ms.is_some_and(|ms| age_ms >= ms.cast_signed());
         exceeds_earlier || (self.is_compacted() && age_ms >= self.number("delete.retention.ms").unwrap_or(0))
     }
@@ -55,7 +56,8 @@ impl Migrator {
         Progress::new(title, offsets, self.config.section.rate, self.terminal.as_ref())
     }
 
-    /// Copies up to the survey's ends, and returns the number of offsets. The survey gets the declared copies.
+    /// Runs one round: copies up to the end offsets in `survey`, and returns the number of offsets copied. Updates
+    /// `survey` with the copies as declared in the store.
     pub(super) fn round(&mut self, survey: &mut Survey) -> Result<u64, StepError> {
         self.report.check()?;
         let reader = self.reader(survey)?;
@@ -95,7 +97,8 @@ impl Migrator {
         Ok(offsets)
     }
 
-    /// Makes the store's hidden topics match the survey, and puts them into it.
+    /// Makes the store's hidden topics match `survey`, and updates `survey` with their new state. The topics in
+    /// `renewals` restart from the beginning.
     pub(super) fn declare(&mut self, survey: &mut Survey, renewals: Renewals) -> Result<(), StepError> {
         if !survey.deleted.is_empty() {
             let ids = survey.deleted.iter().map(|copy| copy.id).collect();
@@ -147,7 +150,7 @@ impl Migrator {
         Ok(())
     }
 
-    /// Finds the hidden topics that cannot be continued.
+    /// Finds the hidden topics whose copy cannot be continued, and must restart from the beginning.
     pub(super) fn renewals(&self, survey: &Survey, reader: &SpanReader) -> Result<Renewals, StepError> {
         let mut renewals = Renewals::new();
         let mut copied = Vec::new();
@@ -164,7 +167,8 @@ impl Migrator {
                 .any(|(declared, now)| declared.end > now.end)
             {
                 TRUNCATED
-            // Once is enough for a command: no round may be fast enough, and `finish` compares the keys.
+            // Restart a topic only once per command: every round might be too slow, and `finish` compares the keys
+            // anyway.
             } else if topic.may_lack_tombstones() && !self.renewed.contains(&kafka.name) {
                 "its last round is older than delete.retention.ms, so a tombstone may be missing"
             } else {
@@ -178,7 +182,7 @@ impl Migrator {
             renewals.insert(kafka.name.clone(), reason);
         }
 
-        // From the copy's last record to the copy's end, Kafka must have that record and no other.
+        // Check for truncation: between the copy's last record and the copy's end, Kafka must have exactly that record.
         let reads = futures::stream::iter(copied).map(|(id, span)| self.last_record(id, span));
         let (spans, mut expected): (Vec<_>, Vec<_>) =
             Handle::current().block_on(reads.buffered(READS_AT_ONCE).try_collect())?;
@@ -198,7 +202,7 @@ impl Migrator {
         Ok(renewals)
     }
 
-    /// The copy's last record if that is in `span`, and the part of the span that begins with it.
+    /// Reads the copy's last record, if it lies in `span`. Also returns `span`, shortened to begin at that record.
     async fn last_record<'a>(
         &self,
         topic: u64,
@@ -213,7 +217,7 @@ impl Migrator {
         span.from = span.from.max(stored.start);
         let last = fingerprints(batches)?.pop().filter(|last| last.offset >= span.from);
         span.from = last.map_or(span.from, |last| last.offset);
-        // A record behind the span comes from another migrator, which has checked the copy.
+        // Ignore a record beyond the span: another migrator wrote it, and has checked the copy itself.
         Ok((span, last.filter(|last| last.offset < span.to)))
     }
 }

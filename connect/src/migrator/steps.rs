@@ -9,11 +9,11 @@ use migration_api::{MigrationRequest, Source, SourceOffset};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long ends and committed offsets must stand still before the cut-over.
+/// How long Kafka's end offsets and committed offsets must stay unchanged before the cut-over.
 const QUIET_TIME: Duration = Duration::from_secs(5);
-/// How long the last request of `finish` is repeated.
+/// How long `finish` retries its final request, which performs the cut-over.
 const CUT_OVER_TIME: Duration = Duration::from_secs(25);
-/// `copy` warns if its last round takes longer, because `finish` will have as much to copy.
+/// `copy` warns if its last round takes longer than this, because `finish` will have about as much left to copy.
 const LONG_ROUND: Duration = Duration::from_secs(10);
 
 impl Migrator {
@@ -60,7 +60,7 @@ impl Migrator {
     }
 
     pub(super) fn finish(&mut self) -> Result<(), StepError> {
-        // The applications are waiting.
+        // Lift the rate limit, because the applications are stopped and waiting.
         self.config.section.rate = None;
         let Some(first) = repeat(|| self.begin())? else {
             return Ok(());
@@ -69,7 +69,7 @@ impl Migrator {
         let looked = Instant::now();
         self.warn_of_groups(&first, &groups);
         repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
-        // The wait comes before the round, so that a refusal never waits for a long copy.
+        // Wait before the round, so that active clients are reported at once and not after a long copy.
         std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
         let mut first_request = None;
         let migrated = repeat(|| {
@@ -79,7 +79,8 @@ impl Migrator {
             self.check_keys(&mut survey)?;
             let (_, mut source) = self.look_again(&first, &groups)?;
             self.report.check()?;
-            // Only the copies that were checked may appear, and not those that another migrator has begun since.
+            // Only the copies that were just checked may become visible, and not copies that another migrator has
+            // started since.
             for topic in &mut source.topics {
                 topic.known = survey.topics.get(&topic.name).and_then(|checked| checked.kafka.known);
             }
@@ -101,7 +102,7 @@ impl Migrator {
         ))
     }
 
-    /// Blocks if a client uses the topics, or has done so since the first look.
+    /// Surveys Kafka again. Reports a blocker if a client uses the topics, or has used them since the `first` survey.
     fn look_again(&mut self, first: &Survey, first_groups: &[KafkaGroup]) -> Result<(Survey, Source), StepError> {
         let groups = self.kafka.groups()?;
         let survey = self.survey()?;
@@ -132,7 +133,8 @@ impl Migrator {
         Ok((survey, source))
     }
 
-    /// Compares the topics whose round was too slow to see each tombstone. It empties those that differ.
+    /// Compares the keys of the topics whose round was too slow to be sure of every tombstone. Topics that differ are
+    /// emptied in the store, to be copied again.
     fn check_keys(&mut self, survey: &mut Survey) -> Result<(), StepError> {
         if !survey.pending().any(SurveyedTopic::may_lack_tombstones) {
             return Ok(());
@@ -154,14 +156,14 @@ impl Migrator {
         )))
     }
 
-    /// The first survey of a command. `None` if all its topics have moved already.
+    /// The first survey of a command. `None` if all selected topics are already migrated.
     pub(super) fn begin(&mut self) -> Result<Option<Survey>, StepError> {
         let survey = self.survey()?;
         self.check_selection(&survey)?;
         let has_work = survey.pending().next().is_some();
         for (name, topic) in survey.topics.iter().filter(|(_, topic)| topic.is_finished()) {
             match late_change(topic) {
-                // An earlier wave must not hold up this one.
+                // Only warn, so that a topic of an earlier cut-over does not block the pending topics.
                 Some(line) if has_work => self.report.differs(line),
                 Some(line) => self.report.blocks(line),
                 None => self
@@ -170,7 +172,7 @@ impl Migrator {
             }
         }
         if !has_work {
-            self.done("the move is already finished. Next: `move verify`".into())?;
+            self.done("the migration is already finished. Next: `move verify`".into())?;
         }
         Ok(has_work.then_some(survey))
     }
@@ -185,7 +187,8 @@ impl Migrator {
 
     /// Reports what the store would refuse or change.
     pub(super) fn dry_run(&self, mut source: Source) -> Result<(), StepError> {
-        // A copy that no longer fits Kafka's topic is no obstacle, because the next round replaces it.
+        // Plan as if every copy restarted: a copy that no longer matches Kafka's topic is no obstacle, because the next
+        // round replaces it.
         for topic in &mut source.topics {
             topic.starts_anew = topic.known.is_some();
         }
@@ -193,7 +196,7 @@ impl Migrator {
         Ok(())
     }
 
-    /// Ends a command. It prints `text` only if nothing has blocked.
+    /// Ends a command: fails if a blocker was reported, and otherwise prints `text`.
     pub(super) fn done(&self, text: String) -> Result<(), StepError> {
         self.report.check()?;
         self.report.line("done", text);

@@ -1,4 +1,4 @@
-//! The client of the store's route.
+//! The HTTP client for the store's migration endpoint.
 
 use super::StepError;
 use crate::config::{ConfigError, MigrationSection};
@@ -16,22 +16,23 @@ use tessaridb_registry::http_client;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// Time for one request, without the upload. The store responds within 30 seconds.
+/// The timeout of one request, not counting its upload time. The store responds within 30 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// The slowest upload that does not time out, in bytes per second.
 const MIN_UPLOAD_RATE: usize = 32 << 10;
-/// How long a request is repeated. That covers an election, or the restart of a member.
+/// How long a failing request is retried. This covers an election, or the restart of a member.
 const RETRY_TIME: Duration = Duration::from_secs(40);
-/// The same for an address that has never responded, and is probably wrong.
+/// How long a request is retried if the address has never responded, and so is probably wrong.
 const FIRST_RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// The shortest time between two new sessions. Behind a load balancer, each token is soon refused.
+/// The minimum time between two requests for a session token. Behind a load balancer, other members soon refuse each
+/// token.
 const SESSION_INTERVAL: Duration = Duration::from_secs(30);
 const LARGE_RESPONSE_BYTES: u64 = 2 << 20;
-/// Idle connections that are kept.
+/// The number of idle connections to keep open.
 const CONNECTIONS: usize = 16;
 
-/// Sends requests to one member, and repeats them while it is unavailable.
+/// Sends requests to one member, and retries them while the member is unavailable.
 #[derive(Clone)]
 pub(super) struct StoreClient {
     http: Client,
@@ -43,7 +44,8 @@ pub(super) struct StoreClient {
     has_responded: Arc<AtomicBool>,
 }
 
-/// A token saves the member a password hash for each request. Without one, requests carry the password.
+/// The session token, which saves the member from hashing the password for each request. Without a token, requests
+/// carry the password.
 #[derive(Default)]
 struct Session {
     token: Option<String>,
@@ -69,7 +71,7 @@ impl StoreClient {
         Ok(Handle::current().block_on(self.send(request, Vec::new()))?.0)
     }
 
-    /// Returns the response and its batches.
+    /// Sends a request with `batches`, and retries transient failures. Returns the response and its batches.
     pub async fn send<T: DeserializeOwned>(
         &self,
         request: &MigrationRequest,
@@ -98,7 +100,7 @@ impl StoreClient {
                 )
             };
             let trouble = format!("{store} is not available: {trouble}");
-            // Kafka must be checked again before the cut-over is repeated.
+            // Do not retry the cut-over here: the caller must check Kafka again first.
             if matches!(request, MigrationRequest::Finish(_)) {
                 return Err(StepError::Changed(trouble));
             }
@@ -169,7 +171,8 @@ impl StoreClient {
         url
     }
 
-    /// Ends the session, because a user has only a limited number. If that fails, the session expires.
+    /// Ends the session, because a user may have only a limited number of sessions. If that fails, the session expires
+    /// later.
     pub async fn close(&self) {
         let token = self.session.lock().token.take();
         if let Some(token) = token {
@@ -179,11 +182,11 @@ impl StoreClient {
     }
 }
 
-/// Decodes a response that a repeat would not change.
+/// Decodes a final response, meaning one that a retry would not change.
 fn interpret<T: DeserializeOwned>(store: &str, status: StatusCode, body: Bytes) -> Result<(T, Bytes), StepError> {
     let no_route = || {
         StepError::Failed(format!(
-            "{store} does not accept a move: set move.to to the HTTP port of a member with this program's version"
+            "{store} does not accept migrations: set move.to to the HTTP port of a member of this program's version"
         ))
     };
     match status.as_u16() {

@@ -10,35 +10,37 @@ use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
 use rdkafka::error::RDKafkaErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Kafka stores its groups in this topic. It lists no groups of an offline partition, and reports no error.
+/// Kafka stores its groups in this topic. If one of its partitions is offline, Kafka omits the affected groups without
+/// reporting an error.
 const GROUP_LOG: &str = "__consumer_offsets";
 
-/// One look at both sides.
+/// A snapshot of the migration's topics in both Kafka and the store.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// When it began, in milliseconds since the epoch.
+    /// When the survey began, in milliseconds since the epoch.
     pub started_ms: i64,
     /// The topics that the file selects, by name.
     pub topics: BTreeMap<String, SurveyedTopic>,
     /// All topics that Kafka lists.
     pub listed: BTreeSet<String>,
-    /// The hidden topics that Kafka no longer has.
+    /// The store's hidden copies of topics that Kafka no longer has.
     pub deleted: Vec<MigratedTopic>,
     /// For each topic with under-replicated partitions, the fewest in-sync replicas that one of them has.
     pub under_replicated: BTreeMap<String, usize>,
 }
 
-/// A topic on both sides.
+/// One topic's state in Kafka and in the store.
 pub(super) struct SurveyedTopic {
     pub kafka: SourceTopic,
-    /// Kafka's ends, with the records of open transactions.
+    /// The end offset of each partition in Kafka, including the records of open transactions.
     pub high_watermarks: Vec<i64>,
-    /// It was read before `kafka`. So another migrator cannot have declared higher ends, unless Kafka has lost records.
+    /// The topic's copy in the store. It is read before `kafka`, so its declared end offsets exceed Kafka's only if
+    /// Kafka has lost records, even if another migrator runs.
     pub copy: Option<MigratedTopic>,
 }
 
 impl Survey {
-    /// The topics that have yet to appear in the store.
+    /// The topics that have not been cut over yet.
     pub fn pending(&self) -> impl Iterator<Item = &SurveyedTopic> {
         self.topics.values().filter(|topic| !topic.is_finished())
     }
@@ -74,7 +76,8 @@ impl SurveyedTopic {
         ends.any(|(bounds, high_watermark)| bounds.end < *high_watermark)
     }
 
-    /// How Kafka's topic differs from an earlier one with this id and these offsets. Starts may move.
+    /// Describes how Kafka's topic has changed since it had the id `uuid` and the offsets `earlier`. Changed start
+    /// offsets are ignored.
     pub fn change_since(&self, uuid: Uuid, earlier: &[Bounds]) -> Option<String> {
         if self.kafka.uuid != uuid {
             return Some("it was deleted and created again in Kafka".into());
@@ -94,7 +97,7 @@ impl SurveyedTopic {
 }
 
 impl Migrator {
-    /// The store's topics from this cluster, by name.
+    /// The store's copies of topics from this Kafka cluster, by name.
     pub(super) fn status(&self) -> Result<BTreeMap<String, MigratedTopic>, StepError> {
         let topics: Vec<MigratedTopic> = self.store.call(&MigrationRequest::Status(self.scope.clone()))?;
         Ok(topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
@@ -110,7 +113,8 @@ impl Migrator {
         }
     }
 
-    /// Looks at both sides. A selected topic that cannot be read is left out, and blocks in the report.
+    /// Surveys the topics in Kafka and in the store. A selected topic that cannot be read is left out, and reported as
+    /// a blocker.
     pub(super) fn survey(&mut self) -> Result<Survey, StepError> {
         let copies = self.status()?;
         let survey = self.kafka.query(|inspector| {
@@ -123,7 +127,7 @@ impl Migrator {
                 self.seen.insert(name.clone());
             } else if self.seen.contains(name) {
                 return Err(StepError::Failed(format!(
-                    "topic {name}: its move was cancelled in the store. Repeat the command to begin a new one"
+                    "topic {name}: its migration was cancelled in the store. Repeat the command to begin a new one"
                 )));
             }
         }
@@ -213,8 +217,8 @@ impl Migrator {
         Ok(survey)
     }
 
-    /// Blocks the topics with too few in-sync replicas. Kafka still acknowledges their writes with `acks=1`, but shows
-    /// the records to no consumer until the replicas return.
+    /// Reports a blocker for each topic with too few in-sync replicas. Kafka still acknowledges `acks=1` writes to such
+    /// a topic, but hides those records from consumers until the replicas return.
     pub(super) fn check_replicas(&self, survey: &Survey) {
         for topic in survey.pending() {
             let name = &topic.kafka.name;
@@ -244,7 +248,7 @@ impl Migrator {
                  Kafka's brokers run, or allow the user of [kafka] Describe on that topic"
             ));
         }
-        // Kafka denies the description of a missing topic, too, unless an ACL covers its prefix.
+        // Probe with a topic that does not exist: Kafka denies describing it unless an ACL covers its prefix.
         let may_hide = |prefix: &str| is_hidden(&format!("{prefix}tessaridb-probe"));
         let selection = &self.config.section.topics;
         if selection.is_all() && may_hide("")? {
@@ -283,7 +287,8 @@ fn read_details(inspector: &ClusterInspector, survey: &mut Survey) -> Result<(),
     for (name, topic) in &survey.topics {
         partitions.extend((0..topic.kafka.partitions.len()).map(|partition| (name.as_str(), partition)));
     }
-    // In this order, only an open transaction leaves the last stable offset below the high watermark.
+    // Query the high watermark before the last stable offset. Then only an open transaction, and no concurrent write,
+    // can leave the last stable offset lower.
     let starts = inspector.offsets(&partitions, OffsetKind::Start)?;
     let high_watermarks = inspector.offsets(&partitions, OffsetKind::HighWatermark)?;
     let ends = inspector.offsets(&partitions, OffsetKind::LastStable)?;

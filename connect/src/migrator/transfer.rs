@@ -12,16 +12,19 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-/// Uncompressed bytes in a batch, unless it has only one record.
+/// The maximum uncompressed bytes in a batch, unless the batch has only one record.
 const BATCH_BYTES: usize = 128 << 10;
-/// A request is sent once it has this many uncompressed bytes, this many batches, or this age.
+/// A request is sent once it has this many uncompressed bytes.
 const REQUEST_BYTES: usize = 2 << 20;
+/// A request is sent once it has this many batches.
 const REQUEST_BATCHES: usize = 1000;
+/// A request is sent once this much time has passed since the previous request.
 const REQUEST_AGE: Duration = Duration::from_secs(1);
-/// Requests in flight. Each partition uses one uploader, so its batches stay in order.
+/// The number of concurrent write requests. Each partition uses one uploader, so its batches stay in order.
 const UPLOADERS: usize = 4;
 
-/// Copies each span to the hidden topic with the id beside it. Returns the topics that lost records in Kafka meanwhile.
+/// Copies spans into the store. `work` pairs each span with the id of its hidden topic. Returns the topics whose
+/// records Kafka deleted during the copy.
 pub(super) fn transfer(
     reader: &SpanReader,
     store: &StoreClient,
@@ -56,9 +59,9 @@ pub(super) fn transfer(
     Ok(incomplete)
 }
 
-/// The records of one partition that are in no request yet.
+/// Collects the records of one partition into the next batch.
 struct Batcher {
-    /// The offsets that `batch` stands for, with the gaps around it.
+    /// The offsets that `batch` covers, including the gaps before and after its records.
     part: WritePart,
     batch: Option<CopiedBatch>,
 }
@@ -102,10 +105,10 @@ impl Batcher {
     }
 }
 
-/// Fills one request while the one before is in flight.
+/// Fills the next write request while the previous request is in flight.
 struct Uploader<'a> {
     store: &'a StoreClient,
-    /// By topic and partition.
+    /// The content of the next request, by topic and partition.
     parts: BTreeMap<(u64, u32), (WritePart, Vec<Bytes>)>,
     uncompressed_bytes: usize,
     batches: usize,
@@ -127,7 +130,7 @@ impl<'a> Uploader<'a> {
 
     fn add(&mut self, next: WritePart, batch: Option<CopiedBatch>) -> Result<(), StepError> {
         let size = batch.as_ref().map_or(0, CopiedBatch::uncompressed_len);
-        // A large record gets a request of its own, and the migrator holds only one such request.
+        // A large record is sent in its own request, which is awaited at once so that only one is in memory.
         let is_large = size > 2 * REQUEST_BYTES;
         if is_large {
             self.send()?;
@@ -186,7 +189,7 @@ async fn write(store: StoreClient, parts: Vec<WritePart>, batches: Vec<Bytes>) -
     let (ends, _): (Vec<i64>, _) = store.send(&MigrationRequest::Write(parts.clone()), batches).await?;
     if ends.len() != parts.len() || parts.iter().zip(ends).any(|(part, end)| end < part.to) {
         return Err(StepError::Changed(
-            "the store has skipped batches, as it does if two movers run".into(),
+            "the store has skipped batches, as it does if two migrators run".into(),
         ));
     }
     Ok(())

@@ -18,11 +18,11 @@ impl Migrator {
                 Some(copy) if copy.is_finished && copy.uuid == topic.kafka.uuid => self.verify_topic(&reader, topic)?,
                 Some(copy) if copy.is_finished => {}
                 _ => self.report.blocks(format!(
-                    "topic {name}: its move is not finished, or it was dropped in the store. Run `move finish`"
+                    "topic {name}: its migration is not finished, or it was dropped in the store. Run `move finish`"
                 )),
             }
         }
-        // The comparison may have taken hours.
+        // Survey again, because the comparison may have taken hours.
         let mut survey = repeat(|| self.survey())?;
         let groups = self.kafka.groups()?;
         let live = live_groups(&groups, |topic| survey.topics.contains_key(topic));
@@ -40,7 +40,8 @@ impl Migrator {
                 }
             }
         }
-        // Without their copies, the finished topics select the same groups and ACLs as they did in `finish`.
+        // Treat the finished topics as pending by removing their copies, so that they select the same groups and ACLs
+        // as in `finish`.
         survey
             .topics
             .retain(|_, topic| topic.copy.take().is_some_and(|copy| copy.is_finished));
@@ -54,7 +55,8 @@ impl Migrator {
     fn verify_topic(&self, reader: &SpanReader, topic: &SurveyedTopic) -> Result<(), StepError> {
         let name = &topic.kafka.name;
         let mut found = self.compare(reader, topic)?;
-        // Compaction may remove a tombstone after the comparison has read the value before it.
+        // Compare once more: compaction may have removed a tombstone after the comparison had read the key's earlier
+        // value.
         if topic.is_compacted() && !found.differences.is_empty() {
             found = self.compare(reader, topic)?;
         }
@@ -91,7 +93,8 @@ impl Migrator {
     }
 }
 
-/// Whether only Kafka still has offsets from this committed offset on. `None` if its partition has not moved.
+/// Whether the store has deleted records at or after this committed offset that Kafka still has. `None` if the
+/// partition was not migrated.
 fn lost_unread_records(survey: &Survey, committed: &SourceOffset) -> Option<bool> {
     let topic = survey.topics.get(&committed.topic)?;
     let kafka = topic.kafka.partitions.get(committed.partition as usize)?;

@@ -17,7 +17,7 @@ const REGION: &str = "sasl.oauthbearer.aws.region";
 const SERVICE: &str = "kafka-cluster";
 /// How long a signature is valid, in seconds.
 const LIFETIME_SECONDS: i64 = 900;
-/// What Signature Version 4 escapes.
+/// The characters that Signature Version 4 percent-encodes.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Signs tokens for the clusters of one region.
@@ -25,7 +25,7 @@ pub(super) struct MskSigner {
     region: String,
 }
 
-/// As the endpoint of a container and the AWS CLI print them.
+/// AWS credentials, in the JSON form that both a container's credentials endpoint and the AWS CLI return.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Credentials {
@@ -54,7 +54,7 @@ impl MskSigner {
         let time = now.strftime("%Y%m%dT%H%M%SZ");
         let scope = format!("{}/{}/{SERVICE}/aws4_request", now.strftime("%Y%m%d"), self.region);
         let session = credentials.session_token.as_deref();
-        // In the order of their names.
+        // Signature Version 4 requires the query parameters to be sorted by name.
         let query = format!(
             "Action={SERVICE}%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={time}\
              &X-Amz-Expires={LIFETIME_SECONDS}{}&X-Amz-SignedHeaders=host",
@@ -85,7 +85,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// From AWS's variables, else from the endpoint of ECS or EKS Pod Identity. The AWS CLI knows all other sources.
+/// Loads AWS credentials from environment variables, or else from the endpoint of ECS or EKS Pod Identity. The AWS CLI
+/// is the fallback for all other sources.
 async fn credentials() -> Result<Credentials, TokenError> {
     if let (Ok(access_key_id), Ok(secret_access_key)) = (var("AWS_ACCESS_KEY_ID"), var("AWS_SECRET_ACCESS_KEY")) {
         return Ok(Credentials {
@@ -100,7 +101,7 @@ async fn credentials() -> Result<Credentials, TokenError> {
         Ok(url) => from_container(&url).await?,
         Err(_) => from_cli().await?,
     };
-    // The parser's error may show a secret.
+    // Discard the parser's error, because it may quote a secret.
     serde_json::from_slice(&json).map_err(|_| TokenError::Unavailable("the AWS credentials are malformed".into()))
 }
 
@@ -143,7 +144,7 @@ async fn from_cli() -> Result<Vec<u8>, TokenError> {
 mod tests {
     use super::*;
 
-    /// The signatures are those of aws-msk-iam-sasl-signer-python, with its clock set to the same time.
+    /// The expected signatures come from aws-msk-iam-sasl-signer-python, with its clock set to the same time.
     #[test]
     fn tokens_are_signed_as_by_amazons_signer() {
         let signer = MskSigner {

@@ -1,4 +1,5 @@
-//! Tokens by the client credentials grant (RFC 6749, section 4.4), with librdkafka's names for its settings.
+//! Fetches tokens with the OAuth client credentials grant (RFC 6749, section 4.4). The settings use librdkafka's
+//! property names.
 
 use super::{Properties, Token, TokenError, fetch, invalid, take};
 use crate::config::{ConfigError, Secret};
@@ -20,7 +21,7 @@ pub(super) struct OidcProvider {
     http: Client,
     url: Url,
     client_id: String,
-    /// Read for each request, so that it can be rotated.
+    /// The client secret. It is read for each request, so that it can be rotated.
     secret: Secret,
     scope: Option<String>,
 }

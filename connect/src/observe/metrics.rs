@@ -111,7 +111,7 @@ impl Metrics {
         self.deliveries.get_or_create(&DeliveryLabels { outcome, status }).inc();
     }
 
-    /// Records that the run has accepted.
+    /// The number of records that the handler has accepted.
     pub fn accepted(&self) -> u64 {
         self.deliveries
             .get_or_create(&DeliveryLabels {
@@ -121,7 +121,7 @@ impl Metrics {
             .get()
     }
 
-    /// Counts a record that the dead-letter topic has taken.
+    /// Counts a record that was written to the dead-letter topic.
     pub fn dead_letter(&self, stage: &'static str) {
         self.dead_letters.get_or_create(&[("stage", stage)]).inc();
     }
@@ -131,7 +131,7 @@ impl Metrics {
         self.published.get_or_create(&[("status", status)]).inc();
     }
 
-    /// Sets the gauges. Partitions that are gone disappear.
+    /// Sets the gauges from `snapshot`. The series of partitions that this process no longer owns are removed.
     pub(super) fn set(&self, snapshot: &Snapshot) {
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         self.in_flight.set(count(snapshot.in_flight));
@@ -158,7 +158,7 @@ impl Metrics {
         }
     }
 
-    /// The text that `/metrics` answers.
+    /// The response body of `/metrics`.
     pub fn text(&self) -> String {
         let mut text = String::new();
         // Writing to a string cannot fail.

@@ -22,7 +22,7 @@ impl Terminal {
         self.0.add(bar)
     }
 
-    /// Shows the observer's state under `title`. Dropping the future clears it.
+    /// Shows the observer's state under `title`. Dropping the future clears the display.
     pub async fn show_progress(self, title: String, observer: Arc<Observer>) {
         let bar = self.0.add(ProgressBar::new_spinner());
         if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
@@ -57,7 +57,7 @@ impl Write for Terminal {
     }
 }
 
-/// The two lines below the title. `rate`: accepted records per second.
+/// Formats the two progress lines below the title. `rate` is in accepted records per second.
 fn text(now: &Snapshot, accepted: u64, rate: f64) -> String {
     let lag = now
         .lag()

@@ -12,7 +12,7 @@ use serde_json::json;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// Answers requests until the process ends.
+/// Serves the observability endpoints until the process ends.
 pub async fn serve(listener: TcpListener, observer: Arc<Observer>) -> std::io::Result<()> {
     let routes = Router::new()
         .route("/metrics", get(metrics))
@@ -27,7 +27,7 @@ async fn metrics(State(observer): State<Arc<Observer>>) -> impl IntoResponse {
     ([(CONTENT_TYPE, kind)], observer.metrics.text())
 }
 
-/// 200 if records are being worked off, else 503 with the reasons.
+/// Responds with 200 if the connector is ready and making progress, and otherwise with 503 and the reasons.
 async fn ready(State(observer): State<Arc<Observer>>) -> impl IntoResponse {
     let obstacles = observer.snapshot().obstacles();
     let status = if obstacles.is_empty() {

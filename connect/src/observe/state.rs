@@ -7,47 +7,45 @@ use std::sync::Arc;
 /// The engine's state at one moment.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Snapshot {
-    /// The group has answered which partitions are this process's.
+    /// Whether the group has given this process its assignment, which may be empty.
     pub assigned: bool,
-    /// The connector finishes what is in flight, and ends.
+    /// Whether the connector is finishing its deliveries in flight before it exits.
     pub stopping: bool,
-    /// Deliveries that run.
+    /// The number of deliveries in flight.
     pub in_flight: usize,
     /// Memory of records that were read and are not finished.
     pub buffered_bytes: usize,
     /// Keys that wait because their next record failed.
     pub blocked_keys: usize,
-    /// Set while the run takes no records.
+    /// Set while the handler accepts no records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<RunState>,
-    /// Set while records wait for the Schema Registry: the reason of one of them.
+    /// Set while records wait for the Schema Registry. It holds the error of one such record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
     /// The partitions of this process.
     pub partitions: Vec<PartitionState>,
-    /// Records that failed and are tried again: the 20 that have waited longest.
+    /// Records that failed and will be retried. Only the 20 that have waited longest are listed.
     pub waiting: Vec<Waiting>,
 }
 
-/// Why the run takes no records.
+/// An outage of the handler: how long it has accepted no records, and why.
 #[derive(Debug, Clone, Serialize)]
 pub struct RunState {
     /// Seconds since deliveries stopped.
     pub seconds: u64,
-    /// What the run said last.
+    /// The reason for the handler's last failure.
     pub reason: String,
 }
 
 /// Progress of one partition.
 #[derive(Debug, Clone, Serialize)]
 pub struct PartitionState {
-    /// Its topic.
     pub topic: Arc<str>,
-    /// Its number.
     pub partition: i32,
     /// All records below this offset are finished.
     pub committed: i64,
-    /// First offset behind the last record that may be read. Absent until the cluster reported it.
+    /// The offset after the last record that may be read. Absent until the cluster has reported it.
     pub end: Option<i64>,
     /// Offsets from `committed` to `end`.
     pub lag: Option<i64>,
@@ -59,24 +57,23 @@ pub struct PartitionState {
     pub gap: i64,
     /// Length of the commit's metadata: 4,096 bytes at most.
     pub metadata_bytes: usize,
-    /// It is read no further, because too many records or keys wait behind failed records.
+    /// Whether reading has paused, because too many records or keys wait behind failed records.
     pub full: bool,
-    /// It has records, and none was finished for a minute.
+    /// Whether the partition has lag, and no record was finished for a minute.
     pub stuck: bool,
 }
 
-/// A record that failed and is tried again.
+/// A record that failed and will be retried.
 #[derive(Debug, Clone, Serialize)]
 pub struct Waiting {
     /// The event's `id`: topic, partition and offset.
     pub id: String,
-    /// What went wrong.
     #[serde(flatten)]
     pub failures: Failures,
 }
 
 impl Snapshot {
-    /// Why the connector is not ready. Empty if it is.
+    /// The reasons why the connector is not ready. Empty if it is ready.
     pub fn obstacles(&self) -> Vec<String> {
         let mut obstacles = Vec::new();
         if !self.assigned {
@@ -110,7 +107,7 @@ impl Snapshot {
         obstacles
     }
 
-    /// Lag of all partitions together. Absent until each is known.
+    /// The total lag of all partitions. `None` until the lag of every partition is known.
     pub fn lag(&self) -> Option<i64> {
         self.partitions.iter().map(|p| p.lag).sum()
     }

@@ -16,7 +16,8 @@ use std::io::{BufWriter, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 
-/// Lines that may wait for a slow reader. Beyond, lines are left out, so that no reader slows the connector down.
+/// The maximum lines queued for a slow output. Further lines are dropped, so that the trace never slows the connector
+/// down.
 const MAX_QUEUED_LINES: usize = 10_000;
 
 /// Writes one JSON line per attempt.
@@ -29,7 +30,7 @@ pub struct Trace {
     writer: Option<std::thread::JoinHandle<()>>,
 }
 
-/// The key stays text, so that its numbers keep all their digits.
+/// One line of the trace. The key stays raw JSON, so that numbers in it keep all their digits.
 #[derive(Serialize)]
 struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,7 +40,7 @@ struct Line {
 }
 
 impl Trace {
-    /// The trace that `[observe]` describes, if any. A file is appended to.
+    /// Opens the trace that `[observe]` describes, if any. An existing file is appended to.
     pub fn new(config: &Observe) -> Result<Option<Self>, ConfigError> {
         let Some(target) = &config.trace else { return Ok(None) };
         let output: Box<dyn Write + Send> = if target == "stdout" {

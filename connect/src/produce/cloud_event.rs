@@ -1,4 +1,4 @@
-//! CloudEvents 1.0 over HTTP -> records, in the mode that they came in.
+//! Converts CloudEvents 1.0 from HTTP requests into records, keeping their content mode (binary or structured).
 //!
 //! <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/bindings/http-protocol-binding.md>,
 //! <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/bindings/kafka-protocol-binding.md>
@@ -12,7 +12,7 @@ use percent_encoding::percent_decode;
 use serde::Deserialize;
 use tessaridb_registry::json::without_bom;
 
-/// Attributes that each event has.
+/// The attributes that every CloudEvent must have.
 const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
 
 #[derive(Deserialize)]
@@ -30,7 +30,8 @@ pub(super) fn is_binary(headers: &HeaderMap) -> bool {
     headers.contains_key("ce-specversion")
 }
 
-/// An event whose attributes are in HTTP headers. They become record headers with the prefix `ce_`.
+/// Converts an event in binary mode. Its attributes, which are HTTP headers, become record headers with the prefix
+/// `ce_`.
 pub(super) fn binary(headers: &HeaderMap, data: Bytes) -> Result<OutgoingRecord, PublishError> {
     let mut record = OutgoingRecord::default();
     for (name, value) in headers {
@@ -57,12 +58,13 @@ pub(super) fn binary(headers: &HeaderMap, data: Bytes) -> Result<OutgoingRecord,
             .headers
             .push(("content-type".into(), Some(content_type.as_bytes().to_vec())));
     }
-    // Neither data nor its type: an event without data.
+    // An empty body without a content type is an event without data, so the record gets no value.
     record.value = (!data.is_empty() || content_type.is_some()).then_some(data);
     Ok(record)
 }
 
-/// An event that is one JSON document. The record's value is the document, without any byte order mark.
+/// Converts an event in structured mode, which is one JSON document. The record's value is that document, without any
+/// byte order mark.
 pub(super) fn structured(json: Bytes) -> Result<OutgoingRecord, PublishError> {
     let json = json.slice_ref(without_bom(&json));
     check_depth(&json)?;

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use tokio::sync::mpsc;
 
-/// Publishes each line of standard input to `topic`, and prints one response for each: with `quiet`, for failed ones
-/// only.
+/// Publishes each line of standard input to `topic`, and prints one response for each line. With `quiet`, only failures
+/// are printed.
 ///
-/// Ends with the input, or at a signal. Records that were read by then are answered first.
+/// Stops at the end of the input, or at a signal. It first waits for the outcomes of the records that were already
+/// read.
 pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result<(), ConnectError> {
     let publisher = Arc::new(Publisher::new(&config.kafka)?);
     let encoder = Arc::new(Encoder::new(config)?);
@@ -38,7 +39,7 @@ pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result
         }
         denied |= response.status() == 403;
         if !quiet || response.status() != 200 {
-            // Who reads the responses may have seen enough. The records are published all the same.
+            // Ignore write errors: publishing continues even if the reader of standard output has closed the pipe.
             let _ = io::stdout().write_all(response.line().as_bytes());
         }
     }
@@ -60,7 +61,7 @@ pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result
     }
 }
 
-/// Reads standard input on a thread of its own. A read there cannot be cancelled, so nothing may wait for that thread.
+/// Reads standard input on a dedicated thread. The read cannot be cancelled, so the thread must never be joined.
 fn read_input() -> mpsc::Receiver<io::Result<Bytes>> {
     let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {

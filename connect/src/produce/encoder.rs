@@ -1,4 +1,4 @@
-//! Records as JSON -> records whose key and value are encoded as `[produce]` says.
+//! Converts records from their JSON form, and encodes their keys and values as `[produce]` specifies.
 
 use super::input::Input;
 use super::{OutgoingRecord, PublishError};
@@ -9,9 +9,9 @@ use tessaridb_registry::{CodecError, Part, Registry};
 /// Encodes the records of one connector file.
 #[derive(Debug, Default)]
 pub(super) struct Encoder {
-    /// `None` if it encodes no part.
+    /// `None` if neither keys nor values are encoded with a schema.
     registry: Option<Registry>,
-    /// The parts that it encodes.
+    /// The parts of a record (key, value) that are encoded with a schema.
     parts: Vec<Part>,
 }
 
@@ -33,7 +33,8 @@ impl Encoder {
         self.registry.is_some()
     }
 
-    /// Reads a record for `topic` in its JSON form. Tombstones and members in base64 are written as they are.
+    /// Parses a record for `topic` from its JSON form, and encodes it. Tombstones, `key_base64` and `value_base64`
+    /// bypass the schema.
     pub async fn record(&self, topic: &str, json: &[u8]) -> Result<OutgoingRecord, PublishError> {
         let input = Input::parse(json)?;
         let mut record = input.record()?;

@@ -1,7 +1,8 @@
 //! Writes records that may be close to their topic's size limit.
 //!
-//! A record that was read from a topic may have fitted there only because of its producer's codec. The connector's
-//! user need not be allowed to read a topic's limit, so the cluster judges each try.
+//! A record that was read from a topic may have been within the size limit only because of its producer's compression
+//! codec. The connector's user may lack the permission to read a topic's limit, so this module tries each codec and
+//! lets the cluster decide.
 
 use super::publisher::Batching;
 use super::{OutgoingRecord, PublishError, Publisher, Receipt};
@@ -16,12 +17,13 @@ const CODECS: [&str; 4] = ["zstd", "gzip", "lz4", "snappy"];
 pub struct FittingPublisher {
     kafka: KafkaProperties,
     usual: Publisher,
-    /// A producer has one codec. Each of these connects when it is first needed.
+    /// One publisher for each of `CODECS`, because a producer has a fixed codec. Each connects when it is first needed.
     by_codec: [OnceCell<Publisher>; CODECS.len()],
 }
 
 impl FittingPublisher {
-    /// Largest batch of several records, in bytes. It is the default of Java's producer, so nearly all topics take it.
+    /// The maximum size of a batch with several records, in bytes. This is the default of Java's producer, so nearly
+    /// all topics accept it.
     pub const BATCH_BYTES: usize = 16 << 10;
 
     /// A publisher to the cluster of the connector file. Fails if librdkafka refuses the properties.
@@ -44,7 +46,8 @@ impl FittingPublisher {
         self.usual.submit_when_possible(topic, record).await
     }
 
-    /// The second half of [`Self::store`]. Records that were submitted meanwhile overtake one that needs another codec.
+    /// The second half of [`Self::store`]: waits for the outcome, and tries other codecs if the record is too large.
+    /// Such a retry can be overtaken by records that were submitted in the meantime.
     pub async fn complete(
         &self,
         topic: &str,

@@ -21,9 +21,9 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-/// Memory for the bodies of single records that are being read, in bytes.
+/// The total memory, in bytes, for the bodies of single-record requests that are being read.
 const BODY_MEMORY_BYTES: usize = 64 * 1024 * 1024;
-/// Streams at once. Each may hold a line of [`lines::MAX_LINE_BYTES`] bytes.
+/// The maximum number of concurrent record streams. Each may buffer a line of [`lines::MAX_LINE_BYTES`] bytes.
 const MAX_STREAMS: usize = 16;
 /// Time that the body of a single record may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ pub struct PublishEndpoint {
     streams: Arc<Semaphore>,
 }
 
-/// How a request describes records.
+/// The format of a request's body.
 enum Form {
     Record,
     Records,
@@ -68,7 +68,7 @@ impl PublishEndpoint {
         })
     }
 
-    /// Answers requests until `stop` is ready, and then gives those that run 10 seconds to end.
+    /// Serves requests until `stop` completes, and then gives the running requests 10 seconds to finish.
     pub async fn serve(self, listener: TcpListener, stop: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
         let routes = Router::new()
             .route("/topics/{topic}", post(publish))
@@ -81,7 +81,7 @@ impl PublishEndpoint {
         }
     }
 
-    /// Whether a request may publish to `topic`, and how it describes records.
+    /// Checks that a request may publish to `topic`, and returns the format of its body.
     async fn admit(&self, topic: &str, headers: &HeaderMap) -> Result<Form, PublishError> {
         match &self.token {
             Some(token) if !token.admits(headers).await => return Err(PublishError::Unauthorized),
@@ -149,20 +149,21 @@ impl PublishEndpoint {
     }
 
     async fn many(self: Arc<Self>, topic: String, body: Body) -> Response {
-        let Ok(place) = self.streams.clone().try_acquire_owned() else {
+        let Ok(permit) = self.streams.clone().try_acquire_owned() else {
             discard(body).await;
             return respond(&PublishResponse::new(&topic, None, Err(PublishError::QueueFull)));
         };
         let input = body.into_data_stream().map_err(io::Error::other);
         let responses = lines::publish(self.publisher.clone(), self.encoder.clone(), topic.clone(), input);
         let mut responses = Box::pin(responses.peekable());
-        // The first response comes before the head: by then a client that waits for "100 Continue" has got it.
+        // Wait for the first record's outcome before sending the HTTP headers, so that a client that expects "100
+        // Continue" gets that first.
         if responses.as_mut().peek().await.is_none() {
             let empty = PublishError::Syntax("the stream has no record".into());
             return respond(&PublishResponse::new(&topic, None, Err(empty)));
         }
         let lines = responses.map(move |response| {
-            let _place = &place;
+            let _permit = &permit;
             self.observer.metrics.published(response.status());
             Ok::<_, io::Error>(response.line())
         });
@@ -188,14 +189,15 @@ async fn publish(
     respond(&response)
 }
 
-/// Reads a body that is not needed, for a short time. Many clients lose a response that comes while they still send.
+/// Reads and discards an unneeded body, for a limited time. Many clients miss a response that arrives while they are
+/// still sending.
 async fn discard(body: Body) {
     let read = body.into_data_stream().try_for_each(|_| future::ready(Ok(())));
     let _ = tokio::time::timeout(DISCARD_TIMEOUT, read).await;
 }
 
-/// The form that the headers name. There is no default: a web page may send text to any address without asking, but not
-/// JSON.
+/// The body format that the headers specify. There is deliberately no default: a browser lets any web page POST plain
+/// text to any address, but JSON needs a CORS preflight.
 fn form(headers: &HeaderMap) -> Option<Form> {
     if cloud_event::is_binary(headers) {
         return Some(Form::Binary);
@@ -209,7 +211,8 @@ fn form(headers: &HeaderMap) -> Option<Form> {
     }
 }
 
-/// Whether a request names this machine. Without a token, a web page whose name leads here must not get in.
+/// Whether the `Host` header is `localhost` or an IP address. Without a token, this keeps out a web page whose domain
+/// resolves to this machine (DNS rebinding).
 fn is_local(headers: &HeaderMap) -> bool {
     let host = headers
         .get(HOST)

@@ -1,6 +1,6 @@
-//! JSON and CloudEvents -> records.
+//! The record to publish, and its JSON form.
 //!
-//! The JSON form is that of an event's `data`, so that what a run gets can be published as it is:
+//! The JSON form matches an event's `data`, so that a handler can publish what it receives unchanged:
 //! `{"key": "acct-17", "value": {"amount": "12.30"}, "headers": [["trace", "x"]], "partition": 3}`.
 
 use super::PublishError;
@@ -15,15 +15,14 @@ use tessaridb_registry::json::without_bom;
 /// A record to be written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct OutgoingRecord {
-    /// The key's bytes.
     pub key: Option<Bytes>,
-    /// The value's bytes. None is a tombstone.
+    /// `None` makes the record a tombstone.
     pub value: Option<Bytes>,
     /// Headers in their order. Names may repeat.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
-    /// The partition. None: by the key, or any.
+    /// If `None`, the partition is chosen by the key, or arbitrarily for a record without a key.
     pub partition: Option<i32>,
-    /// Milliseconds since 1970. None: now.
+    /// Milliseconds since 1970. If `None`, the current time is used.
     pub timestamp: Option<i64>,
 }
 
@@ -44,7 +43,7 @@ pub(super) struct Input<'a> {
     pub message: Option<String>,
 }
 
-/// Keeps `null` apart from a member that is missing.
+/// Deserializes `null` as `Some`, to distinguish it from a missing member.
 fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
 }
@@ -62,8 +61,9 @@ impl<'a> Input<'a> {
         serde_json::from_slice(without_bom(json)).map_err(|e| PublishError::Syntax(format!("not a record: {e}")))
     }
 
-    /// The record without a schema. A value is written as its JSON text stands in the input. A key that is a string is
-    /// written as its text. The members `key_base64` and `value_base64` hold bytes that are no JSON.
+    /// Builds the record without applying a schema. The value is written as the exact JSON text of the input. A key
+    /// that is a string is written without quotes. The members `key_base64` and `value_base64` supply arbitrary bytes
+    /// instead.
     pub fn record(&self) -> Result<OutgoingRecord, PublishError> {
         let key = match (self.key, &self.key_base64) {
             (None, None) => None,
@@ -121,7 +121,7 @@ fn both(member: &str) -> PublishError {
     PublishError::Invalid(format!("the record has both {member} and {member}_base64: keep one"))
 }
 
-/// Refuses JSON that is nested so deeply that readers would fail on it.
+/// Refuses JSON that is nested so deeply that consumers would fail to parse it.
 pub(super) fn check_depth(json: &[u8]) -> Result<(), PublishError> {
     tessaridb_registry::json::check_depth(json).map_err(PublishError::Invalid)
 }
@@ -197,7 +197,7 @@ mod tests {
         let nested = |levels: usize| format!(r#"{{"value":{}{}}}"#, "[".repeat(levels), "]".repeat(levels));
         assert!(read(&nested(126)).value.is_some());
         assert!(refusal(&nested(127)).1.contains("127 levels"));
-        // Brackets in text are no levels.
+        // Brackets inside a string do not count as nesting.
         let text = format!(r#"{{"value":"\"{}"}}"#, "[".repeat(1000));
         assert!(read(&text).value.is_some());
     }

@@ -10,14 +10,14 @@ use tokio_util::codec::{Decoder, LinesCodec, LinesCodecError};
 
 /// Longest line, in bytes. Also the largest body of a single record.
 pub(super) const MAX_LINE_BYTES: usize = 8 * 1024 * 1024;
-/// Records of one stream that wait for the cluster's response.
+/// The maximum records of one stream that await the cluster's response.
 const MAX_IN_FLIGHT: usize = 10_000;
 
-/// Publishes each line of `input`, in order, and answers them in the same order.
+/// Publishes each line of `input` in order, and yields the responses in the same order.
 ///
-/// The stream takes more input only while its responses are read and the producer has room, so its memory is bounded.
-/// An error of `input` ends it, without the line that the error broke off. [`io::ErrorKind::Interrupted`] does so
-/// silently.
+/// The stream reads more input only while its responses are consumed and the producer's queue has space, so its memory
+/// is bounded. An error from `input` ends the stream, and the incomplete line is dropped. The error gets a failure
+/// response, unless it is [`io::ErrorKind::Interrupted`].
 pub(super) fn publish(
     publisher: Arc<Publisher>,
     encoder: Arc<Encoder>,
@@ -50,7 +50,7 @@ pub(super) fn publish(
         .map(move |(number, outcome)| PublishResponse::new(&topic, Some(number), outcome))
 }
 
-/// Cuts `input` into lines and counts them from 1. Empty lines are counted and left out.
+/// Splits `input` into lines, numbered from 1. Empty lines are counted but skipped.
 fn lines(
     input: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> impl Stream<Item = (u64, Result<String, PublishError>)> + Send {

@@ -1,4 +1,4 @@
-//! An idempotent producer that is replaced when it fails for good.
+//! An idempotent producer that is replaced after a fatal error.
 
 use super::response::Persisted;
 use super::{OutgoingRecord, PublishError};
@@ -27,16 +27,14 @@ const QUEUE_PAUSE: Duration = Duration::from_millis(10);
 /// Where a record was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stored {
-    /// Its partition.
     pub partition: i32,
-    /// Its offset.
     pub offset: i64,
 }
 
 /// Writes records with an idempotent producer, acknowledged by all in-sync replicas.
 ///
-/// A producer that reports a fatal error is replaced. Records that it had not finished are answered by their own
-/// outcome.
+/// A producer that reports a fatal error is replaced. Each record that it still had in flight gets its own outcome, and
+/// is not sent again.
 #[derive(derive_more::Debug)]
 #[debug("Publisher {{ .. }}")]
 pub struct Publisher {
@@ -52,14 +50,14 @@ pub(super) enum Batching {
     Configured,
     /// A batch of several records has at most this many bytes.
     UpTo(usize),
-    /// Each record is a batch, compressed by this codec at its highest level.
+    /// Each record is sent in its own batch, compressed with this codec at the highest level.
     Alone(&'static str),
 }
 
 type Client = ThreadedProducer<Callbacks>;
 type Outcome = Result<Stored, PublishError>;
 
-/// The outcome of a record, once it is known.
+/// A future that resolves to the outcome of a submitted record.
 #[derive(Debug)]
 pub struct Receipt(oneshot::Receiver<Outcome>);
 
@@ -98,11 +96,11 @@ impl Publisher {
         })
     }
 
-    /// Queues a record. Fails with [`PublishError::QueueFull`] if the queue has no room.
+    /// Queues a record. Fails with [`PublishError::QueueFull`] if the producer's queue is full.
     ///
     /// Records of one partition are written in the order of these calls.
     pub fn submit(&self, topic: &str, record: &OutgoingRecord) -> Result<Receipt, PublishError> {
-        // A second attempt is for a producer that was replaced.
+        // The second iteration runs only if the producer was replaced after a fatal error.
         let mut failure = lost();
         for _ in 0..2 {
             let client = self.current.read().clone();
@@ -137,7 +135,7 @@ impl Publisher {
         Err(failure)
     }
 
-    /// Queues a record, and waits for room if there is none.
+    /// Queues a record, and waits while the producer's queue is full.
     pub async fn submit_when_possible(&self, topic: &str, record: &OutgoingRecord) -> Result<Receipt, PublishError> {
         loop {
             match self.submit(topic, record) {
@@ -147,7 +145,7 @@ impl Publisher {
         }
     }
 
-    /// Replaces a producer that can write no more. Returns whether it was one.
+    /// Replaces `client` if it has reported a fatal error. Returns whether it had such an error.
     fn replace_if_fatal(&self, client: &Arc<Client>) -> bool {
         let Some((_, reason)) = client.client().fatal_error() else {
             return false;
@@ -158,7 +156,8 @@ impl Publisher {
                 Ok(new) => {
                     tracing::warn!("the producer failed ({reason}); a new one takes its place");
                     let old = std::mem::replace(&mut *current, new);
-                    // Dropping it gives up what it had in flight, and may take a while.
+                    // Drop the old producer on another thread: that abandons its records in flight, and may take a
+                    // while.
                     std::thread::spawn(move || drop(old));
                 }
                 Err(e) => tracing::error!("cannot create a new producer: {e}"),
@@ -170,9 +169,9 @@ impl Publisher {
 
 fn connect(kafka: &KafkaProperties, batching: Batching) -> Result<Arc<Client>, KafkaError> {
     let mut config = kafka.client(Purpose::Produce);
-    // The cluster judges the size. The client's own limit is below what Kafka allows.
+    // Let the cluster enforce the size limit. The client's default limit is below what Kafka allows.
     config.set("message.max.bytes", "100000000");
-    // How long a topic that was just created may be unknown. The default is 30 seconds.
+    // How long the client waits for a newly created topic to appear in the metadata. The default is 30 seconds.
     config.set("topic.metadata.propagation.max.ms", "5000");
     if kafka.get("message.timeout.ms").is_none() && kafka.get("delivery.timeout.ms").is_none() {
         config.set("message.timeout.ms", "30000");
@@ -183,7 +182,7 @@ fn connect(kafka: &KafkaProperties, batching: Batching) -> Result<Arc<Client>, K
             config.set("batch.size", bytes.to_string());
         }
         Batching::Alone(codec) => {
-            // The file may use the other name of a property.
+            // Remove the aliases of these properties, which the connector file may have set.
             config.remove("compression.codec").set("compression.type", codec);
             config
                 .remove("max.in.flight.requests.per.connection")
@@ -211,7 +210,7 @@ fn headers(record: &OutgoingRecord) -> OwnedHeaders {
 /// Receives librdkafka's callbacks, on the producer's own thread.
 #[derive(Debug)]
 struct Callbacks {
-    /// What the client reported last of its connections. It explains why records time out or are purged.
+    /// The client's last connection error. It explains why records time out or are purged.
     trouble: Mutex<Option<(RDKafkaErrorCode, String)>>,
     watchdog: Watchdog,
 }
@@ -239,7 +238,7 @@ impl ClientContext for Callbacks {
 impl ProducerContext for Callbacks {
     type DeliveryOpaque = Box<oneshot::Sender<Outcome>>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, response: Self::DeliveryOpaque) {
+    fn delivery(&self, result: &DeliveryResult<'_>, sender: Self::DeliveryOpaque) {
         let outcome = match result {
             Ok(message) => {
                 *self.trouble.lock() = None;
@@ -268,8 +267,8 @@ impl ProducerContext for Callbacks {
                 })
             }
         };
-        // The caller no longer waits for it.
-        let _ = response.send(outcome);
+        // The send fails only if the caller no longer waits for the outcome.
+        let _ = sender.send(outcome);
     }
 }
 

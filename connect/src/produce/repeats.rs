@@ -1,4 +1,4 @@
-//! Requests that come again, recognised by their `Idempotency-Key`.
+//! Deduplicates retried requests by their `Idempotency-Key` header.
 //!
 //! <https://datatracker.ietf.org/doc/draft-ietf-httpapi-idempotency-key-header/>
 
@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 /// Time that a key is remembered.
 const KEY_LIFETIME: Duration = Duration::from_secs(600);
-/// Keys that are remembered at most. The oldest go first.
+/// The maximum number of remembered keys. The oldest are forgotten first.
 const MAX_KEYS: usize = 100_000;
 /// Longest key, in bytes.
 const MAX_KEY_BYTES: usize = 255;
 
-/// The outcomes of requests with a key, of this process alone.
+/// The outcomes of recent requests that had an idempotency key. They are not shared with other processes.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
     hasher: RandomState,
@@ -40,8 +40,8 @@ struct Request {
 }
 
 impl Repeats {
-    /// Submits a record, unless a request with the same key did so before: then the outcome is that of the first. What
-    /// failed is forgotten, so that it can be tried again.
+    /// Submits a record, unless an earlier request had the same key, in which case that request's outcome is returned.
+    /// A failed request is forgotten, so that it can be retried.
     pub async fn once(
         &self,
         topic: &str,
@@ -101,7 +101,7 @@ impl RecentRequests {
             && (since.elapsed() > KEY_LIFETIME || self.by_age.len() >= MAX_KEYS)
             && let Some((since, key)) = self.by_age.pop_front()
         {
-            // A request that failed may have been followed by another with its key.
+            // The key may now belong to a newer request, which retried a failed one. Keep that entry.
             if self.requests.get(&key).is_some_and(|request| request.since == since) {
                 self.requests.remove(&key);
             }

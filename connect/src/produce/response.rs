@@ -13,10 +13,10 @@ pub enum PublishError {
     /// The request does not carry the endpoint's token.
     #[error("send the token of [produce] as \"Authorization: Bearer TOKEN\"")]
     Unauthorized,
-    /// The request does not say what its body is.
+    /// The request's `Content-Type` is missing or unsupported.
     #[error("send Content-Type application/json, application/x-ndjson or application/cloudevents+json")]
     UnknownForm,
-    /// The request is well formed, and describes a record that cannot be written.
+    /// The request is well formed, but describes a record that cannot be written.
     #[error("{0}")]
     Invalid(String),
     /// The connector may not write to this topic.
@@ -28,18 +28,18 @@ pub enum PublishError {
     /// The record is larger than the connector or the topic allows.
     #[error("{0}")]
     TooLarge(String),
-    /// The producer's queue has no room: the cluster is slower than the clients.
+    /// The producer's queue is full, because the cluster is slower than the clients.
     #[error("too many records are waiting to be written: send this one again later")]
     QueueFull,
-    /// The cluster did not take the record. It is surely not written.
+    /// The cluster did not accept the record, which was certainly not written.
     #[error("not written: {0}")]
     Unavailable(String),
-    /// The cluster did not answer. The record may be written: sending it again may duplicate it.
+    /// The cluster did not respond. The record may have been written, so sending it again may duplicate it.
     #[error("the outcome is unknown, the record may have been written: {0}")]
     Unknown(String),
 }
 
-/// Whether a record that failed has reached a broker.
+/// Whether a broker may have stored a record whose delivery failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Persisted {
     No,
@@ -47,7 +47,7 @@ pub(super) enum Persisted {
 }
 
 impl PublishError {
-    /// What an error of the client means for the record.
+    /// Classifies an error of the Kafka client. `persisted` says whether the record may have been stored anyway.
     pub(super) fn of(code: RDKafkaErrorCode, persisted: Persisted, reason: String) -> Self {
         use RDKafkaErrorCode as Code;
         let possibly = persisted == Persisted::Possibly;
@@ -89,28 +89,21 @@ impl PublishError {
 #[serde(untagged)]
 pub enum PublishResponse {
     /// The record is stored on all in-sync replicas.
-    Stored {
-        /// Its topic.
-        topic: String,
-        /// Its partition.
-        partition: i32,
-        /// Its offset.
-        offset: i64,
-    },
+    Stored { topic: String, partition: i32, offset: i64 },
     /// The record was not published, or its outcome is unknown.
     Failed {
-        /// Its line, from 1, in a stream of records.
+        /// The record's line number in a stream of records, counted from 1.
         #[serde(skip_serializing_if = "Option::is_none")]
         line: Option<u64>,
-        /// The HTTP status that the record would have got alone.
+        /// The HTTP status that the record would have received in a request of its own.
         status: u16,
-        /// One sentence for people.
+        /// A human-readable description of the error.
         error: String,
     },
 }
 
 impl PublishResponse {
-    /// The response to a record for `topic`. `line` is its line in a stream.
+    /// Builds the response for a record of `topic`. `line` is the record's line number, if it came in a stream.
     pub fn new(topic: &str, line: Option<u64>, outcome: Result<Stored, PublishError>) -> Self {
         match outcome {
             Ok(stored) => Self::Stored {
@@ -126,7 +119,7 @@ impl PublishResponse {
         }
     }
 
-    /// 200, or what went wrong.
+    /// The HTTP status: 200 for a stored record, and otherwise the status of the failure.
     pub fn status(&self) -> u16 {
         match self {
             Self::Stored { .. } => 200,
@@ -136,7 +129,7 @@ impl PublishResponse {
 
     /// The response as a line of NDJSON.
     pub fn line(&self) -> String {
-        // Numbers and strings always have a JSON form.
+        // Serializing numbers and strings cannot fail.
         let mut line = serde_json::to_string(self).unwrap_or_default();
         line.push('\n');
         line

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 
-/// Age at which the token is read again, so that a new one in its file takes effect.
+/// How often the token is read again, so that a replaced token file takes effect.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The token that each request must carry.

@@ -10,16 +10,17 @@ pub(super) struct PendingCopy<'a> {
     pub topic: String,
     publisher: &'a FittingPublisher,
     copy: OutgoingRecord,
-    /// How many of the copy's headers the record had.
+    /// The number of headers of the original record. The copy may have an added timestamp header after them.
     own_headers: usize,
     submitted: Result<Receipt, PublishError>,
 }
 
 impl<'a> PendingCopy<'a> {
-    /// Queues a copy with the present time: with the record's, retention could delete it before it is read.
+    /// Queues a copy with the current time as its timestamp. With the original timestamp, retention could delete the
+    /// copy before it is read.
     pub fn submit(publisher: &'a FittingPublisher, topic: String, partition: Option<i32>, mut record: Record) -> Self {
         let own_headers = record.headers.len();
-        // A record that is a copy already keeps the first time.
+        // Keep the original timestamp in a header, unless an earlier redrive has already added that header.
         if record.header(TIMESTAMP_HEADER).is_none() {
             record
                 .headers

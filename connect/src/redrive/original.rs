@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 /// Time limit for reading one record.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads the record from its topic. `None`: its offset has no record, or another one. Blocks.
+/// Reads the original record from its source topic. `None` if its offset is now empty, or holds a different record.
+/// Blocks the thread.
 pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Result<Option<Record>, EngineError> {
     let DeadLetterOrigin {
         topic,
@@ -22,11 +23,11 @@ pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Resul
         offset,
         ..
     } = origin;
-    // A new consumer has nothing left of earlier fetches, so its first result decides.
+    // Use a new consumer: it has no records left from earlier fetches, so its first result is conclusive.
     let consumer = reader::consumer(config)?;
-    let mut place = TopicPartitionList::new();
-    place.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
-    consumer.assign(&place)?;
+    let mut assignment = TopicPartitionList::new();
+    assignment.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
+    consumer.assign(&assignment)?;
     let start = Instant::now();
     while let Some(left) = READ_TIMEOUT.checked_sub(start.elapsed()) {
         match consumer.poll(left) {
@@ -36,7 +37,8 @@ pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Resul
                 return Ok(is_same.then_some(record));
             }
             Some(Err(KafkaError::PartitionEOF(_))) => return Ok(None),
-            // The client connects again by itself. After other errors it may skip the record, which is not gone.
+            // Keep waiting after connection errors, because the client reconnects. Other errors must fail: the client
+            // might skip the record, which would then seem gone.
             Some(Err(KafkaError::MessageConsumption(BrokerTransportFailure | AllBrokersDown | Resolve))) | None => {}
             Some(Err(e)) => return Err(e.into()),
         }

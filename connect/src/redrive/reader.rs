@@ -1,4 +1,4 @@
-//! Reads a dead-letter topic up to the end that it had, and remembers how far.
+//! Reads a dead-letter topic up to the end that it had when it was opened, and commits the progress.
 
 use super::group;
 use crate::config::{ConnectorConfig, Purpose};
@@ -19,12 +19,12 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct DeadLetterReader {
     consumer: Arc<BaseConsumer<Logged>>,
     topic: Arc<str>,
-    /// Partitions that have dead letters left, and their ends.
+    /// The end offset of each partition that still has unread dead letters.
     open: BTreeMap<i32, i64>,
 }
 
 impl DeadLetterReader {
-    /// Looks up where to begin and where to end. Blocks.
+    /// Looks up each partition's committed offset and end offset, and starts reading. Blocks the thread.
     pub fn open(config: &ConnectorConfig, topic: &str) -> Result<Self, EngineError> {
         let consumer = consumer(config)?;
         let mut wanted = TopicPartitionList::new();
@@ -58,7 +58,7 @@ impl DeadLetterReader {
         self.open.is_empty()
     }
 
-    /// The next dead letter. None: there is none within `timeout`.
+    /// The next dead letter, or `None` if none arrives within `timeout`.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<Record>, EngineError> {
         let (partition, next, dead_letter) = match self.consumer.poll(timeout) {
             None => return Ok(None),
@@ -66,7 +66,7 @@ impl DeadLetterReader {
             Some(Err(e)) => {
                 return match EngineError::from(e) {
                     denied @ EngineError::Denied(_) => Err(denied),
-                    // The client goes on by itself.
+                    // The client recovers from these errors by itself.
                     EngineError::Client(reason) | EngineError::Uncommitted(reason) => {
                         tracing::warn!("{}: {reason}", self.topic);
                         Ok(None)
@@ -81,7 +81,8 @@ impl DeadLetterReader {
         let Some(end) = self.open.get(&partition).copied() else {
             return Ok(None);
         };
-        // The last offsets may have no record: then the next record, or the end of the topic, shows that all were read.
+        // The last offsets before `end` may hold no record. A later record, or the end of the partition, then shows
+        // that all were read.
         if next >= end {
             self.open.remove(&partition);
         }
@@ -93,7 +94,7 @@ impl DeadLetterReader {
         partitions(&self.consumer, topic)
     }
 
-    /// Commits offsets, by partition: the next dead letter to be read.
+    /// Commits `offsets`, which holds the offset of the next dead letter to read in each partition.
     pub fn commit(&self, offsets: &BTreeMap<i32, i64>) -> Result<(), EngineError> {
         let mut list = TopicPartitionList::new();
         for (partition, offset) in offsets {

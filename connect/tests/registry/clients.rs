@@ -49,7 +49,8 @@ async fn records_of_confluents_javascript_serializers_decode_to_the_documented_j
     assert_eq!(check(command).await, 7);
 }
 
-/// `clients/compare` generates the records, and judges. This test answers each with what we make of it.
+/// The script in `clients/compare` generates records and checks the results. This test decodes or encodes each record
+/// for the script.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
 async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {

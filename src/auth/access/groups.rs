@@ -1,7 +1,7 @@
 //! Permissions on Kafka's groups, queues and named readers.
 //!
-//! Role and grants add up, with one exception: a `read` grant that names a group closes it to other viewers. That holds
-//! only for the group that the grantee would use.
+//! Role and grants add up, with one exception: a `read` grant that names a group closes that group to other viewers.
+//! The exception applies only to the group that the name resolves to for the grantee.
 
 use super::{AccessTarget, Action, Permissions};
 use crate::group_names::full_name;
@@ -13,7 +13,8 @@ impl Permissions<'_> {
     pub fn may_group(&self, action: Action, group_scope: Scope, group: &str, names: &TopicNames) -> bool {
         let Some(user) = self.user else { return true };
         let view = self.view;
-        // An id means the group in the grantee's own group scope. Kafka's `*` must not reach the groups of other teams.
+        // An id in a grant means the group in the grantee's own group scope, so that Kafka's `*` does not reach the
+        // groups of other teams.
         let is_own = |scope| names.group_scope_for(view, scope) == group_scope;
         let in_full = || full_name(view, group_scope, group);
         let is_granted = |operation| {
@@ -28,7 +29,7 @@ impl Permissions<'_> {
             && (self.role_allows(action, group_scope, is_closed_by) || action.operation().is_some_and(is_granted))
     }
 
-    /// True if `action` is allowed on a topic's message group or named reader. The caller checks the right on the
+    /// True if `action` is allowed on a topic's message group or named reader. The caller checks the permission on the
     /// topic.
     pub fn may_message_group(&self, action: Action, topic: &Topic, group: &str) -> bool {
         let view = self.view;
@@ -42,7 +43,8 @@ impl Permissions<'_> {
                 || self.has_grant(action.operation(), ResourceKind::Group, group))
     }
 
-    /// `is_closed_by` tells whether a grant to a user of a scope closes the group.
+    /// True if the user's role allows `action` on a group. `is_closed_by` returns whether a grant to a user of the
+    /// given scope closes the group to other viewers.
     fn role_allows(&self, action: Action, group_scope: Scope, is_closed_by: impl Fn(Scope) -> bool) -> bool {
         self.role() >= action.role()
             && (self.role() > Role::Viewer || !self.view.scopes_around(group_scope).any(is_closed_by))

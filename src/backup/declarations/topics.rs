@@ -27,7 +27,7 @@ pub(super) fn decode_namespace(stored: proto::Namespace) -> Result<Namespace> {
 }
 
 fn decode_replica_count(count: u32) -> Result<u8> {
-    u8::try_from(count).map_err(|_| unknown("number of copies", count))
+    u8::try_from(count).map_err(|_| unknown("number of replicas", count))
 }
 
 pub(super) fn encode_database(row: Database) -> proto::Database {

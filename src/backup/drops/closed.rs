@@ -1,4 +1,5 @@
-//! The closed topics of a restore point. They are not among its declarations, because their names may be in use again.
+//! The closed topics of a restore point. They are stored apart from its declarations, because their names may be in use
+//! again.
 
 use crate::declarations;
 use crate::error::{BackupError, Result};
@@ -10,7 +11,8 @@ use std::collections::BTreeSet;
 use storage::ids::{DatabaseId, TopicId};
 
 impl ClosedTopic {
-    /// A store that was set back to an old directory uses ids again, so the uuid must match, too.
+    /// Whether this entry describes `topic`. A store that was set back to an old data directory reuses ids, so the uuid
+    /// must match, too.
     pub(super) fn is(&self, topic: &Topic) -> bool {
         self.topic == topic.id.0 && self.uuid == topic.uuid.to_string()
     }
@@ -30,7 +32,7 @@ impl RestorePoint {
         self.closed.get(&topic.id).filter(|closed| closed.is(topic))
     }
 
-    /// The dropped topics that this restore point or an earlier one has, the oldest first.
+    /// The dropped topics that are saved in this restore point or in an earlier one, oldest first.
     pub fn dropped_topics(&self) -> Vec<DroppedTopic> {
         let mut dropped = self.dropped.clone();
         dropped.extend(self.closed.values().map(|closed| closed.listed_in(self.header.number)));
@@ -38,7 +40,7 @@ impl RestorePoint {
         dropped
     }
 
-    /// Applies these fields of the next manifest, before all others.
+    /// Applies the `released` and `closed` fields of the next manifest. Call this before applying its other fields.
     pub fn apply_closed(&mut self, manifest: &Manifest) {
         let released: BTreeSet<_> = manifest.released.iter().copied().map(TopicId).collect();
         for closed in released.iter().filter_map(|id| self.closed.remove(id)) {
@@ -61,7 +63,8 @@ impl RestorePoint {
         );
     }
 
-    /// For a restore: declares a closed topic in place of all others. Does nothing if the topic is not closed.
+    /// For a restore: makes a closed topic the only declared topic of this restore point. Does nothing if the topic is
+    /// not closed.
     pub fn reopen(&mut self, id: TopicId) -> Result<()> {
         let Some(closed) = self.closed.remove(&id) else {
             return Ok(());
@@ -94,7 +97,7 @@ impl RestorePoint {
         Ok(())
     }
 
-    /// For a restore: notes that a topic may have got more records between this restore point and its drop.
+    /// For a restore: notes that a topic may have received more records between this restore point and its drop.
     pub(super) fn note_unknown_ends(&mut self, topic: &Topic) {
         let complete_ms = self.complete_ms(topic);
         let lags = &mut self.lags.partitions;

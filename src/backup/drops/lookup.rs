@@ -10,14 +10,16 @@ use std::time::Duration;
 use storage::ids::TopicId;
 use tokio::time::timeout;
 
-/// How long a restore waits until its dropped topic is saved.
+/// How long a restore waits for the backup to finish saving the dropped topic.
 const SAVE_WAIT: Duration = Duration::from_secs(20);
 
 impl Backup {
-    /// Reads the bucket for a restore. If that is of a kept topic, first waits until the topic is saved.
+    /// Reads the bucket's history for a restore. If the request names a kept topic, first waits until that topic is
+    /// saved.
     ///
     /// # Errors
-    /// The members still have unsaved records. Ranges that do not respond are no error: they may be why it is restored.
+    /// The members still have unsaved records of the topic. A range that does not respond is not an error, because its
+    /// loss may be the reason for the restore.
     pub(crate) async fn history_for(&self, request: &RestoreRequest) -> Result<History> {
         let bucket = self.bucket()?;
         // This member may not know of the drop yet.
@@ -43,7 +45,8 @@ impl Backup {
         Ok(history)
     }
 
-    /// Returns the last topic with this full name, if it is still kept after the wait.
+    /// Waits until the last kept topic with this full name is released. Returns the topic if it is still kept after the
+    /// wait.
     async fn wait_until_saved(&self, name: &str) -> Option<Arc<Topic>> {
         let catalog = self.broker.catalog();
         let topic = catalog
@@ -58,7 +61,8 @@ impl Backup {
         timeout(SAVE_WAIT, released).await.is_err().then_some(topic)
     }
 
-    /// The requested restore point. A dropped topic is declared in it again.
+    /// Loads the requested restore point. If the request names a dropped topic, that topic is declared again in the
+    /// result.
     pub(crate) async fn find_restore_point(
         &self,
         history: History,
@@ -97,7 +101,7 @@ impl Backup {
         Ok(read)
     }
 
-    /// Whether this store has dropped a topic of the restore point. No round may have noticed that yet.
+    /// Whether this store has dropped a topic of the restore point, even if no round has noticed the drop yet.
     fn has_dropped(&self, point: &RestorePoint, topic: &Topic) -> bool {
         let catalog = self.broker.catalog().view();
         catalog.store() == point.declarations.store() && catalog.was_dropped(topic.id)

@@ -1,5 +1,5 @@
-//! The backup leader's work beside the rounds: one set of rewrites and one clean-up at a time. Both end with the backup
-//! leader.
+//! The backup leader's background work: at most one set of rewrites and one clean-up at a time. Both are cancelled when
+//! the backup leader stops.
 
 use crate::chain::Chain;
 use crate::cleanup::{CleanUp, Losses};
@@ -17,11 +17,12 @@ use storage::tasks;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Rounds between two plans of rewrites.
+/// The number of rounds between two plans of rewrites.
 const PLAN_ROUNDS: u32 = 8;
-/// Clean-ups within the time of `KEEP`.
+/// The number of clean-ups per `KEEP` period.
 const CLEAN_UPS: u64 = 8;
-/// After rewrites have failed, the next ones wait this many times as long as those took, up to the limit.
+/// After rewrites have failed, the next rewrites wait this many times as long as the failed attempt took, up to
+/// `MAX_PAUSE`.
 const PAUSE_FACTOR: u32 = 8;
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
@@ -29,26 +30,28 @@ const MAX_PAUSE: Duration = Duration::from_secs(600);
 pub(super) struct Maintenance {
     /// Objects of the restore point that are lost or damaged.
     pub damaged: BTreeSet<ObjectId>,
-    /// These partitions must be uploaded as a whole.
+    /// The partitions in which compaction may have removed an unsaved tombstone. Each must be uploaded again as a
+    /// whole.
     pub overtaken: BTreeSet<PartitionId>,
     rounds_since_plan: u32,
     paused_until: Option<Instant>,
     rewrite: JoinSet<(Uploaded, Duration)>,
-    /// The number in the names of its objects.
+    /// The manifest number in the names of the objects that the running rewrite uploads.
     rewrite_number: u64,
-    /// The `replacements` of its partitions when it was planned.
+    /// The `replacements` count of each partition of the running rewrite, at the time of planning.
     planned: BTreeMap<PartitionId, u64>,
     clean_up: JoinSet<Result<Losses>>,
     cleaned_up: Option<Instant>,
 }
 
 impl Maintenance {
-    /// The number in the names of the objects that are being uploaded.
+    /// The manifest number in the names of the objects that the running rewrite uploads; `None` if no rewrite is
+    /// running.
     pub fn open_since(&self) -> Option<u64> {
         (!self.rewrite.is_empty()).then_some(self.rewrite_number)
     }
 
-    /// Takes the results of the work that has ended.
+    /// Collects the results of a finished rewrite and of a finished clean-up.
     pub fn collect(&mut self, chain: &mut Chain) {
         if let Some(Ok((uploaded, time))) = self.rewrite.try_join_next() {
             if let Some(why) = uploaded.problem {
@@ -61,7 +64,7 @@ impl Maintenance {
             for mut update in uploaded.updates {
                 let id = update.partition();
                 let saved = chain.point.partitions.get(&id);
-                // Runs from before and after a whole upload must not mix.
+                // Skip a partition that was uploaded as a whole since the planning: older and newer runs must not mix.
                 if self.planned.get(&id) != Some(&saved.map_or(0, |saved| saved.replacements)) {
                     continue;
                 }
@@ -84,7 +87,8 @@ impl Maintenance {
         }
     }
 
-    /// Starts the work that is due. The chain must have nothing unwritten. `old_ms`: the elapsed time `KEEP` ago.
+    /// Starts the rewrites and the clean-up if they are due. The chain must have no unwritten changes. `old_ms` is the
+    /// elapsed time `KEEP` ago.
     pub fn start(&mut self, backup: &Arc<Backup>, chain: &Chain, schedule: BackupSchedule, old_ms: i64) {
         let point = &chain.point;
         if !self.damaged.is_empty() {

@@ -1,4 +1,4 @@
-//! Finds what a restore does not bring back as it was. `readers.rs` does the same for positions and queues.
+//! Finds what a restore does not bring back as it was. `readers.rs` does so for committed offsets and queues.
 
 use crate::history::LoadedRestorePoint;
 use cluster::catalog::{
@@ -7,7 +7,7 @@ use cluster::catalog::{
 };
 use std::sync::Arc;
 
-/// What a restore point lacks of some of its topics.
+/// Reports what a restore point lacks of the given topics.
 pub(super) fn of_restore_point(read: &LoadedRestorePoint, topics: &[&Arc<Topic>]) -> RestoreReport {
     let mut lacks = Vec::new();
     let mut differences = Vec::new();
@@ -37,7 +37,8 @@ pub(super) fn of_restore_point(read: &LoadedRestorePoint, topics: &[&Arc<Topic>]
     RestoreReport::new(lacks, differences)
 }
 
-/// The declarations that differ once the restore is done. What `store` has already stays as it is.
+/// Lists the declarations that will differ from the backup after the restore. A restore does not change what `store`
+/// already declares.
 pub(super) fn of_declarations(restore: &Restore, saved: &CatalogState, store: &CatalogState) -> Vec<String> {
     let mut found = Vec::new();
     for &(from, to) in &restore.topics {
@@ -130,7 +131,7 @@ fn quota_name(entity: &QuotaEntity) -> String {
     }
 }
 
-/// The full name of a group, as operators write it. A very long id is cut.
+/// The full name of a group, as operators write it. A very long id is truncated.
 pub(super) fn group_name(catalog: &CatalogState, group_scope: Scope, id: &str) -> String {
     format!("@{}:{id:.255}", catalog.name_prefix(group_scope).trim_end_matches('.'))
 }

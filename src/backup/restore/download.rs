@@ -19,16 +19,16 @@ use tokio::time::Instant;
 
 const FIRST_WINDOW_BYTES: u64 = 8 << 20;
 const MAX_WINDOW_BYTES: u64 = 64 << 20;
-/// This leaves some of the provider's connections to the rounds.
+/// Maximum number of concurrent requests. The limit leaves some of the provider's connections to the backup rounds.
 const MAX_REQUESTS: usize = 48;
-/// A slower response halves the window.
+/// A response that takes longer than this halves the window.
 const SLOW_RESPONSE: Duration = Duration::from_secs(3);
 /// After a failure, a span is read in pieces of this size, and each piece that arrives is kept.
 const PIECE_BYTES: u64 = 512 << 10;
 
-/// A run with its verified batches, or with its damage.
+/// A run with its verified batches, or with the error that describes its damage.
 pub(super) struct DownloadedRun {
-    /// See [`Span::runs`].
+    /// The index of the run's partition, as in [`Span::runs`].
     pub partition: usize,
     pub run: Run,
     pub batches: Result<Vec<StampedBatch>>,
@@ -40,7 +40,7 @@ struct DownloadedSpan {
     elapsed: Duration,
 }
 
-/// Dropping it cancels its requests.
+/// Downloads the spans of a restore in order, with read-ahead. Dropping the value cancels its requests.
 pub(super) struct Download {
     backup: Arc<Backup>,
     waiting: VecDeque<Span>,
@@ -60,7 +60,7 @@ impl Download {
         }
     }
 
-    /// The runs of the next span; `None` at the end. It waits as long as the bucket is unavailable.
+    /// The runs of the next span; `None` after the last span. Waits for as long as the bucket is unavailable.
     pub async fn next(&mut self) -> Result<Option<Vec<DownloadedRun>>> {
         self.fill_window();
         let Some(oldest) = self.running.pop_front() else {
@@ -119,7 +119,7 @@ async fn read_in_pieces(backup: &Backup, span: &Span) -> Result<Bytes> {
     Ok(content.freeze())
 }
 
-/// Damage costs only the runs that it touches.
+/// Verifies each run of a span separately, so that damage affects only the runs that it touches.
 fn verify(span: &Span, content: &Result<Bytes>) -> Vec<DownloadedRun> {
     let runs = span.runs.iter().map(|&(partition, run)| {
         let batches = content.clone().and_then(|content| {

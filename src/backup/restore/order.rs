@@ -8,14 +8,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A request reads over a gap of this size between two runs, to save another request.
+/// A request includes a gap of up to this size between two runs, to save another request.
 const MAX_GAP_BYTES: u64 = 1 << 20;
 
 /// The bytes that one request reads.
 pub(super) struct Span {
     pub object: ObjectId,
     pub bytes: Range<u64>,
-    /// Each run has the place of its partition in the argument of [`plan`].
+    /// The runs, each with the index of its partition in the argument of [`plan`].
     pub runs: Vec<(usize, Run)>,
 }
 
@@ -30,18 +30,19 @@ impl Span {
 struct Unplanned {
     /// The partitions whose next run is in the object.
     ready: Vec<usize>,
-    /// The number of runs that must wait for earlier ones.
+    /// The number of the object's runs that must wait for earlier runs of their partitions.
     blocked: usize,
 }
 
 impl Unplanned {
-    /// The lowest rank is read first. If all objects have blocked runs, one of them must be read in several parts.
+    /// The object with the lowest rank is read first. If all objects have blocked runs, one object must be read in
+    /// several parts.
     fn rank(&self) -> (bool, Reverse<usize>) {
         (self.blocked > 0, Reverse(self.ready.len()))
     }
 }
 
-/// The spans that have all runs of the partitions, in the order in which they can be stored.
+/// Returns spans that cover all runs of the partitions, in an order in which the runs can be stored.
 pub(super) fn plan(partitions: &[Vec<Run>]) -> Vec<Span> {
     let mut objects: BTreeMap<ObjectId, Unplanned> = BTreeMap::new();
     for run in partitions.iter().flatten() {
@@ -93,7 +94,8 @@ fn add_run(spans: &mut Vec<Span>, partition: usize, run: Run) {
 mod tests {
     use super::*;
 
-    /// Takes the objects of each partition's runs. Checks the order of the runs, and returns the object of each request.
+    /// Plans a restore, checks the order of its runs, and returns the object of each request. `partitions` has the
+    /// object of each run.
     fn requests(partitions: &[&[u64]], distance: u64) -> Vec<u64> {
         let mut all = Vec::new();
         for (place, objects) in (0..).zip(partitions) {

@@ -17,7 +17,8 @@ use storage::ids::{DatabaseId, PartitionId, TopicId, UserId};
 
 const PARALLEL_READERS: usize = 256;
 
-/// What the catalog gets at the end of a restore, with the ids of the store.
+/// The queues and group settings that the catalog gets at the end of a restore. Their ids are the store's, not the
+/// backup's.
 #[derive(Default)]
 pub(super) struct RestoredGroups {
     pub queues: Vec<Queue>,
@@ -25,7 +26,7 @@ pub(super) struct RestoredGroups {
     pub differences: Vec<String>,
 }
 
-/// Stores the committed offsets.
+/// Stores the committed offsets, and returns the queues and group settings for the catalog.
 pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestorePoint) -> Result<RestoredGroups> {
     let catalog = backup.broker.catalog().view();
     let mut mapping = Mapping::new(&restore.topics, point, &catalog);
@@ -59,8 +60,8 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestoreP
     Ok(mapping.restored)
 }
 
-/// The committed offsets that a restore gives to a topic, by the group scope and the name of their readers. `topic` has
-/// its id in the restore point, and its id in the store.
+/// The committed offsets that a restore gives to a topic, keyed by the group scope and the name of each reader. `topic`
+/// is the pair of the topic's id in the restore point and its id in the store.
 pub(crate) fn restored_readers(
     point: &RestorePoint,
     topic: (TopicId, TopicId),
@@ -82,7 +83,7 @@ pub(crate) fn restored_readers(
     readers
 }
 
-/// The consumer groups that have committed offsets in some topics of a restore point, with their group scopes in
+/// The consumer groups that have committed offsets in any of `topics` in the restore point, with their group scopes in
 /// `catalog`.
 pub(super) fn groups_in(
     point: &RestorePoint,
@@ -101,14 +102,14 @@ pub(super) fn groups_in(
     groups
 }
 
-/// A topic in the restore point, and in the store.
+/// A topic as the restore point has it (`before`), and as the store has it (`now`).
 #[derive(Clone, Copy)]
 struct TopicPair<'r> {
     before: &'r Topic,
     now: &'r Topic,
 }
 
-/// Translates the ids of a point to those of the store, and notes what changes on the way.
+/// Translates the ids of a restore point to the ids of the store, and notes the differences for the restore's report.
 struct Mapping<'r> {
     point: &'r RestorePoint,
     catalog: &'r CatalogState,
@@ -149,7 +150,7 @@ impl<'r> Mapping<'r> {
         })
     }
 
-    /// The tenant pays in place of a user that the store does not have yet.
+    /// Translates a saved account. If the store does not have the user yet, the tenant is charged instead.
     fn account(&self, saved: Account) -> Account {
         let scope = saved
             .database
@@ -169,7 +170,7 @@ impl<'r> Mapping<'r> {
         self.point.partitions.get(&id).map_or(0, SavedPartition::end)
     }
 
-    /// A reader beyond the end of its partition would skip new records.
+    /// Limits an offset to the end of the restored partition, because a reader beyond the end would skip new records.
     fn limit_to_end(&mut self, reader: &str, topic: TopicPair<'_>, index: u32, offset: i64) -> i64 {
         let end = self.end(topic, index);
         if offset > end {
@@ -181,7 +182,8 @@ impl<'r> Mapping<'r> {
         offset.min(end)
     }
 
-    /// The committed offsets count as committed now, so that they do not expire at once.
+    /// Translates a reader's committed offsets. They count as committed at `now_ms`, so that they do not expire at
+    /// once.
     fn committed_offsets(
         &mut self,
         name: &str,
@@ -202,7 +204,8 @@ impl<'r> Mapping<'r> {
         committed_offsets.collect()
     }
 
-    /// The queue begins with its first unfinished records. `None` if its topic or its group scope is not restored.
+    /// Translates a queue, which restarts at its first unfinished records. Returns `None` if its topic or its group
+    /// scope is not restored.
     fn queue(&mut self, saved: &Queue) -> Option<Queue> {
         let topic = self.topic(saved.topic)?;
         let mut queue = Queue {
@@ -241,7 +244,8 @@ impl<'r> Mapping<'r> {
         Some(queue)
     }
 
-    /// Dead letters stay in the database of their topic, which may be another one now.
+    /// Moves a dead-letter topic's name into the database that the queue's topic is restored into, if that database is
+    /// another one.
     fn move_dead_letters(&mut self, group: &str, dead_letters: &mut DeadLetterTopic, topic: TopicPair<'_>) {
         let TopicPair { before, now } = topic;
         if before.namespace_name != now.namespace_name || before.database_name != now.database_name {
@@ -282,8 +286,8 @@ impl<'r> Mapping<'r> {
         if saved == present {
             return Some(group_scope);
         }
-        // A group whose group scope was never dropped has not lost its settings. A user has changed them since the
-        // restore point.
+        // If the group scope was never dropped, the group has not lost its settings. They differ because a user has
+        // changed them since the restore point.
         let has_lived_on = group_scope == saved_group_scope && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(
@@ -307,8 +311,8 @@ impl<'r> Mapping<'r> {
         Some(group_scope)
     }
 
-    /// The group scope of the same name. If the store has none, the groups of a topic's own database and namespace
-    /// follow the topic to its new name. Other groups have ended with their group scopes.
+    /// Finds the store's scope with the same name as `saved`. If there is none, the groups of a topic's own database
+    /// and namespace follow the topic to its new name. Any other group is not restored.
     fn group_scope(&mut self, group: &str, saved: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
         if let Some(group_scope) = self.scope(saved) {
             return Some(group_scope);

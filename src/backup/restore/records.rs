@@ -27,7 +27,7 @@ const COMMAND_BYTES: usize = 1 << 20;
 const MAX_PENDING_BYTES: usize = 16 << 20;
 const MAX_PENDING_COMMANDS: usize = 256;
 
-/// Repeats what fails for a reason that may pass. The end of the restore ends this.
+/// Copies all records of a restore. Transient errors are retried until the restore ends and drops the future.
 pub(super) async fn restore(backup: &Arc<Backup>, restore: &Restore, point: &RestorePoint) -> Result<()> {
     let mut copier = Copier {
         backup,
@@ -71,13 +71,14 @@ fn targets<'p>(restore: &Restore, point: &'p RestorePoint) -> Vec<Target<'p>> {
 /// A partition that is being restored.
 struct Target<'p> {
     saved: &'p SavedPartition,
-    /// Its id in the store.
+    /// The partition's id in the store.
     id: PartitionId,
-    /// The name of its topic in the backup.
+    /// The topic's full name in the backup.
     topic: String,
-    /// Its end after the pending commands. `None`: its range must be asked.
+    /// The partition's end offset once the pending commands are applied. `None` if the end must be queried from the
+    /// range.
     end: Option<i64>,
-    /// The number of its runs that the progress includes.
+    /// The number of runs that are already counted in the restore's progress.
     counted_runs: usize,
 }
 
@@ -86,13 +87,14 @@ impl Target<'_> {
         format!("partition {} of {}", self.id.index, self.topic)
     }
 
-    /// The runs that are known to be missing.
+    /// The runs that are known to be missing from the partition.
     fn rest(&self) -> &[Run] {
         let runs = &self.saved.runs;
         &runs[runs.partition_point(|run| self.end.is_none_or(|end| run.to <= end))..]
     }
 
-    /// The batches that take the partition to the end of a run. Fillers replace the records that the backup lacks.
+    /// The batches that extend the partition from its current end to the end of `run`. Fillers replace the records that
+    /// the backup lacks.
     fn continuation(&self, run: Run, mut batches: Vec<StampedBatch>) -> Vec<StampedBatch> {
         let from = self.saved.start.max(self.end.unwrap_or(0));
         batches.retain(|batch| batch.last_offset.0 >= from);
@@ -109,10 +111,11 @@ impl Target<'_> {
 }
 
 struct PendingCommand {
-    /// The place of its partition in [`Copier::targets`].
+    /// The index of the command's partition in [`Copier::targets`].
     target: usize,
     bytes: usize,
-    /// The end of its batches. `None` if it has none, and only asks for the partition's end.
+    /// The end offset of the command's batches. `None` if the command has no batches, and only queries the partition's
+    /// end.
     end: Option<i64>,
     response: BoxFuture<'static, Result<Offset>>,
 }
@@ -127,7 +130,8 @@ struct Copier<'r> {
 
 impl Copier<'_> {
     async fn copy_rest(&mut self) -> Result<()> {
-        // A full disk refuses even these queries. That must end the restore, so the check comes before their error.
+        // A full disk refuses even these queries. That must end the restore, so the disks are checked before a query's
+        // transient error is returned.
         let queried = self.query_ends().await;
         space::check_disks(self.backup, self.missing_bytes()).await?;
         queried?;
@@ -140,7 +144,8 @@ impl Copier<'_> {
                 space::check_disks(self.backup, self.missing_bytes()).await?;
                 checked = Instant::now();
             }
-            // The report comes first, because the next leader of the catalog does not read the stored runs again.
+            // Report damage before storing the runs, because the next leader of the catalog does not read stored runs
+            // again.
             let lacks = self.lacks(&runs)?;
             if !lacks.is_empty() {
                 let report = RestoreReport::new(lacks, Vec::new());
@@ -164,7 +169,8 @@ impl Copier<'_> {
         self.settle_all().await
     }
 
-    /// Settles commands while it waits, so that the progress is current even if the bucket hangs.
+    /// Waits for the next downloaded runs. Meanwhile it collects the results of pending commands, so that the progress
+    /// is current even if the bucket hangs.
     async fn next_runs(&mut self, download: &mut Download) -> Result<Option<Vec<DownloadedRun>>> {
         let mut next = pin!(download.next());
         tokio::select! {
@@ -176,9 +182,9 @@ impl Copier<'_> {
     }
 
     async fn query_ends(&mut self) -> Result<()> {
-        for place in 0..self.targets.len() {
-            if self.targets[place].end.is_none() {
-                self.submit(place, Vec::new()).await?;
+        for index in 0..self.targets.len() {
+            if self.targets[index].end.is_none() {
+                self.submit(index, Vec::new()).await?;
             }
         }
         self.settle_all().await?;
@@ -191,7 +197,7 @@ impl Copier<'_> {
         self.targets.iter().map(|target| (target.id, bytes(target))).collect()
     }
 
-    /// The offsets of the damaged runs. Fails unless the restore may go on without them.
+    /// The offsets of the damaged runs. Fails if there are any, unless the restore skips damage.
     fn lacks(&self, runs: &[DownloadedRun]) -> Result<Vec<LackingOffsets>> {
         let mut lacks = Vec::new();
         for DownloadedRun {
@@ -221,16 +227,17 @@ impl Copier<'_> {
         }
     }
 
-    /// Submits a command behind the earlier ones, once the limits allow it.
-    async fn submit(&mut self, place: usize, batches: Vec<StampedBatch>) -> Result<()> {
+    /// Submits a command after the earlier commands, once the limits on pending commands allow it.
+    async fn submit(&mut self, index: usize, batches: Vec<StampedBatch>) -> Result<()> {
         while self.pending.len() >= MAX_PENDING_COMMANDS || self.pending_bytes >= MAX_PENDING_BYTES {
             self.settle_oldest().await?;
         }
-        let target = &mut self.targets[place];
+        let target = &mut self.targets[index];
         let saved = target.saved;
         let bytes = batches.iter().map(batch_bytes).sum();
         let end = batches.last().map(|last| last.last_offset.0 + 1);
-        // The first batch may begin before the start. So a query skips to the start only if no batch will follow.
+        // The first batch may begin before the saved log start. So a command without batches advances the log to that
+        // start only if no batch will follow.
         let start = if batches.is_empty() && !saved.runs.is_empty() {
             0
         } else {
@@ -246,7 +253,7 @@ impl Copier<'_> {
         target.end = end;
         self.pending_bytes += bytes;
         self.pending.push_back(PendingCommand {
-            target: place,
+            target: index,
             bytes,
             end,
             response: async move { within(COMMAND_TIMEOUT, &name, response).await }.boxed(),
@@ -261,7 +268,8 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// It may be cancelled. After an error, the command stays pending until [`Self::forget_pending`].
+    /// Waits for the result of the oldest pending command. Safe to cancel. After an error, the command stays pending
+    /// until [`Self::forget_pending`].
     async fn settle_oldest(&mut self) -> Result<()> {
         let Some(command) = self.pending.front_mut() else {
             return Ok(());
@@ -303,7 +311,7 @@ fn batch_bytes(batch: &StampedBatch) -> usize {
     batch.head.len() + batch.rest.len()
 }
 
-/// Each command has at least one batch.
+/// Groups batches into commands of about `COMMAND_BYTES`. Each command has at least one batch.
 fn into_commands(batches: Vec<StampedBatch>) -> Vec<Vec<StampedBatch>> {
     let mut commands = Vec::new();
     let mut command = Vec::new();

@@ -16,20 +16,22 @@ use tokio::time::{Instant, sleep};
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a restore waits for space before it fails.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// A member that takes longer is left out of a check. A restore may be needed because members are down.
+/// A member that takes longer to respond is left out of a check, because a restore must also work while members are
+/// down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the check of a quota waits for leaders. Each restore starts with an election in the ranges that it fills.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
-/// Most partitions in one query for their sizes.
+/// Maximum number of partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
-/// A migration leaves room for so many further writes of the same size, because it sends several at once.
+/// A migration needs disk space for this many writes of the requested size, because it sends several writes at once.
 const PARALLEL_WRITES: u64 = 8;
 
 impl Backup {
-    /// Checks that partitions which move in from Kafka have room for so many more bytes.
+    /// Checks that there is space for a migration from Kafka to write the given numbers of bytes to the given
+    /// partitions.
     ///
     /// # Errors
-    /// [`BackupError::Invalid`] if that would fill a disk or a storage quota, and so stop other topics.
+    /// [`BackupError::Invalid`] if the writes would fill a disk or a storage quota, and so stop other topics.
     pub async fn check_capacity(&self, mut writes: Vec<(PartitionId, u64)>) -> Result<()> {
         let catalog = self.broker.catalog().view();
         let mut by_scope = BTreeMap::<Scope, u64>::new();
@@ -44,7 +46,7 @@ impl Backup {
                 && stored_bytes(self, scope, size_queries(&catalog, scope)).await + bytes >= quota
             {
                 return Err(BackupError::Invalid(format!(
-                    "the move does not fit: {}* would use up its storage quota of {quota} bytes. Raise the quota, and \
+                    "the migration does not fit: {}* would use up its storage quota of {quota} bytes. Raise the quota, and \
                      repeat the command",
                     catalog.name_prefix(scope)
                 )));
@@ -66,7 +68,7 @@ impl Backup {
     }
 }
 
-/// Fails with [`BackupError::Invalid`] unless each member has room for the missing bytes of its partitions.
+/// Fails with [`BackupError::Invalid`] unless each member has space for the missing bytes of its partitions.
 pub(super) async fn check_disks(backup: &Backup, missing: Vec<(PartitionId, u64)>) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -119,7 +121,7 @@ async fn check_disk(backup: &Backup, node: NodeId, bytes: u64) -> Result<()> {
 }
 
 /// Fails with [`BackupError::Invalid`] if a restored topic would use up the storage quota of its database or namespace.
-/// Restores run one after another, so the topics of earlier ones count.
+/// Restores run one after another, so the topics of earlier restores count towards the quota.
 pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &RestorePoint) -> Result<()> {
     let catalog = backup.broker.catalog().view();
     // A store that is restored as a whole has no other topics.
@@ -136,7 +138,8 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Res
             continue;
         };
         let others = size_queries(&catalog, scope);
-        // A topic that returns to a quota of its own stops no other topic.
+        // A topic that is restored under its old name, and is the only topic under the quota, can't block any other
+        // topic.
         if bytes == 0 || (others.is_empty() && topic.full_name() == *original) {
             continue;
         }
@@ -152,7 +155,7 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Res
     Ok(())
 }
 
-/// A query for each partition that is served in a scope, or moves into it.
+/// A size query for each partition that is served in `scope`, or is being migrated into it.
 fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     let mut queries = Vec::new();
     let migrated = catalog.migrated_topics().map(|(topic, _)| topic);
@@ -165,8 +168,8 @@ fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     queries
 }
 
-/// Asks the leaders, because the broker's last measurement may be older than a drop or another restore. That
-/// measurement counts only if a partition has no leader for [`LEADER_WAIT`].
+/// The total size of `partitions`. Queries their leaders, because the broker's last measurement may be older than a
+/// drop or another restore. That measurement is used only if a partition has no leader for [`LEADER_WAIT`].
 async fn stored_bytes(backup: &Backup, scope: Scope, mut partitions: Vec<PartitionQuery>) -> u64 {
     let deadline = Instant::now() + LEADER_WAIT;
     let mut bytes = 0;

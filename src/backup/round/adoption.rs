@@ -1,5 +1,6 @@
-//! Gives a restored topic the runs that it was restored from. So the first restore point with the topic has all its
-//! records, and they are not uploaded again. It has its committed offsets, too, even if a coordinator does not respond.
+//! Lets a restored topic adopt the runs that it was restored from. So the first restore point with the topic has all
+//! its records, and they are not uploaded again. That restore point also has the topic's committed offsets, even if a
+//! coordinator does not respond.
 
 use super::Topics;
 use super::committed_offsets::RoundOffsets;
@@ -14,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// The partitions of the restored topics that the chain's restore point lacks. A topic whose source has expired or is
-/// damaged is left out, and is uploaded like a new one. `committed_offsets` gets what the restore gave to the group
-/// scopes that it lacks.
+/// Finds the saved partitions of the restored topics that the chain's restore point lacks. A topic whose source has
+/// expired or is damaged is left out, and is uploaded like a new topic. For group scopes that could not be read in this
+/// round, the restored offsets are added to `committed_offsets`.
 pub(super) async fn find(
     chain: &Chain,
     catalog: &CatalogState,
@@ -66,7 +67,7 @@ pub(super) async fn find(
     Ok(adopted)
 }
 
-/// Enters the partitions into a manifest, and protects their objects from the clean-up.
+/// Adds the adopted partitions to a manifest, and protects their objects from the clean-up.
 pub(super) fn add_to(changes: &mut Manifest, adopted: &BTreeMap<PartitionId, SavedPartition>) {
     changes
         .partitions

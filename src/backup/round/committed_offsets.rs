@@ -1,4 +1,5 @@
-//! Reads the committed offsets of readers and queues for a round. A range that fails affects only its own.
+//! Reads the committed offsets of readers and queues for a round. If a range fails, only the offsets that it stores are
+//! missing.
 
 use super::current_catalog;
 use crate::Backup;
@@ -17,9 +18,9 @@ use tokio::time::timeout;
 
 #[derive(Default)]
 pub(super) struct RoundOffsets {
-    /// These readers may have changed. A deleted one is empty.
+    /// The readers that may have changed since the last complete round. A deleted reader is empty.
     readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
-    /// `None` stands for a start that could not be read.
+    /// The first unfinished offset of each queue partition; `None` if it could not be read.
     queues: Vec<(QueuePartition, Option<i64>)>,
     /// The storage ids of the group scopes whose readers could not be read.
     pub failed_group_scopes: Vec<u32>,
@@ -27,8 +28,8 @@ pub(super) struct RoundOffsets {
 }
 
 impl RoundOffsets {
-    /// Reads the committed offsets, and then the current catalog. It begins again if a restore has ended meanwhile,
-    /// because the restore point would have the restored topics without their groups.
+    /// Reads the committed offsets, and then the current catalog. Starts over if a restore has ended meanwhile, because
+    /// the restore point would otherwise have the restored topics without their groups.
     pub async fn read_with_catalog(
         backup: &Backup,
         mut before: Arc<CatalogState>,
@@ -38,7 +39,8 @@ impl RoundOffsets {
     ) -> Result<(Self, Arc<CatalogState>)> {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
-            // Moves end in any order, and may serve some of their topics before.
+            // Migrations end in any order, and may serve some topics before they end. So their topics are compared, not
+            // the last id.
             let migrated = catalog.topics().filter(|topic| topic.migrated_from.is_some());
             let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
             (
@@ -56,7 +58,7 @@ impl RoundOffsets {
         }
     }
 
-    /// `query` is sent to each coordinator range that has not `failed` in this round.
+    /// Reads the committed offsets. `query` is sent to each coordinator range that has not `failed` in this round.
     pub async fn read(
         backup: &Backup,
         catalog: &CatalogState,
@@ -113,7 +115,8 @@ impl RoundOffsets {
         Ok(())
     }
 
-    /// Adds the committed offsets of a restored topic to those readers of the restore point that could not be read.
+    /// Adds the committed offsets of a restored topic to the readers whose group scopes could not be read in this
+    /// round.
     pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((DatabaseId, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
             if self.failed_group_scopes.contains(&key.0.0) {
@@ -134,8 +137,8 @@ impl RoundOffsets {
         })
     }
 
-    /// Adds the committed offsets that differ from those of the restore point. In the `waiting` topics, they only move
-    /// back.
+    /// Adds to the manifest the committed offsets that differ from the restore point. In the `waiting` topics, a saved
+    /// offset may decrease, but does not advance.
     pub fn add_to(
         self,
         changes: &mut Manifest,
@@ -191,13 +194,14 @@ impl RoundOffsets {
     }
 }
 
-/// Whether a topic has come with committed offsets that the restore point has yet to get. They must not wait for its
-/// namespace: the first upload of a migrated topic may take hours.
+/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. These offsets
+/// are saved even while the namespace lags, because the first upload of a migrated topic may take hours.
 fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     if !point.has_topic(topic) {
         return topic.restored_from.is_some() || topic.migrated_from.is_some();
     }
-    // Unlike a restored topic, a moved one has no earlier restore point that can stand in for a silent coordinator.
+    // Unlike a restored topic, a migrated topic has no earlier restore point that can supply the offsets if a
+    // coordinator does not respond.
     topic.migrated_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 
@@ -245,7 +249,7 @@ async fn read_readers(
     backup.ask(backup.leader_of(range).await?, query).await
 }
 
-/// Leaves out the queues that were dropped.
+/// Reads the first unfinished offset of each queue partition in a range. Dropped queues are left out.
 async fn read_queues(
     backup: &Backup,
     range: RangeId,
@@ -294,7 +298,7 @@ mod tests {
         assert_eq!(committed_offsets.readers, [reader(1, &[7, 8]), reader(2, &[8])].into());
     }
 
-    /// Topic 7 was declared in the store, and topic 8 has moved in.
+    /// Topic 7 was declared in the store, and topic 8 was migrated from Kafka.
     fn catalog() -> SavedCatalog {
         let source = KafkaSource {
             cluster: "old".to_owned(),

@@ -1,4 +1,5 @@
-//! Sends the work for many partitions to their leaders, and combines the responses. A failure affects only its partitions.
+//! Sends the work for many partitions to their leaders, and combines the responses. A failed request affects only the
+//! partitions in it.
 
 use crate::Backup;
 use crate::error::Result;
@@ -11,9 +12,9 @@ use storage::ids::{NodeId, PartitionId, RangeId};
 /// The starts of the logs at the beginning of a round.
 #[derive(Default)]
 pub(super) struct Starts {
-    /// `None` stands for a partition whose start could not be read.
+    /// The log start of each partition; `None` if it could not be read.
     pub offsets: BTreeMap<PartitionId, Option<i64>>,
-    /// The round does not wait for these ranges again.
+    /// The ranges that did not respond. The round does not wait for them again.
     pub failed_ranges: BTreeSet<RangeId>,
     pub problem: Option<String>,
 }
@@ -44,7 +45,8 @@ pub(super) async fn read_starts(backup: &Backup, partitions: Vec<PartitionAddres
     starts
 }
 
-/// `request` makes the request for the tasks of one leader.
+/// Sends each task to its partition's leader, and merges the results. `request` builds the request for one leader's
+/// tasks.
 pub(crate) async fn upload_on_leaders<T, C: Call<Response = Uploaded>>(
     backup: &Backup,
     tasks: Vec<(PartitionAddress, T)>,
@@ -73,7 +75,8 @@ pub(crate) async fn upload_on_leaders<T, C: Call<Response = Uploaded>>(
     all
 }
 
-/// Returns each response with the partitions of its request. The items keep their order.
+/// Sends one request to each leader, and returns each response with the partitions of its request. The items keep their
+/// order within a request.
 async fn ask_leaders<T, C: Call>(
     backup: &Backup,
     items: Vec<(PartitionAddress, T)>,

@@ -1,4 +1,4 @@
-//! Reads the starts of logs for a round, and keeps the records from there on readable until its upload.
+//! Reads the log starts for a round, and keeps the records from there on readable until the round's upload.
 
 use super::source::confirm_leaderships;
 use crate::Backup;
@@ -39,7 +39,7 @@ impl Holds {
         std::mem::take(&mut self.logs.lock())
     }
 
-    /// Ends the holds of rounds that were given up. Runs until it is dropped.
+    /// Releases the holds of abandoned rounds, until the future is dropped.
     pub async fn expire(&self) {
         loop {
             self.renewed.notified().await;

@@ -1,4 +1,5 @@
-//! Uploads saved offsets again. A rewrite counts only if it is complete, and never moves the start of a partition.
+//! Uploads already saved offsets again. A rewrite takes effect only if it is complete, and never moves the start of a
+//! partition.
 
 use super::source::{Source, confirm_leaderships};
 use super::{TaskError, TaskResult};
@@ -19,9 +20,9 @@ const WRITES: WriteLimits = WriteLimits {
     parallel: 1,
     attempts: 3,
 };
-/// No rewrite of a request begins after this time, so that a manifest saves those that are done.
+/// A request starts no further rewrite after this time, so that a manifest can save the finished rewrites.
 const REQUEST_TIME: Duration = Duration::from_secs(60);
-/// A round itself uploads a whole log up to this size.
+/// A whole log up to this size is uploaded by the round itself, not by a background rewrite.
 const SMALL_LOG_BYTES: u64 = 1 << 20;
 const PARALLEL_READS: usize = 8;
 
@@ -77,8 +78,8 @@ pub(crate) async fn rewrite(backup: &Backup, request: RewriteRequest) -> Result<
     Ok(uploaded)
 }
 
-/// Reads the records of saved runs: from the log if that has them all, and otherwise from the bucket. So a gap in the
-/// log replaces only a run that is damaged.
+/// Reads the records of saved runs: from the log if the log has them all, and otherwise from the bucket. So records
+/// that the log lacks are lost only if their run is damaged.
 async fn read_runs(
     bucket: &Bucket,
     source: &Source,
@@ -142,7 +143,8 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
     let mut update = source.update(i64::MIN..start);
     update.compacted_end = Some(0);
     let Some(log) = source.log() else { return Ok(update) };
-    // A copy that fails should leave nothing in an object that others need. So a small one is read before it is packed.
+    // A failed upload should leave no unused runs in an object that other partitions need. So a small log is read
+    // completely before it is packed.
     let is_small = is_small(source);
     let mut unpacked = Vec::new();
     let mark = log.copy_mark();
@@ -154,7 +156,7 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
             .filter(|chunk| chunk.offsets.start <= update.replaces_to);
         let chunk = chunk.ok_or(TaskError::Deleted)?;
         if chunk.gaps.is_some() {
-            // The records that replace the removed ones may be anywhere in the log.
+            // The newer records that replace the compacted ones may be anywhere in the log, so upload up to its end.
             end = end.max(log.log_end().0);
         }
         update.replaces_to = chunk.offsets.end;
@@ -176,7 +178,7 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
     Ok(update)
 }
 
-/// What the log has of a run. The caller compares the checksum.
+/// Reads the offsets of a run from the log, encoded as a run. The caller compares the checksum.
 pub(crate) async fn read_run(backup: &Backup, RunQuery { partition, run }: RunQuery) -> Result<Bytes> {
     let task = UploadTask {
         partition,

@@ -22,17 +22,17 @@ pub(super) async fn confirm_leaderships(backup: &Backup, ranges: BTreeSet<u32>) 
     ranges.into_iter().zip(led_ranges).collect()
 }
 
-/// A partition as its leader has it.
+/// The partition to upload, as its leader stores it.
 pub(super) struct Source {
     pub task: UploadTask,
     /// The log's offsets after the read barrier.
     pub offsets: Range<i64>,
-    /// It is unset if the partition has never stored a record.
+    /// `None` if the partition has never stored a record.
     held_log: Option<Arc<HeldLog>>,
 }
 
 impl Source {
-    /// `earlier`: the hold from the beginning of the round.
+    /// `earlier` is the hold that was taken at the beginning of the round, if any.
     pub fn new(task: UploadTask, led_range: &Result<LedRange>, earlier: Option<HeldLog>) -> Result<Self> {
         let led_range = led_range.as_ref().map_err(Clone::clone)?;
         let held_log = led_range.log(task.partition.id()).map(|log| match earlier {
@@ -57,7 +57,8 @@ impl Source {
         self.held_log.as_ref().map(|held_log| &held_log.log)
     }
 
-    /// Fails if the log has lost the last batch that was saved. Its deletion, compaction or damage does not count.
+    /// Fails if the log has lost the last saved batch. A batch that was deleted, compacted or damaged does not count as
+    /// lost.
     pub async fn check_continues(&self) -> TaskResult<()> {
         let end = self.task.saved_end;
         if self.offsets.end < end {
@@ -76,7 +77,7 @@ impl Source {
         Ok(())
     }
 
-    /// An update without runs.
+    /// An update that replaces the given offsets, and has no runs yet.
     pub fn update(&self, replaces: Range<i64>) -> PartitionUpdate {
         PartitionUpdate {
             topic: self.task.partition.topic,
@@ -90,8 +91,8 @@ impl Source {
         }
     }
 
-    /// Reads the first batches with these offsets. The chunk begins later if some are deleted, and is `None` if all
-    /// are.
+    /// Reads the first batches in `offsets`, up to about `max_bytes`. The chunk begins later if the first offsets are
+    /// deleted, and is `None` if all are deleted.
     pub async fn read(&self, offsets: Range<i64>, max_bytes: usize) -> Result<Option<Chunk>> {
         let Some(held_log) = self.held_log.clone() else {
             return Ok(None);
@@ -126,7 +127,8 @@ impl Source {
     }
 }
 
-/// Fails only if the first batch is damaged, so that all batches before a damaged one are saved.
+/// Reads batches, and retries with smaller sizes after an error. It fails only if the first batch is damaged, so that
+/// all batches before a damaged batch are saved.
 fn read_intact(held_log: &HeldLog, offsets: Range<i64>, mut max_bytes: usize) -> Result<Vec<StampedBatch>> {
     let read = |max_bytes| -> io::Result<Vec<StampedBatch>> {
         let read_chunk = || {

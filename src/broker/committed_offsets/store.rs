@@ -1,4 +1,4 @@
-//! Reader committed offsets: the interface for protocol servers and group coordinators.
+//! Reads and writes committed offsets, for the protocol servers and the group coordinators.
 
 use crate::LeaderLocation;
 use crate::command::{OffsetChangeResult, RangeCommand, RangeResponse};
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use storage::ids::{DatabaseId, PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
 
-/// A list of the committed offsets in a topic ends with the reader that brings it to this size. No response could show
-/// more.
+/// A list of the committed offsets in a topic is cut off after the reader that makes it exceed this size. No response
+/// could hold more.
 const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the committed offsets of readers and consumer groups.
@@ -42,8 +42,9 @@ impl OffsetStore {
         }
     }
 
-    /// Changes a reader's committed offsets with one entry in the log of the database's coordinator range. All changes
-    /// apply or none. Conditions are checked against the state before. Committed offsets in dropped topics are ignored.
+    /// Changes a reader's committed offsets with one entry in the log of the database's coordinator range. Either all
+    /// changes apply or none. Conditions are checked against the state before the command. Committed offsets in dropped
+    /// topics are ignored.
     pub async fn change(
         &self,
         database: DatabaseId,
@@ -79,7 +80,8 @@ impl OffsetStore {
             now.serves_here && now.term == term
         });
         let replica = replica.ok_or(ProposeError::NotLeader { range, leader: None })?;
-        // The leadership may be lost and won again before the command is in the log.
+        // The command names the term, because the leadership may be lost and won again before the command is in the
+        // log.
         let command = self.command(database, reader, changes, Some(term)).encode();
         changed(&replica.range.propose(Payload::head(command)).await?)
     }
@@ -115,15 +117,15 @@ impl OffsetStore {
         Ok(rows.map(|row| (id(&row), row.committed.unwrap_or_default())).collect())
     }
 
-    /// Everything that is stored about a reader. Only for the node that leads the database's coordinator range; others
-    /// get [`ProposeError::NotLeader`].
+    /// Everything that is stored about a reader. Fails with [`ProposeError::NotLeader`] unless this node leads the
+    /// database's coordinator range.
     pub async fn reader(&self, database: DatabaseId, name: &str) -> Result<ConsumerOffsets, OffsetStoreError> {
         let find = |committed_offsets: &OffsetTable| committed_offsets.reader(database, name).cloned();
         Ok(self.read_database(database, find).await?.unwrap_or_default())
     }
 
-    /// Up to `most` readers of a database from a name on, with what `select` takes from each. Reads this node's
-    /// replica.
+    /// Lists up to `most` readers of a database whose names are at least `from`, each with the result of `select`.
+    /// Reads this node's replica.
     pub fn local_page<T>(
         &self,
         database: DatabaseId,
@@ -138,13 +140,14 @@ impl OffsetStore {
         page.unwrap_or_default()
     }
 
-    /// Resolves once this node surely leads the database's coordinator range, and has applied all that was committed
-    /// before. Waits briefly for a range that is starting.
+    /// Confirms that this node leads the database's coordinator range, and waits until it has applied every entry
+    /// committed before the call. Waits briefly for a range that is starting.
     pub async fn read_barrier(&self, database: DatabaseId) -> Result<(), OffsetStoreError> {
         self.read_database(database, |_| ()).await
     }
 
-    /// The names of a database's readers that match, in this node's replica of the coordinator range.
+    /// The names of the database's readers for which `matches` is true, in this node's replica of the coordinator
+    /// range.
     pub fn local_readers(&self, database: DatabaseId, matches: impl Fn(&ConsumerOffsets) -> bool) -> Vec<String> {
         let names = self.read_local(database, |committed_offsets| {
             let readers = committed_offsets
@@ -155,8 +158,8 @@ impl OffsetStore {
         names.unwrap_or_default()
     }
 
-    /// What `select` takes from a reader, in this node's replica of the coordinator range. `None` if it has no such
-    /// reader.
+    /// Applies `select` to a reader in this node's replica of the coordinator range. Returns `None` if the replica has
+    /// no such reader.
     pub fn local_reader<T>(
         &self,
         database: DatabaseId,
@@ -168,7 +171,8 @@ impl OffsetStore {
         })
     }
 
-    /// Reads this node's replica of a database's coordinator range, without a barrier. `None` if it has none.
+    /// Reads this node's replica of a database's coordinator range, without a read barrier. Returns `None` if the node
+    /// has no such replica.
     fn read_local<T>(&self, database: DatabaseId, read: impl FnOnce(&OffsetTable) -> Option<T>) -> Option<T> {
         let replica = self.ranges.get(self.coordinator_range(database).ok()?)?;
         read(&replica.view.committed_offsets.lock())
@@ -181,7 +185,7 @@ impl OffsetStore {
             .collect()
     }
 
-    /// The committed offsets of one of these readers, without those that are just being committed.
+    /// The committed offsets of a reader from [`Self::led_readers`], without commits that are still in flight.
     pub fn led_offsets(&self, database: DatabaseId, reader: &str) -> Vec<(PartitionId, Offset)> {
         let offsets = self.read_local(database, |committed_offsets| {
             let own = committed_offsets.reader(database, reader)?.committed_offsets.iter();
@@ -203,11 +207,10 @@ impl OffsetStore {
             .collect())
     }
 
-    /// Committed offsets in a topic that readers of these databases hold. Each coordinator range gets one request. The
-    /// error says why some are missing, if any are.
+    /// The committed offsets in a topic of all readers in these databases. Each coordinator range gets one request. If
+    /// a request fails, the list is incomplete, and the error is returned with it.
     ///
-    /// A reader belongs to the topic's database. The exception is Kafka groups: they may read topics of other
-    /// databases.
+    /// Most readers belong to the topic's database, but a Kafka group may also read topics of other databases.
     pub async fn in_databases(
         &self,
         databases: &BTreeSet<DatabaseId>,

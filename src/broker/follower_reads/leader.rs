@@ -1,4 +1,5 @@
-//! The leader's side: it names its commits, pushes new ones, and remembers which members have read leases.
+//! The leader's side of follower reads: it reports its commits, pushes new commits, and remembers which members have
+//! read leases.
 
 use super::{FollowerReads, READ_LEASE};
 use crate::ranges::LocalRange;
@@ -32,7 +33,7 @@ impl GrantedReadLeases {
 }
 
 impl FollowerReads {
-    /// Answers another member's query.
+    /// Serves another member's `CommitQuery`.
     pub(crate) async fn respond(&self, query: &CommitQuery, response: &ResponseSender) {
         if query.purpose() != Purpose::Watch {
             let commits = self.commits(query).await;
@@ -55,7 +56,8 @@ impl FollowerReads {
     pub(super) async fn commits(&self, query: &CommitQuery) -> Vec<RangeCommit> {
         let mut commits = Vec::new();
         for range in &query.ranges {
-            // A range that hangs must not hold up the others. A lease would have expired by then, too.
+            // A range that hangs must not delay the other ranges. After this timeout, a lease would have expired
+            // anyway.
             commits.push(timeout(READ_LEASE, self.commit(RangeId(*range), query)));
         }
         join_all(commits).await.into_iter().flatten().flatten().collect()
@@ -64,7 +66,8 @@ impl FollowerReads {
     async fn commit(&self, range: RangeId, query: &CommitQuery) -> Option<RangeCommit> {
         let replica = self.ranges.get(range)?;
         if query.purpose() == Purpose::Lease {
-            // The holder is noted first. So a deletion either finds it, or is part of the commit that it must apply.
+            // The holder is recorded first. So a concurrent deletion either finds the holder, or is part of the commit
+            // that the holder must apply.
             let holder = query.sender.parse().ok()?;
             replica.read_leases.lock().granted.insert(holder, Instant::now());
             replica.range.read_barrier().await.ok()?;
@@ -86,7 +89,7 @@ impl FollowerReads {
     }
 }
 
-/// Sends the last commit whenever it changes, until the range stops. A slow connection gets fewer of them.
+/// Sends the last commit whenever it changes, until the range stops. A slow connection skips intermediate commits.
 async fn push_commits(replica: &LocalRange, response: &ResponseSender) {
     let mut sent = LogIndex(0);
     while let Some(entry) = replica.range.next_commit(sent).await {

@@ -1,7 +1,8 @@
 //! Read leases: they let a replica serve a backlog without a round trip for each read.
 //!
-//! A read that a size limit ends would return the same records at the leader, unless they were deleted. So a deletion
-//! is acknowledged only once each member with a lease knows of it, or its lease has expired.
+//! A read that ends at a size limit, before the end of the log, would return the same records at the leader, unless
+//! they were deleted. So a deletion is acknowledged only once each lease holder knows of the deletion, or its lease has
+//! expired.
 
 use super::FollowerReads;
 use crate::ranges::LocalRange;
@@ -21,32 +22,33 @@ use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// The duration of a read lease, from the sending of its request. A silent member delays a deletion by this time.
+/// The duration of a read lease, counted from when its request was sent. A silent member delays a deletion by this
+/// time.
 pub(crate) const READ_LEASE: Duration = Duration::from_millis(500);
-/// A lease that is in use is renewed at this interval. The rest of its time is for two round trips.
+/// A lease that is in use is renewed at this interval. The rest of the lease's duration allows for two round trips.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(125);
 
 /// A follower's lease on one range.
 #[derive(Default)]
 pub(super) struct ReadLease {
-    /// When the last granted request was sent, also by the system clock. The monotonic one stops with a suspended
-    /// machine.
+    /// When the last granted request was sent, by the monotonic clock and by the system clock. Both are needed, because
+    /// the monotonic clock stops while the machine is suspended.
     began: Option<(Instant, i64)>,
     requested: Option<Instant>,
 }
 
-/// The log starts that deletions have announced to this node, and when. An entry is needed until the leases from before
-/// it have expired, and a later notice removes it.
+/// The log starts that deletion notices have announced to this node, each with its time of arrival. An entry is needed
+/// until all older leases have expired. The next notice after that removes it.
 pub(super) type Deletions = BTreeMap<PartitionId, (Offset, Instant)>;
 
 impl FollowerReads {
     /// Whether a result of [`LocalReader::fetch_followed`](crate::LocalReader::fetch_followed) may be sent without
-    /// [`Self::catch_up`]. It gets and renews the lease for that in the background.
+    /// [`Self::catch_up`]. That needs a read lease, which this call requests or renews in the background.
     pub fn is_backlog(self: &Arc<Self>, id: PartitionId, fetched: &Fetched) -> bool {
         self.covers(id, &fetched.offsets, fetched.slice.next)
     }
 
-    /// The same for any read that has seen these `offsets`, and has ended before `next`.
+    /// Like [`Self::is_backlog`], but for any read that saw these `offsets` and ended before `next`.
     pub(crate) fn covers(self: &Arc<Self>, id: PartitionId, offsets: &PartitionOffsets, next: Offset) -> bool {
         if next >= offsets.high_watermark {
             return false;
@@ -56,7 +58,7 @@ impl FollowerReads {
         };
         self.renew_if_due(range);
         let announced = self.deletions.lock().get(&id).map(|(log_start, _)| *log_start);
-        // The lease may be newer than the read, so the replica is checked again after it.
+        // The lease may be newer than the read, so the replica's log start is checked again after the lease.
         self.has_lease(range)
             && announced <= Some(offsets.log_start)
             && self.ranges.followed(id).is_some()
@@ -98,7 +100,7 @@ impl FollowerReads {
     }
 
     /// Resolves once no replica serves the records below `log_start`, after [`READ_LEASE`] at the latest. The deletion
-    /// must be committed in `range`, at `index`.
+    /// must already be committed in `range`, at `index`.
     pub(crate) async fn announce_deletion(&self, range: RangeId, index: LogIndex, id: PartitionId, log_start: Offset) {
         if planted::has(Bug::TrustsOwnStart) {
             return;
@@ -131,7 +133,7 @@ impl FollowerReads {
         commit.lease_holders.iter().map(|node| node.parse().ok()).collect()
     }
 
-    /// Whether the holder has confirmed the notice.
+    /// Sends a deletion notice to a lease holder. Returns whether the holder has confirmed it.
     async fn notify(&self, holder: NodeId, notice: DeletionNotice) -> bool {
         if holder == self.ranges.node {
             self.note_deletion(notice);
@@ -141,7 +143,8 @@ impl FollowerReads {
         self.forward.request(holder, request, READ_LEASE).await.is_ok()
     }
 
-    /// From now on, no lease covers the partition until its replica has applied the deletion.
+    /// Records a deletion notice. From now on, no lease covers the partition until the local replica has applied the
+    /// deletion.
     pub(crate) fn note_deletion(&self, notice: DeletionNotice) {
         let id = PartitionId::new(notice.topic, notice.index);
         let mut deletions = self.deletions.lock();

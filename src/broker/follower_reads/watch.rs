@@ -1,6 +1,7 @@
 //! Lets the leader push its commits while readers wait at a replica.
 //!
-//! Raft delays its own notices in a busy range, and a replica that gets no entries would not notice that it lags.
+//! Raft's own commit notifications are not enough. They are delayed in a busy range, and a replica that gets no entries
+//! would not notice that it lags.
 
 use super::FollowerReads;
 use crate::ranges::LocalRange;
@@ -17,25 +18,27 @@ use storage::machine::LogIndex;
 use storage::tasks;
 use tokio::time::sleep;
 
-/// A stream ends once it has had no reader for so long. It must outlast the pause between two fetches.
+/// A stream ends once it has had no reader for this long. The time must exceed the pause between two fetches.
 const LINGER: Duration = Duration::from_secs(1);
-/// Every request needs a deadline. The lease between the members ends a stream from a silent leader.
+/// The deadline of a stream, which is set only because every request needs one. A stream from a silent leader ends
+/// earlier, when the lease between the members expires.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
-/// The readers of one range and the task of its stream each have a reference to this.
+/// Shared by the waiting readers of one range and by the task of its stream. The reference count shows whether any
+/// reader is left.
 #[derive(Default)]
 pub(super) struct Watchers {
-    /// Whether a reader has come since the last check.
+    /// Whether a new reader has arrived since the last check.
     has_new: AtomicBool,
 }
 
-/// See [`FollowerReads::watch`].
+/// Keeps the streams of commits open for as long as it lives. See [`FollowerReads::watch`].
 #[derive(Default)]
 pub struct FollowerWatch(Vec<Arc<Watchers>>);
 
 impl FollowerReads {
-    /// While the result is kept, the replicas of these ranges learn of each commit at once. If one falls behind or
-    /// loses its leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one
+    /// While the result is kept, the replicas of these ranges learn of each commit at once. If a replica falls behind
+    /// or loses its leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one
     /// stream.
     pub fn watch(self: &Arc<Self>, ranges: &BTreeSet<RangeId>) -> FollowerWatch {
         let mut watch = FollowerWatch::default();
@@ -82,7 +85,7 @@ impl FollowerReads {
     }
 }
 
-/// Resolves once the range has no readers. The next one then starts a new stream.
+/// Resolves once the range has no waiting readers. The next reader then starts a new stream.
 async fn until_unused(replica: &LocalRange, watchers: &Arc<Watchers>) {
     loop {
         sleep(LINGER).await;

@@ -19,14 +19,14 @@ use storage::wal::Extent;
 struct AppendContext<'c> {
     append: &'c Append,
     leader_epoch: i32,
-    /// Whether this member counts them in its metrics.
+    /// Whether this member leads the range, and so counts the batches in its metrics.
     leads: bool,
     /// One buffer for all rewritten headers.
     heads: BytesMut,
 }
 
 impl PartitionMachine {
-    /// Applies the command of an entry. `payload` has its batches.
+    /// Applies an append command, whose batches are in `payload`. Returns a verdict for each batch.
     pub(super) fn append(&mut self, at: EntryPosition, append: &Append, payload: &Payload) -> Vec<BatchVerdict> {
         let mut context = AppendContext {
             append,
@@ -40,7 +40,8 @@ impl PartitionMachine {
             let Some(batch) = IncomingBatch::take(item, &mut parts, &mut stored) else {
                 return BatchVerdict::Unreadable;
             };
-            // Only the log tells which voters commit an entry: they may change while the command is on its way.
+            // The check happens here, because only the Raft log shows which voters commit an entry. The voters may
+            // change while the command is on its way.
             if at.quorum < item.min_in_sync {
                 return BatchVerdict::NotEnoughReplicas;
             }
@@ -54,8 +55,8 @@ impl PartitionMachine {
         verdicts
     }
 
-    /// The verdict on a retry, or on a batch that is refused. Creates no partition: a checkpoint has only those with
-    /// records.
+    /// The verdict on a retry or on a refused batch; `None` if the batch must be stored. This creates no partition,
+    /// because a checkpoint lists only partitions that have stored records.
     fn verdict_without_storing(&self, batch: &IncomingBatch, context: &AppendContext<'_>) -> Option<BatchVerdict> {
         let known = self.partitions.get(&batch.id);
         let is_dropped = known.is_none() && self.view.dropped.lock().contains(&batch.id.topic);
@@ -142,9 +143,9 @@ impl PartitionMachine {
         }
     }
 
-    /// Evicts producers until at most `most` remain. In the namespace with the most producers, and there in the
-    /// database with the most, the large partitions lose their least recent half. So a flood of producers evicts its
-    /// own entries, and evictions are rare enough to cost little per append.
+    /// Evicts producers until at most `most` remain. It picks the namespace with the most producers, and in it the
+    /// database with the most. There, each large producer table loses its least recently active half. So a flood of
+    /// producers evicts its own entries, and evictions are rare enough to cost little per append.
     fn bound_producers(&mut self, most: usize) {
         while self.producers > most {
             let partitions = self.partitions.iter_mut();
@@ -167,7 +168,7 @@ impl PartitionMachine {
     }
 }
 
-/// Keeps the tables of the owner that has the most producers. The result does not depend on their order.
+/// Keeps the tables of the owner that has the most producers. The result does not depend on the order of the tables.
 fn keep_largest_owner(tables: &mut Vec<(PartitionId, &mut ProducerTable)>, id_of: fn(TopicOwner) -> u32) {
     let mut counts = BTreeMap::<_, usize>::new();
     for (_, table) in tables.iter() {
@@ -186,13 +187,13 @@ pub(super) struct IncomingBatch {
     rest: Bytes,
     /// Where the write-ahead log has `rest`.
     extent: Option<Extent>,
-    /// Of an idempotent producer.
+    /// The batch's producer id, epoch and sequence. Set only if the producer is idempotent.
     claim: Option<BatchSequence>,
 }
 
 impl IncomingBatch {
-    /// Takes the item's batch from one or two parts. `None` if they are not a whole batch. `stored` is the location of
-    /// the remaining parts.
+    /// Takes the item's batch from the next one or two `parts`. Returns `None` if they are not a whole batch. `stored`
+    /// is the location of the remaining parts in the write-ahead log, and is advanced.
     pub(super) fn take(
         item: &AppendItem,
         parts: &mut std::slice::Iter<'_, Bytes>,
@@ -233,7 +234,7 @@ impl IncomingBatch {
         })
     }
 
-    /// Replaces the append time that the receiving member has written into the header, if it has.
+    /// For a topic with `LogAppendTime`, replaces the append time that the receiving member wrote into the header.
     fn correct_time(&mut self, append_ms: i64) {
         if self.header.timestamp_type() == TimestampType::LogAppendTime {
             restamp_header(&mut self.head, &self.rest, append_ms);
@@ -264,7 +265,7 @@ impl IncomingBatch {
         }
     }
 
-    /// Counts the batch as appended.
+    /// Adds the batch to the metrics of appended data.
     fn count(&self, metrics: &BrokerMetrics, traffic: &ClientTraffic) {
         let bytes = (HEADER_LEN + self.rest.len()) as u64;
         let records = self.header.record_count.max(0) as u64;

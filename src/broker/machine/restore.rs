@@ -1,4 +1,4 @@
-//! Applies batches from a backup or from Kafka. They bring their offsets, leader epochs and append times.
+//! Applies batches from a backup or from Kafka. They keep their own offsets, leader epochs and append times.
 
 use super::append::IncomingBatch;
 use super::{Partition, PartitionMachine};
@@ -11,8 +11,8 @@ use storage::ids::PartitionId;
 use storage::machine::{EntryPosition, Payload};
 
 impl PartitionMachine {
-    /// Returns the end of the partition. `None` if the range does not have it, or if its term is too low: later batches
-    /// must not get a lower leader epoch.
+    /// Appends restored batches, and returns the end of the partition. Returns `None` if the range does not have the
+    /// partition, or if the range's term is too low: later batches must not get a lower leader epoch.
     pub(super) fn restore_batches(
         &mut self,
         at: EntryPosition,
@@ -57,11 +57,11 @@ impl PartitionMachine {
                     .log
                     .append(batch.stamp(header.base_offset, header.leader_epoch, append_ms, &mut heads));
             } else {
-                // Its last filler may end within this one.
+                // The fetched log's last filler may end within this batch, so only the missing offsets are filled.
                 StampedBatch::fillers(missing, append_ms).for_each(|filler| partition.log.append(filler));
             }
         }
-        // A late repeat must not set the clock back.
+        // A late retry of the command must not set the clock back.
         if partition.end > end
             && let Some(clock) = &restore.clock
         {
@@ -74,7 +74,7 @@ impl PartitionMachine {
     }
 }
 
-/// Each batch has two parts: its header, and its records.
+/// Takes `count` batches from the payload. Each batch has two parts: its header, and its records.
 fn take_batches(payload: &Payload, count: usize) -> Option<Vec<IncomingBatch>> {
     let item = AppendItem {
         has_separate_header: true,

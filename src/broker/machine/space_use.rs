@@ -1,4 +1,5 @@
-//! What a data range's commands use disk space for. It decides which of them a full disk takes.
+//! Classifies a data range's commands by what they use disk space for. The class decides which commands a full disk
+//! still accepts.
 
 use super::RangeView;
 use crate::ReaderChange;
@@ -6,7 +7,7 @@ use crate::command::RangeCommand;
 use crate::queues::WindowChange;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
-/// The need of an encoded command, if it were applied now.
+/// The disk space that an encoded command would need if it were applied now.
 pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
     let need = |purpose| SpaceNeed::of(command, purpose);
     match RangeCommand::decode(&command.head) {
@@ -22,7 +23,8 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
             purpose: SpaceUse::Update,
             bytes: command.size() as u64 + view.windows.lock().rewritten_bytes(window.target),
         },
-        // The deletion of single positions does not count: it writes the reader's other ones again.
+        // Deleting single committed offsets does not count as a deletion, because it writes the reader's other offsets
+        // again.
         Some(RangeCommand::ChangeOffsets { changes, .. }) if changes == [ReaderChange::DeleteAll] => {
             need(SpaceUse::Deletion)
         }

@@ -7,8 +7,8 @@
 //!   ReleaseChild  a majority of the child has them, so the parent forgets the snapshot
 //! ```
 //!
-//! A replica that gets the parent's snapshot before the release takes the child's first state from it. One that gets it
-//! afterwards deletes the partitions, and joins the child as a new replica.
+//! A replica that gets the parent's snapshot before `ReleaseChild` takes the child's initial state from that snapshot.
+//! A replica that gets the snapshot later deletes the partitions, and joins the child as a new replica.
 
 use super::install::WantedLogs;
 use super::{LogEnds, Partition, PartitionMachine, RangeView};
@@ -29,13 +29,13 @@ use storage::planted::{self, Bug};
 /// The splits of a range.
 #[derive(Default)]
 pub(super) struct Splits {
-    /// Without the partitions, which the view has.
+    /// The stored row, without its list of partitions. That list is in `RangeView::moved`.
     row: SplitRow,
     /// Whether the last checkpoint lacks a change of the row.
     pub(super) is_changed: bool,
     /// The index of the last split, as the catalog had it when this replica was started.
     known_index: LogIndex,
-    /// Children that may be in no checkpoint yet. A replay can pass several.
+    /// Children that may be in no checkpoint yet. A replay can apply several splits before the next checkpoint.
     unsaved: Vec<Child>,
 }
 
@@ -58,7 +58,8 @@ impl NewChildren {
     /// Lets the children start. The checkpoint must be durable, and the logs that it leaves out must be dropped.
     pub(super) fn announce(self) {
         if self.view.saved_child.load(Acquire) < self.last_child.0 {
-            // In this order: a grandchild waits for its parent only if it knows that the parent is here.
+            // The order matters: a grandchild waits for its parent only if `stored_ranges` shows that the parent is on
+            // this node.
             self.stored_ranges.add(&self.ids);
             self.view.saved_child.store(self.last_child.0, Release);
             self.stored_ranges.notify();
@@ -77,7 +78,8 @@ impl Splits {
 }
 
 impl PartitionMachine {
-    /// Tells a replica the [split index](storage::machine::Machine::split_index) that it may not have reached.
+    /// Sets the [split index](storage::machine::Machine::split_index) from the catalog, which this replica may not have
+    /// reached yet.
     pub(crate) fn expect_split(&mut self, index: LogIndex) {
         self.splits.known_index = index;
     }
@@ -89,12 +91,13 @@ impl PartitionMachine {
         voters: BTreeSet<NodeId>,
         mut ids: Vec<PartitionId>,
     ) {
-        // Any leader repeats the command until the catalog has the result.
+        // Ignore a duplicate. Every leader repeats the command until the catalog has the result.
         if child <= self.splits.last_child() {
             return;
         }
         ids.retain(|id| !self.view.dropped.lock().contains(&id.topic));
-        // First, because a partition that has neither moved nor a log looks empty.
+        // Mark the partitions as moved before removing their logs, because a partition with neither the mark nor a log
+        // looks empty.
         let moved = self.view.moved.load().iter().chain(&ids).copied().collect();
         self.view.moved.store(Arc::new(moved));
         let mut partitions: Vec<Partition> = ids.iter().filter_map(|id| self.partitions.remove(id)).collect();
@@ -165,7 +168,7 @@ impl PartitionMachine {
         self.splits.row = row;
     }
 
-    /// Adds the row of a range that has split.
+    /// Adds the `SplitRow` to `rows`, if the range has ever split.
     pub(super) fn add_splits(&self, rows: &mut CheckpointRows) {
         if self.splits.row.last_child > 0 {
             let (topics, indexes) = to_columns(self.view.moved.load().iter());
@@ -179,7 +182,8 @@ impl PartitionMachine {
 
     /// Gives the rows of partitions that were split off to their children, unless an earlier checkpoint has done so.
     pub(super) fn save_children(&mut self, rows: &mut CheckpointRows, ends: &mut LogEnds) -> NewChildren {
-        // They are kept until a checkpoint is durable: the job of one that a snapshot has overtaken never runs.
+        // Children are kept until a checkpoint is durable, because a checkpoint's job never runs if a snapshot
+        // supersedes it.
         let saved = RangeId(self.view.saved_child.load(Acquire));
         self.splits.unsaved.retain(|child| child.id > saved);
         for child in &self.splits.unsaved {
@@ -209,8 +213,9 @@ impl PartitionMachine {
         }
     }
 
-    /// The first state of the child in a snapshot that was just restored, unless the child is released, or this replica
-    /// had `passed` its split before. Adds it to `children`.
+    /// The initial state of the last child in a snapshot that was just restored. Also adds that child to `children`.
+    /// Returns `None` if the child is released, or if this replica had already applied its split: `passed` is the last
+    /// child that it knew before the snapshot.
     pub(super) fn unreleased_child(
         &self,
         passed: RangeId,

@@ -1,18 +1,19 @@
 //! Schedules the compaction of this node's partitions, one at a time.
 //!
-//! Every member compacts its own replica, so copies may have different gaps. Only tombstones need coordination. A
+//! Every member compacts its own replica, so replicas may have different gaps. Only tombstones need coordination. A
 //! member that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the
-//! deleted key for ever. So a tombstone stays until every replica is compacted past it. That includes the replica of a
-//! member that has left the range and not yet deleted it, because that member may return. Consumers change between
-//! copies, so the tombstone must also have expired in each of them.
+//! deleted key forever. So a tombstone stays until every replica is compacted past it. That includes the replica of a
+//! member that has left the range and not yet deleted it, because that member may return. Consumers switch between
+//! replicas, so the tombstone must also have expired in each replica.
 //!
-//! Raft logs have old records, too. A replica that replays a key, and then continues with a snapshot, would lack its
-//! tombstone. So a member that may still replay counts as a replica, and new replicas begin with a snapshot.
+//! Raft logs have old records, too. A replica that replays a key, and then continues with a snapshot, would lack the
+//! key's tombstone. So a member that may still replay counts as a replica, and new replicas begin with a snapshot.
 //!
 //! A member's catalog may be far behind. So records are compacted only if the topic was compacted at some time after
 //! they were written, which a read barrier on the catalog proves.
 //!
-//! The same task repairs damaged segments and relocates extents, because all three replace segments.
+//! The same task also repairs damaged segments and relocates extents, because these jobs replace segments, as
+//! compaction does.
 
 use crate::RemoteReader;
 use crate::maintenance::repair::Repairer;
@@ -37,10 +38,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before a partition whose compaction failed is tried again.
 const BACKOFF: Duration = Duration::from_secs(30);
 
-/// Keys in one pass. Their table takes 25 MiB, and 38 MiB while it grows.
+/// Maximum number of keys in one compaction pass. Their table takes 25 MiB, and 38 MiB while it grows.
 const MAX_KEYS: usize = 900_000;
 
-/// The response for [`PartitionLog::compacted_end`] of a member without a replica.
+/// The value that a member without a replica reports for [`PartitionLog::compacted_end`].
 const NO_REPLICA: Offset = Offset(-1);
 
 /// Compacts the replicas on this member.
@@ -55,7 +56,7 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    /// Runs until it is dropped.
+    /// Repairs, compacts and relocates in a loop, until the future is dropped.
     pub async fn run(self, interval: Duration, mut repairer: Repairer) {
         let mut failed: HashMap<PartitionId, Instant> = HashMap::new();
         loop {
@@ -86,7 +87,7 @@ impl Compactor {
             .filter(|(_, log)| log.has_expired_tombstones(self.clock.surely_passed_ms()));
         let expired = expired.map(|(id, _)| *id).collect();
         let everywhere = self.compacted_everywhere(replica, expired).await;
-        // On a full disk, all records count, and any saving is worth a pass.
+        // On a full disk, the active segment is compacted, too, and any saving is worth a pass.
         let is_full = !logs.is_empty() && replica.range.space().full;
         let rules = |id: PartitionId, up_to| {
             let topic = self.compacted_topic(id)?;
@@ -130,7 +131,7 @@ impl Compactor {
             return tracing::info!(%range, %error, "compaction waits for the catalog");
         }
         for (id, log, up_to) in due {
-            // Read after the barrier, and again for each partition, because a pass takes time.
+            // The rules are read after the barrier, and again for each partition, because a pass takes time.
             let Some(rules) = rules(id, up_to) else { continue };
             match self.compact(log, rules, replica).await {
                 Ok(removed) => drop(self.metrics.compaction_removed_bytes.inc_by(removed)),
@@ -138,7 +139,8 @@ impl Compactor {
                 Err(error) => {
                     tracing::warn!(partition = %id, %error, "compaction failed, will retry");
                     self.metrics.compaction_failures.inc();
-                    // The space that the pass has freed so far returns in a moment.
+                    // On a full disk, retry without a pause: the space that the pass has freed so far becomes available
+                    // in a moment.
                     if !is_full {
                         failed.insert(id, Instant::now());
                     }
@@ -147,7 +149,7 @@ impl Compactor {
         }
     }
 
-    /// Finds how far a replica's tombstones have expired, for the other members to ask.
+    /// Finds the offset up to which this replica's tombstones have expired, so that other members can query it.
     async fn find_expired(&self, log: &Arc<PartitionLog>, replica: &LocalRange) {
         let id = log.id();
         let now_ms = self.clock.surely_passed_ms();
@@ -173,8 +175,8 @@ impl Compactor {
         threads::blocking(move || log.compact(&rules, &throttle)).await?
     }
 
-    /// Copies the extents that keep files of the write-ahead log alive for little use. That frees no space, so it waits
-    /// while the disk is full.
+    /// Copies extents out of write-ahead log files that are mostly unused, so that the files can be deleted. The copy
+    /// itself frees no space, so nothing is relocated while the disk is full.
     async fn relocate_extents(&self, failed: &mut HashMap<PartitionId, Instant>) {
         if self.ranges.is_disk_full() {
             return;
@@ -200,7 +202,7 @@ impl Compactor {
 
     fn compaction_rules(&self, topic: &Topic, up_to: Offset, compacted_everywhere: Offset) -> Compaction {
         let cleanup = &topic.cleanup;
-        // Retention deletes whole segments, so merging must not make them too large for it.
+        // Retention deletes whole segments, so merged segments must stay small relative to the retention limits.
         let share = |limit: Option<u64>| {
             limit
                 .filter(|_| cleanup.policy.deletes())
@@ -213,7 +215,7 @@ impl Compactor {
             min_dirty_ratio: cleanup.min_dirty_ratio.unwrap_or(Cleanup::MIN_DIRTY_RATIO),
             min_lag_ms: cleanup.min_lag_ms.unwrap_or(0),
             max_lag_ms: cleanup.max_lag_ms,
-            // Timestamps are stored as differences to the horizon, which must not overflow.
+            // Timestamps are stored as differences from the delete horizon, and the differences must not overflow.
             delete_horizon_ms: self
                 .clock
                 .now_ms()
@@ -226,8 +228,8 @@ impl Compactor {
         }
     }
 
-    /// The offsets up to which all replicas of these partitions are compacted, and the other replicas' tombstones have
-    /// expired. Empty if a member does not answer.
+    /// For each partition, the offset up to which all replicas are compacted and the other replicas' tombstones have
+    /// expired. Empty if a member does not respond.
     async fn compacted_everywhere(
         &self,
         replica: &LocalRange,
@@ -245,7 +247,7 @@ impl Compactor {
                 return HashMap::new();
             };
             for (least, end) in least.iter_mut().zip(ends) {
-                // A replica without a replica is about to fetch one.
+                // A member of the range that has no replica yet is about to fetch one, so it counts.
                 if end != NO_REPLICA || replicas.contains(&node) {
                     *least = end.min(*least);
                 }
@@ -267,7 +269,7 @@ pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Of
     }
 }
 
-/// See [`PartitionLog::expired_end`]. Without a log, the same as [`compacted_end`].
+/// See [`PartitionLog::expired_end`]. If this member has no log of the partition, the result equals [`compacted_end`].
 pub(crate) fn expired_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
     match logs.get(id) {
         Some(log) if planted::has(Bug::TombstoneExpiresAlone) => log.compacted_end(),
@@ -276,7 +278,7 @@ pub(crate) fn expired_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offs
     }
 }
 
-/// Whether this member has a Raft log that may continue with the first records of a partition.
+/// Whether this member has a Raft log from which it may still replay the first records of a partition.
 fn may_replay(ranges: &Ranges, id: PartitionId) -> bool {
     let catalog = ranges.catalog.view();
     let topic = catalog.topic_by_id(id.topic);

@@ -1,4 +1,5 @@
-//! Repairs the damaged segments of this member from the other replicas, and serves batches for their repairs.
+//! Repairs the damaged segments of this member from other replicas, and serves batches for the repairs of other
+//! members.
 //!
 //! `Compactor::run` calls [`Repairer::run`] before each of its rounds, because both replace segments.
 //!
@@ -39,7 +40,7 @@ pub(crate) struct Repairer {
     pub forward: Forward,
     pub metrics: Arc<BrokerMetrics>,
     pub throttle: Throttle,
-    /// When the repair at an offset failed.
+    /// When a repair last failed, by partition and damaged offset.
     pub failed: HashMap<(PartitionId, Offset), Instant>,
 }
 
@@ -49,8 +50,8 @@ enum Attempt {
     Replaced,
     /// A checkpoint was requested. The next run tries again.
     NeedsCheckpoint,
-    /// Nothing has changed. The other replica is compacted further, so its batches must not join this replica's earlier
-    /// ones.
+    /// Nothing has changed. The other replica is compacted further, so its batches must not be combined with this
+    /// replica's earlier segments.
     Overtaken,
 }
 
@@ -73,7 +74,8 @@ impl Repairer {
         }
     }
 
-    /// Repairs the segment with `offset`, or prepares that for the next run. A single node changes nothing.
+    /// Repairs the segment that contains `offset`, or requests the checkpoint that the next run needs for the repair. A
+    /// node without peers changes nothing.
     async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> RewriteResult<()> {
         let partition = log.id();
         let examined = log.clone();
@@ -98,8 +100,8 @@ impl Repairer {
         Ok(())
     }
 
-    /// Replaces all segments up to the one with `offset` by the batches of other replicas. The oldest goes first, so
-    /// that the damage is still there if this is interrupted.
+    /// Replaces all segments up to the one that contains `offset` by the batches of other replicas. The oldest segment
+    /// is replaced first, so that the damage is still found after an interruption.
     async fn replace_up_to(
         &self,
         log: &Arc<PartitionLog>,
@@ -117,7 +119,8 @@ impl Repairer {
         Ok(Attempt::Replaced)
     }
 
-    /// Fills the new segment with this replica's intact batches and with those of other replicas, and puts it in place.
+    /// Fills the new segment with this replica's intact batches and with batches from other replicas, and then replaces
+    /// the old segment.
     async fn complete(
         &self,
         mut repair: Box<Repair>,
@@ -149,16 +152,17 @@ impl Repairer {
         }
     }
 
-    /// The members that may have a replica: those of the range first. Any other member may still have one from before a
-    /// move. Compaction keeps tombstones for such a replica, so its batches revive no deleted key.
+    /// The members that may have a replica, beginning with the range's own members. Any other member may still have a
+    /// replica from before a reassignment. Compaction keeps tombstones for such a replica, so its batches revive no
+    /// deleted key.
     fn sources(&self, replica: &LocalRange) -> Vec<NodeId> {
         let replicas = self.ranges.other_replicas(replica);
         let others = &self.ranges.other_members() - &replicas;
         replicas.into_iter().chain(others).collect()
     }
 
-    /// The response of the first member that has the batches, if possible with their append times. Members that can't
-    /// open their directories are asked last.
+    /// Fetches a chunk from the first member that has the batches, if possible with their append times. Members that
+    /// can't open their data directories are tried last.
     async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let mut refusals = Vec::new();
         let mut absent = Vec::new();
@@ -195,7 +199,8 @@ impl Repairer {
     }
 }
 
-/// Begins the repair of the segment with `offset`. `None`: a checkpoint must cover the segment first, and is requested.
+/// Begins the repair of the segment that contains `offset`. If no checkpoint covers the segment yet, requests one and
+/// returns `None`.
 async fn begin(log: &Arc<PartitionLog>, replica: &LocalRange, offset: Offset) -> RewriteResult<Option<Box<Repair>>> {
     let log = log.clone();
     let RepairStart::Begun(repair) = threads::blocking(move || log.begin_repair(offset)).await?? else {
@@ -216,7 +221,7 @@ async fn step<T: Send + 'static>(
     threads::blocking(move || step(&mut repair).map(|result| (repair, result))).await?
 }
 
-/// Answers another member's [`ChunkQuery`]. Blocks.
+/// Serves another member's [`ChunkQuery`]. Blocks on the disk.
 ///
 /// # Errors
 /// These logs don't have the batches, or can't read them.

@@ -20,10 +20,10 @@ const MAX_TRIMS: usize = 1000;
 /// Maximal number of abandoned readers that one run deletes in a range.
 const MAX_DELETED_READERS: usize = 10_000;
 
-/// Minimal number of segments in a topic's retention time and bytes.
+/// A segment may cover at most the topic's retention time or size divided by this number.
 pub(crate) const MIN_SEGMENTS: u64 = 8;
 
-/// Deletes the records that are too old or too many.
+/// Deletes the records that exceed their topic's retention time or size.
 pub(crate) struct Retention {
     pub catalog: Catalog,
     pub ranges: Arc<Ranges>,
@@ -31,7 +31,7 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// Runs until it is dropped.
+    /// Applies retention at each `interval`, until the future is dropped.
     pub async fn run(self, interval: Duration, clock: Arc<Clock>) {
         let mut ticks = tokio::time::interval(interval.max(Duration::from_millis(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -44,10 +44,11 @@ impl Retention {
     /// One retention run at time `now_ms`.
     pub async fn apply(&self, now_ms: i64) {
         let catalog = self.catalog.view();
-        // Only whole segments are deleted. Every member closes its active one before it outlives its records by far.
+        // Only whole segments are deleted. So every member closes its active segment early enough that records are not
+        // kept far beyond their retention.
         for range in self.ranges.all().keys() {
             for (_, log, ms, bytes) in with_retention(&catalog, &self.logs, *range) {
-                // The time is 0 while it is unknown.
+                // `now_ms` is 0 while the time is unknown.
                 let age = ms.filter(|_| now_ms > 0).map(|ms| ms / MIN_SEGMENTS);
                 log.roll_if(now_ms, age, bytes.map(|bytes| bytes / MIN_SEGMENTS));
             }
@@ -70,7 +71,7 @@ impl Retention {
             if self.expired(range, now_ms).await.is_empty() {
                 continue;
             }
-            // This node may not know yet that a retention was raised.
+            // This node may not know yet that a retention limit was raised.
             if let Err(error) = self.catalog.read_barrier().await {
                 tracing::info!(%range, %error, "retention waits for the catalog");
                 continue;
@@ -109,7 +110,8 @@ impl Retention {
     }
 }
 
-/// Some of the groups whose group scopes were dropped. Those with positions that the backup still needs stay.
+/// Up to `MAX_DELETED_READERS` groups whose group scopes were dropped. Groups with committed offsets that the backup
+/// still needs are left out.
 fn abandoned_readers(catalog: &CatalogState, committed_offsets: &OffsetTable) -> Vec<(DatabaseId, String)> {
     let ended = committed_offsets
         .databases()
@@ -128,7 +130,7 @@ fn abandoned_readers(catalog: &CatalogState, committed_offsets: &OffsetTable) ->
     readers.take(MAX_DELETED_READERS).collect()
 }
 
-/// The range's partitions that have a log and a limit, with the limits in milliseconds and bytes.
+/// The range's partitions that have a log and a retention limit, with the limits in milliseconds and bytes.
 fn with_retention(
     catalog: &CatalogState,
     logs: &Logs,

@@ -1,5 +1,5 @@
-//! The scrubber reads all records of this member at a low rate, followers' too. It finds damage while the other
-//! replicas can still repair it.
+//! The scrubber reads all records on this member at a low rate, including the replicas that it only follows. So it
+//! finds damage while the other replicas can still repair it.
 
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, PartitionLog, RewriteResult};
@@ -11,28 +11,31 @@ use storage::planted::{self, Bug};
 use storage::threads;
 use tokio::time::{Instant, sleep};
 
-/// A step counts as at least this many bytes: opening its files costs as much CPU time as verifying these.
+/// A step counts as at least this many bytes, because opening its files costs as much CPU time as verifying that
+/// amount.
 const MIN_STEP_BYTES: usize = 256 << 10;
 
-/// With many partitions, a step counts as this many bytes for each, up to [`SLOWEST_STEP_BYTES`]. Their round is long,
-/// and must not cost an idle member much CPU time meanwhile.
+/// With many partitions, a step counts as this many bytes per partition, up to [`SLOWEST_STEP_BYTES`]. A round over
+/// many partitions is long, and must not cost an idle member much CPU time.
 const STEP_BYTES_PER_PARTITION: usize = 256;
 const SLOWEST_STEP_BYTES: usize = 4 << 20;
 
-/// Steps are taken together until they count as this many bytes. A pause after each small one would cost more than it.
+/// Steps run without a pause until they count as this many bytes. A pause after each small step would cost more than
+/// the step.
 const BYTES_BETWEEN_PAUSES: usize = 8 << 20;
 
-/// The pause after a round is this many times its duration, up to [`MAX_PAUSE_FACTOR`] times the least pause.
+/// The pause after a round is this many times the round's duration, up to [`MAX_PAUSE_FACTOR`] times the minimum pause.
 const PAUSE_FACTOR: u32 = 10;
 const MAX_PAUSE_FACTOR: u32 = 180;
 
-/// The pace of a scrubber.
+/// The rate and the pauses of a scrubber.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubConfig {
-    /// At least 1. Default 8 MB, at which a terabyte takes a day and a half.
+    /// The read rate, which must be at least 1. The default is 8 MB per second, at which a terabyte takes a day and a
+    /// half.
     pub bytes_per_second: u64,
-    /// The least pause between two rounds. Default 20 s. The first round begins after half of it: ranges replay their
-    /// logs first, which deletes the records of missing files.
+    /// The minimum pause between two rounds. Default 20 s. The first round begins after half of this time, so that
+    /// ranges can first replay their logs. The replay deletes the records whose files are already gone.
     pub pause: Duration,
 }
 
@@ -66,7 +69,7 @@ pub struct ScrubProgress {
 }
 
 impl ScrubProgress {
-    /// The bytes that it has verified, and about how many the round has.
+    /// The bytes verified so far, and the approximate total of the round.
     pub fn bytes(&self) -> (u64, u64) {
         let total = self.total.load(Relaxed);
         (self.done.load(Relaxed).min(total), total)
@@ -81,7 +84,7 @@ pub(crate) struct Scrubber {
 }
 
 impl Scrubber {
-    /// Scrubs until it is dropped.
+    /// Scrubs until the future is dropped.
     pub async fn run(self) {
         sleep(self.config.pause / 2).await;
         while let Some(logs) = self.logs.upgrade() {
@@ -90,7 +93,7 @@ impl Scrubber {
             if let Ok(Err(error)) = threads::blocking(move || check_extent_files(&logs)).await {
                 tracing::warn!(%error, "can't rebuild a damaged list of extents yet");
             }
-            // A node that restarts often would otherwise never reach its last partitions.
+            // Start at a random partition. A node that restarts often would otherwise never reach its last partitions.
             let first = rand::random_range(0..=all.len());
             all.rotate_left(first);
             self.progress.done.store(0, Relaxed);
@@ -114,7 +117,7 @@ impl Scrubber {
             current: None,
         };
         while round.current.is_some() || !round.logs.is_empty() {
-            // The panic hook has logged a panic.
+            // An error means that the step panicked, which the panic hook has logged.
             let Ok(((bytes, cost), rest)) = threads::blocking(move || (round.next_steps(), round)).await else {
                 return;
             };
@@ -126,17 +129,18 @@ impl Scrubber {
     }
 }
 
-/// What is left of a round.
+/// The remaining work of a scrub round.
 struct Round {
     min_step_bytes: usize,
     logs: Vec<Arc<PartitionLog>>,
     current: Option<Arc<PartitionLog>>,
-    /// Those of `current`.
+    /// The offsets of `current` that are not verified yet.
     offsets: Range<Offset>,
 }
 
 impl Round {
-    /// Returns the bytes that the steps have verified, and those that they count as. Blocks.
+    /// Runs steps until a pause is due. Returns the bytes verified, and the bytes to charge against the rate. Blocks on
+    /// the disk.
     fn next_steps(&mut self) -> (usize, usize) {
         let mut bytes = 0;
         let mut cost = 0;

@@ -1,9 +1,10 @@
 //! Frees space on a full disk at once.
 //!
-//! Deletions reach a replica through its range's log, and its files go after the next checkpoint. But a follower with a
-//! full disk takes no records, so it never gets to the deletions behind them. It therefore deletes what is known to be
-//! deleted for good: the topics that its catalog lists as dropped, and the records below its leaders' log starts.
-//! It also gives up the deleted records and dropped topics that wait for the backup.
+//! Deletions reach a replica through its range's log, and the files are removed after the next checkpoint. But a
+//! follower with a full disk accepts no records, so it never reaches the deletions that come after them. It therefore
+//! deletes on its own what is known to be deleted for good: the topics that its catalog lists as dropped, and the
+//! records below its leaders' log starts. It also gives up the deleted records and dropped topics that wait for the
+//! backup.
 
 use crate::{BackupAccess, OffsetQuery, PartitionQuery, Queries, Ranges};
 use cluster::catalog::Catalog;
@@ -14,10 +15,10 @@ use std::time::Duration;
 use storage::clock::next_tick;
 use tokio::time::{timeout, timeout_at};
 
-/// Longest pause between two looks at the disk.
+/// The longest pause between two checks of the disk.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Most partitions in one query.
+/// Maximum number of partitions in one query.
 const MAX_QUERIES: usize = 1000;
 
 /// Watches the disk of this member.
@@ -29,7 +30,8 @@ pub(crate) struct SpaceWatch {
 }
 
 impl SpaceWatch {
-    /// Runs until it is dropped. Also tells the logs which topics are compacted, which keeps room for their compaction.
+    /// Watches the disk until the future is dropped. Also reports the compacted topics to the logs, so that space is
+    /// reserved for their compaction.
     pub async fn run(self, interval: Duration) {
         let mut changed = self.catalog.changed();
         let mut known = Arc::default();
@@ -54,7 +56,7 @@ impl SpaceWatch {
         }
     }
 
-    /// Releases the kept topics that take space on this disk. The next look repeats what fails.
+    /// Releases the kept topics that take space on this disk. If that fails, the next check tries again.
     async fn release_kept(&self) {
         let catalog = self.catalog.view();
         let mut topics = BTreeSet::new();
@@ -96,7 +98,7 @@ impl SpaceWatch {
                 .query_offsets(partitions.iter().map(|(_, query)| query.clone()).collect())
                 .await;
             for ((log, _), response) in partitions.iter().zip(responses) {
-                // A partition without a leader waits for the next look.
+                // A partition without a leader waits for the next check.
                 if let Ok(response) = response {
                     log.trim(response.offsets.log_start);
                 }

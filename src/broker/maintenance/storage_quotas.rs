@@ -16,28 +16,29 @@ use tokio::time::{sleep, sleep_until};
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Most partitions in one query.
+/// Maximum number of partitions in one query.
 const MAX_QUERIES: usize = 1000;
-/// The pause after a query of that size, so that many partitions take little CPU time.
+/// The pause after a query for `MAX_QUERIES` partitions, so that measuring many partitions takes little CPU time.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A quota closes no smaller segment, in bytes.
+/// A segment smaller than this many bytes is never closed early because of a quota.
 const MIN_SEGMENT_BYTES: u64 = 256 << 10;
 
 /// The last measurement of the databases and namespaces that have a storage quota.
 #[derive(Debug, Default)]
 pub struct StorageUse {
     bytes: BTreeMap<Scope, u64>,
-    /// Those that have reached their quota.
+    /// The scopes that have reached their quota.
     full: BTreeSet<Scope>,
 }
 
 impl StorageUse {
-    /// The bytes of records in one replica of each partition; `None` if the scope was not measured.
+    /// The size of a scope's records, counting one replica of each partition; `None` if the scope was not measured.
     pub fn bytes(&self, scope: Scope) -> Option<u64> {
         self.bytes.get(&scope).copied()
     }
 
-    /// Whether the topic takes no more records. A quota that was raised since the measurement counts at once.
+    /// Whether a storage quota refuses further records for the topic. A quota that was raised since the measurement
+    /// takes effect at once.
     pub(crate) fn refuses(&self, topic: &Topic, catalog: &CatalogState) -> bool {
         scopes_of(topic).into_iter().any(|scope| {
             self.full.contains(&scope)
@@ -57,12 +58,12 @@ pub(crate) struct StorageMeter {
     pub catalog: Catalog,
     pub queries: Queries,
     pub measured: Arc<ArcSwap<StorageUse>>,
-    /// A partition without a leader counts with its last known size.
+    /// The last known size of each partition. It is used while the partition has no leader.
     pub sizes: BTreeMap<PartitionId, u64>,
 }
 
 impl StorageMeter {
-    /// Runs until it is dropped.
+    /// Measures at each `INTERVAL`, until the future is dropped.
     pub async fn run(mut self) {
         loop {
             sleep_until(next_tick(INTERVAL)).await;
@@ -85,7 +86,8 @@ impl StorageMeter {
         }
     }
 
-    /// Closes segments early. Space is freed in whole segments, so deleted records in active ones could fill a quota.
+    /// Closes segments early. Space is freed in whole segments, so deleted records in active segments could otherwise
+    /// fill a quota.
     fn roll_segments(&self, partitions: &[PartitionQuery], quotas: &BTreeMap<Scope, u64>) {
         let mut counts = BTreeMap::<Scope, u64>::new();
         for scope in partitions.iter().flat_map(|partition| scopes_of(&partition.topic)) {

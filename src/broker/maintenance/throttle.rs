@@ -9,7 +9,7 @@ use storage::ids::PartitionId;
 use storage::threads;
 use tokio_util::sync::CancellationToken;
 
-/// Most bytes read per second, so that clients keep most of the disk.
+/// The maximum read rate, so that clients keep most of the disk's bandwidth.
 const BYTES_PER_SECOND: f64 = 200e6;
 
 #[derive(Clone)]
@@ -21,8 +21,8 @@ pub(crate) struct Throttle {
 impl Throttle {
     /// Like [`Self::steady`], but also fails when new damage is found, so that its repair need not wait.
     ///
-    /// It fails as long as `partition` is damaged and another replica can repair it, too. A rewrite would replace a
-    /// damaged index by an intact one without the append times, and no repair would bring those back.
+    /// The function also fails for as long as `partition` is damaged and another replica can repair it. A rewrite would
+    /// replace a damaged index by an intact index without the append times, and no repair would bring the times back.
     pub fn yielding(
         &self,
         replica: &LocalRange,
@@ -45,7 +45,8 @@ impl Throttle {
     pub fn steady(&self, replica: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
         let stop = self.stop.clone();
         let logs = self.logs.clone();
-        // The headroom is there to make room. Commands that free space need its last quarter.
+        // A rewrite may use the headroom, because its purpose is to free space. The last quarter is left for commands
+        // that free space.
         let reserve = replica.range.space().headroom / 4;
         move |bytes: usize| {
             threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));

@@ -1,4 +1,5 @@
-//! Decides which records of a window a worker may get: within the queue's limits, and apart from those that fail.
+//! Decides which records of a window a worker may get. It applies the queue's limits, and keeps records that often fail
+//! apart from other records.
 
 use super::led::LedWindow;
 use super::spans::RECORD_BYTES;
@@ -6,34 +7,38 @@ use super::window::Window;
 use super::{RecordState, Span, WindowCommand};
 use std::ops::Range;
 
-/// Most records that a worker gets at once, after they have used half of their deliveries. In its last delivery, a
-/// record is alone. So one that crashes its worker does not take others with it (KAFKA-17541).
+/// Maximum number of records that a worker gets at once, after the records have used half of their deliveries. In its
+/// last delivery, a record is alone. So a record that crashes its worker does not take other records with it
+/// (KAFKA-17541).
 const SUSPECT_RECORDS: i64 = 16;
 
-/// So many delayed records leave their room to others. The bound keeps the scans and checkpoints of a window short.
+/// Up to this many delayed records do not count towards the queue's limit. The bound keeps the scans and checkpoints of
+/// a window short.
 const MAX_SET_ASIDE: i64 = 100_000;
 
-/// What a submitted acquisition will take.
+/// The records that a submitted acquisition will take once it is applied.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Reserved {
-    /// The offsets after its last available record, and after its last new one. 0 if it has none.
+    /// The offset after the last available record that the acquisition takes; 0 if it takes none.
     pub available_end: i64,
+    /// The offset after the last new record that the acquisition takes; 0 if it takes none.
     pub new_end: i64,
     pub new_records: i64,
 }
 
-/// What a worker could get now.
+/// The records that a worker could get now.
 pub(super) struct Candidates {
     pub available: Vec<Span>,
-    /// The first new offset, and how many new records fit into the window.
+    /// The first new offset.
     pub next: i64,
+    /// How many new records fit into the window.
     pub capacity: i64,
-    /// Whether there are new records, and only the account's memory keeps them out.
+    /// Whether there are new records that only the account's memory limit keeps out of the window.
     pub lacks_memory: bool,
 }
 
 impl Candidates {
-    /// The candidates behind the reserved ones, with enough available spans for so many records.
+    /// Finds the candidates that come after the `reserved` records, with enough available spans for `records` records.
     pub fn find(led: &LedWindow, reserved: &[Reserved], records: i64) -> Self {
         let stored = led.stored();
         led.look(|window, table| {
@@ -64,8 +69,8 @@ impl Candidates {
         self.available.is_empty() && self.capacity <= 0
     }
 
-    /// Keeps records that have failed often apart from others. Returns how many the worker may get, if it gets such
-    /// records.
+    /// Keeps records that have failed often apart from other records. If the worker gets such records, returns how many
+    /// it may get.
     pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
         let max_deliveries = command.max_deliveries?;
         // Like Kafka, a share group suspects no record after a single delivery.
@@ -86,7 +91,8 @@ impl Candidates {
 
 /// The number of unfinished records that count towards the queue's limit.
 fn in_flight(window: &Window, limit: i64, log_start: i64) -> i64 {
-    // Spans that a reset has left ahead are taken as new records, so they must not use up the room for those.
+    // Spans that a reset has left beyond `next` are taken as new records, so they must not reduce the capacity for new
+    // records.
     let ahead: i64 = window
         .spans
         .within(window.next..i64::MAX)
@@ -103,12 +109,13 @@ fn count(window: &Window, state: RecordState, offsets: Range<i64>) -> i64 {
     window.spans.in_state(state, offsets).map(|span| span.records()).sum()
 }
 
-/// It scans only the spans ahead, of which there are usually none.
+/// The number of records in `state` before `window.next`. Only the spans after `next` are scanned, and usually there
+/// are none.
 fn count_before_next(window: &Window, state: RecordState) -> i64 {
     window.spans.count(state) - count(window, state, window.next..i64::MAX)
 }
 
-/// Cuts spans off after so many records.
+/// Truncates `spans` to the first `records` records.
 fn first_records(spans: impl Iterator<Item = Span>, mut records: i64) -> Vec<Span> {
     let mut first = Vec::new();
     for mut span in spans {

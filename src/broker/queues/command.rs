@@ -9,7 +9,7 @@ use std::ops::Range;
 use storage::ids::{PartitionId, QueueId};
 
 impl QueuePartition {
-    /// The partition of a queue with this number.
+    /// Partition number `index` of a queue.
     pub fn new(queue: &Queue, index: u32) -> Self {
         Self {
             topic: queue.topic.0,
@@ -18,24 +18,24 @@ impl QueuePartition {
         }
     }
 
-    /// The partition of the topic.
+    /// The id of the topic's partition.
     pub fn partition(self) -> PartitionId {
         PartitionId::new(self.topic, self.index)
     }
 
-    /// The queue.
     pub fn queue(self) -> QueueId {
         QueueId(self.queue)
     }
 }
 
 impl Worker {
-    /// A worker of TessariQL. Its statements name only the group, so all its workers are the same one.
+    /// The worker for TessariQL. TessariQL's statements name only the group, so all its clients count as one worker.
     pub fn unnamed() -> Self {
         Self::default()
     }
 
-    /// Stands for the name in a [`Span`](super::Span). A forged collision gains nothing: any worker may use any name.
+    /// A hash of the name, which identifies the worker in a [`Span`](super::Span). Forging a collision gains nothing,
+    /// because any worker may use any name.
     pub fn key(&self) -> u64 {
         crc_fast::checksum(CrcAlgorithm::Crc64Nvme, self.name.as_bytes())
     }
@@ -48,14 +48,13 @@ impl From<WindowChange> for Change {
 }
 
 impl OffsetRun {
-    /// Its offsets.
     pub fn offsets(&self) -> Range<i64> {
         self.start..self.end
     }
 }
 
 impl Acknowledgements {
-    /// The same outcome for all these offsets.
+    /// Acknowledges all `offsets` with one `outcome`.
     pub fn of(outcome: Acknowledgement, offsets: impl IntoIterator<Item = Range<i64>>) -> Self {
         let mut all = Self::default();
         offsets.into_iter().for_each(|offsets| all.push(outcome, offsets));
@@ -79,7 +78,7 @@ impl Acknowledgements {
         }
     }
 
-    /// Adds an outcome.
+    /// Adds an outcome for a range of offsets. An adjacent run with the same outcome is extended.
     pub fn push(&mut self, outcome: Acknowledgement, Range { start, end }: Range<i64>) {
         match self.runs.last_mut() {
             Some(last) if last.end == start && last.outcome() == outcome => last.end = end,

@@ -1,4 +1,5 @@
-//! Takes the batches of a queue's records from this member's replica. The leader then sends only their offsets.
+//! Reads the batches of a queue's records from this member's replica, so that the leader needs to send only their
+//! offsets.
 //!
 //! The leader has chosen the records after the request arrived, so the replica needs no proof that it is current.
 
@@ -24,7 +25,7 @@ impl QueuePartitionResponse {
         }
     }
 
-    /// Leaves the batches out, for a member that has them.
+    /// Removes the batches from the response, because the requesting member reads them from its own replica.
     pub(super) fn omit_batches(&mut self) {
         if let Some(records) = self.records() {
             let bytes = (!records.is_empty()).then(|| records.bytes() as u64);
@@ -44,7 +45,8 @@ fn limits_for(records: &Records) -> AcquireLimits {
 }
 
 impl Queues {
-    /// Sends a request to another member, and adds the batches that this one has.
+    /// Sends a request to the leader on another member, and adds the batches from this member's replica to the
+    /// response.
     pub(super) async fn ask_leader(
         &self,
         node: NodeId,
@@ -88,8 +90,9 @@ impl Queues {
         response
     }
 
-    /// The batches of these records. `None` if the replica lags, is damaged, or is compacted differently: it may lack a
-    /// record, or exceed the `max_bytes` of the leader's batches.
+    /// Reads the batches of these records from the local replica. Returns `None` if the replica lags, is damaged, or is
+    /// compacted differently. It may then lack a record, or its batches may exceed `max_bytes`, the size of the
+    /// leader's batches.
     async fn read_replica(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
         let local = &self.leader.local;
         let end = records.spans.last()?.end;

@@ -1,4 +1,4 @@
-//! Answers requests about the windows that this node leads, and ends their locks.
+//! Serves requests about the windows that this node leads, and ends their expired locks.
 
 use super::led::{LedWindow, submit};
 use super::planner::Planner;
@@ -23,10 +23,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 /// How long a request waits for its range. Without a majority, a command neither succeeds nor fails.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The least time between two looks at all windows.
+/// The minimum time between two sweeps over all windows.
 const SWEEP_PAUSE: Duration = Duration::from_millis(250);
 
-/// Most commands of one such look.
+/// Maximum number of commands that one sweep submits.
 const MAX_SWEPT: usize = 1000;
 
 /// The queues in the partitions that this node leads.
@@ -57,8 +57,8 @@ impl QueueLeader {
         let targets = request.targets.clone();
         let has_replica = request.has_replica.clone();
         let mut responses = self.execute(request).await;
-        for (place, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
-            if has_replica.get(place) == Some(&true) {
+        for (index, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
+            if has_replica.get(index) == Some(&true) {
                 response.omit_batches();
             } else if let Some(records) = response.records() {
                 self.local.count_sent(target.partition(), records.bytes());
@@ -124,7 +124,7 @@ impl QueueLeader {
         responses
     }
 
-    /// The responses contain all changes that were confirmed before.
+    /// Inspects windows after a read barrier, so the results contain all changes that were confirmed before the call.
     async fn inspect(
         &self,
         targets: &[QueuePartition],
@@ -137,7 +137,7 @@ impl QueueLeader {
             let response = async {
                 let led = self.find(*target, None)?;
                 if led.has_expired() {
-                    // No timer notices a clock that is set back.
+                    // Wake the sweep, because its timer does not notice a clock that was set back.
                     self.changes.send_replace(());
                 }
                 let range = &led.replica.range;
@@ -158,8 +158,8 @@ impl QueueLeader {
         responses
     }
 
-    /// Resolves when an acquisition may get records, or an error. The end of a lock is a command, so it wakes this,
-    /// too.
+    /// Waits until an acquisition may get records or an error, or until the time is over. The expiry of a lock is
+    /// applied as a command, so it also ends the wait.
     async fn wait(&self, targets: &[QueuePartition], request: WaitRequest) -> Vec<QueueResult<Ready>> {
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
         if !request.workers.is_empty() {
@@ -199,7 +199,7 @@ impl QueueLeader {
         }
     }
 
-    /// The led windows that match.
+    /// The windows that this node leads and for which `matches` is true.
     pub fn windows(&self, matches: impl Fn(&Window) -> bool) -> Vec<QueuePartition> {
         let mut targets = Vec::new();
         for (_, replica) in self.local.ranges.led_here() {
@@ -216,14 +216,14 @@ impl QueueLeader {
         targets
     }
 
-    /// The first records of a led window that wait for their dead letters.
+    /// Up to `most` spans of records that wait for their dead letters, in a window that this node leads.
     pub fn dead_spans(&self, target: QueuePartition, most: usize) -> Result<Vec<Span>, QueueError> {
         let led = self.find(target, None)?;
         Ok(led.look(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
     }
 
-    /// Ends locks and delays when they are due, and deletes the windows of dropped queues. Runs until it is dropped.
-    /// While no record is held or delayed, it sets no timer.
+    /// Ends locks and delays when they are due, and deletes the windows of dropped queues, until the future is dropped.
+    /// No timer is set while no record is held or delayed.
     pub async fn run(&self) {
         let mut changes = self.changes.subscribe();
         let mut catalog = self.local.ranges.catalog.changed();
@@ -239,7 +239,7 @@ impl QueueLeader {
         }
     }
 
-    /// Returns when to look again.
+    /// Submits the commands that are due in all led windows. Returns the time of the next sweep, if one is needed.
     async fn sweep(&self) -> Option<i64> {
         let catalog = self.local.ranges.catalog.view();
         let now_ms = self.clock.now_ms();
@@ -276,7 +276,7 @@ impl QueueLeader {
         if commands.is_empty() {
             return next_due_ms;
         }
-        // The next look repeats what fails. A range without a majority must not hold up the others for long.
+        // The next sweep repeats failed commands. A range without a majority must not delay the other ranges for long.
         let deadline = Instant::now() + 4 * SWEEP_PAUSE;
         let commands = commands.into_iter().take(MAX_SWEPT);
         join_all(

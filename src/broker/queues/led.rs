@@ -27,7 +27,7 @@ const MAX_WINDOW_BYTES: u64 = 256 << 20;
 /// A window in a partition that this node leads. Valid for one request.
 pub(super) struct LedWindow {
     pub replica: Arc<LocalRange>,
-    /// A command without a change.
+    /// The template for this window's commands. Its change is empty.
     pub command: WindowCommand,
     pub max_unfinished: i64,
     pub is_share_group: bool,
@@ -79,7 +79,8 @@ impl LedWindow {
         led.check_leadership().map(|()| led)
     }
 
-    /// A partition that has left this replica looks empty. So believe what was read only if this holds afterwards.
+    /// Checks that this node still leads the partition. A partition that has left this replica looks empty, so trust a
+    /// read only if this check succeeds afterwards.
     fn check_leadership(&self) -> Result<(), QueueError> {
         let now = self.replica.leadership();
         let has_moved = self
@@ -94,7 +95,7 @@ impl LedWindow {
         Ok(())
     }
 
-    /// Looks at the window, under the lock that all windows of the range share.
+    /// Calls `look` with the window, under the lock that all windows of the range share.
     pub fn look<T>(&self, look: impl FnOnce(&Window, &WindowTable) -> T) -> T {
         let table = self.replica.view.windows.lock();
         match table.get(self.command.target) {
@@ -110,7 +111,7 @@ impl LedWindow {
         })
     }
 
-    /// Notes that the worker has asked for records.
+    /// Records the time at which the worker last requested records.
     pub fn note_seen(&self) {
         let WindowCommand {
             target, worker, now_ms, ..
@@ -139,7 +140,7 @@ impl LedWindow {
         start.0..end.0
     }
 
-    /// Submits a change. Once this returns, it is ordered before later ones.
+    /// Submits a change. Once this function returns, the change is ordered before later changes.
     pub async fn submit(
         &self,
         change: Option<WindowChange>,
@@ -154,14 +155,14 @@ impl LedWindow {
         .await
     }
 
-    /// Applies a change. Those that idle clients repeat write nothing.
+    /// Applies a change. Changes without an effect, which idle clients send again and again, write nothing to the log.
     pub async fn change(&self, mut change: Option<WindowChange>) -> QueueResult<Changed> {
         if matches!(change, Some(WindowChange::Claim(_))) {
             self.note_seen();
         }
         let is_new = self.look(|window, _| window.known(&self.command.worker).is_none());
         if self.has_no_effect(change.as_ref()) {
-            // A newer leader may know other workers.
+            // Confirm the leadership first, because a newer leader may know other workers.
             self.replica.range.read_barrier().await?;
             if self.has_no_effect(change.as_ref()) {
                 return self.check_leadership().map(|()| Changed::default());
@@ -186,7 +187,7 @@ impl LedWindow {
         }
     }
 
-    /// Reads records, on another thread. `more` may take further ones behind those of the query.
+    /// Reads records on another thread. After the spans of `query`, `more` may add further records to the selection.
     pub async fn read(
         &self,
         query: ReadRequest,
@@ -213,7 +214,8 @@ impl LedWindow {
             summary: summary(window, stored, now_ms),
             ..list(window, inspection, now_ms)
         });
-        // Any worker may have asked the last leader just before the election.
+        // Any worker may have contacted the previous leader just before the election, so no worker counts as idle for
+        // longer than this leadership.
         let led_for = self
             .replica
             .view
@@ -228,7 +230,8 @@ impl LedWindow {
     }
 }
 
-/// Submits a command to this node's replica. It is never forwarded, because it rests on what this leader has seen.
+/// Submits a command to this node's replica. The command is never forwarded, because it is based on the state that this
+/// leader has seen.
 pub(super) async fn submit(
     replica: &LocalRange,
     command: WindowCommand,

@@ -13,7 +13,7 @@ use std::ops::{ControlFlow, Range};
 
 /// A request about some partitions of one leader.
 pub(super) trait LeaderRequest {
-    /// What it gets for each partition.
+    /// The result that the request gets for each partition.
     type Response;
 
     fn into_operation(self) -> Operation;
@@ -59,7 +59,7 @@ leader_request!(Inspect, Inspection, InspectedWindow);
 leader_request!(Wait, WaitRequest, Ready);
 
 impl AcquireLimits {
-    /// At most so many records, and about so many bytes.
+    /// Limits of at most `records` records and about `bytes` bytes.
     pub fn new(records: usize, bytes: usize) -> Self {
         let records = records.min(super::MAX_RECORDS) as i64;
         Self {
@@ -89,11 +89,10 @@ impl WindowSummary {
 }
 
 /// A record of a response.
-#[allow(missing_docs)]
 pub struct QueueRecord<'a> {
     pub record: RecordView<'a>,
     pub header: BatchHeader,
-    /// Milliseconds since the epoch.
+    /// The append time of the record's batch, in milliseconds since the epoch.
     pub append_ms: i64,
     /// See [`crate::StoredBatch::id_ms`].
     pub id_ms: Option<i64>,
@@ -106,18 +105,17 @@ impl Records {
         self.spans.iter().map(Span::records).sum()
     }
 
-    /// Whether it has no record.
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
 
-    /// The size of its batches.
+    /// The total size of the batches.
     pub fn bytes(&self) -> usize {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// Decodes the records of its spans in order, until `visit` declines one. Returns the offsets from that one on. Can
-    /// take long.
+    /// Decodes the records of the spans in order, until `visit` breaks. Returns the offsets that remain, beginning with
+    /// the record at which it broke. Decoding can take long.
     ///
     /// # Errors
     /// A batch can't be decoded.

@@ -1,11 +1,12 @@
-//! Chooses the records that a worker gets. Only the leader does, because copies have different gaps.
+//! Chooses the records that a worker gets. Only the leader chooses, because compaction leaves different gaps in each
+//! replica.
 //!
 //! ```text
-//!   take the window's turn --> candidates --> read the log --> reserve, submit --> end the turn --> applied: answer
+//!   take the window's permit --> candidates --> read the log --> reserve, submit --> release it --> applied: respond
 //! ```
 //!
-//! The next worker plans behind the reserved offsets, so acquisitions share syncs. Reservations only avoid useless
-//! plans: the window checks each offset again.
+//! The next worker's plan begins after the reserved offsets, so several acquisitions can share one sync. Reservations
+//! only avoid useless plans: the window checks each offset again.
 
 use super::candidates::{Candidates, Reserved};
 use super::led::LedWindow;
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// A wait counts at most so many available spans. The next one finds the rest.
+/// A wait counts at most this many available spans. The next wait finds the rest.
 const COUNTED_SPANS: i64 = 100;
 
 /// Plans the acquisitions of all windows that this node leads.
@@ -31,13 +32,13 @@ pub(super) struct Planner {
     wakeups: Arc<Wakeups>,
 }
 
-/// The requests for one window.
+/// The acquisitions that wait or are in flight for one window.
 struct ReservationQueue {
     permit: Arc<Semaphore>,
     reserved: Vec<Reserved>,
 }
 
-/// A request's place in a line. Dropping it ends its reservation.
+/// A request's entry in a window's `ReservationQueue`. Dropping the entry ends the reservation.
 struct Reservation<'p> {
     planner: &'p Planner,
     target: QueuePartition,
@@ -53,14 +54,14 @@ impl Planner {
         }
     }
 
-    /// About how many records workers could get now.
+    /// The approximate number of records that workers could get now.
     pub fn ready_records(&self, led: &LedWindow) -> i64 {
         let candidates = self.candidates(led, COUNTED_SPANS);
         let available: i64 = candidates.available.iter().map(Span::records).sum();
         (available + candidates.capacity.max(0)).max(led.has_expired().into())
     }
 
-    /// Submits an acquisition, and subtracts it from `limits`. The future gives its response.
+    /// Submits an acquisition, and subtracts its records from `limits`. The returned future yields the result.
     pub async fn acquire(
         &self,
         led: &LedWindow,
@@ -78,7 +79,7 @@ impl Planner {
             .insert(self.queues.lock().entry(target).or_default().permit.clone())
             .clone();
         // The semaphore is never closed.
-        let _turn = permit.acquire_owned().await;
+        let _planning_permit = permit.acquire_owned().await;
         if has_ended_locks(led) {
             led.change(Some(WindowChange::Acquire(Acquisition::default()))).await?;
         }
@@ -119,9 +120,10 @@ impl Planner {
         }))
     }
 
-    /// With enough available spans for so many records.
+    /// The candidates of a window, with enough available spans for `records` records.
     fn candidates(&self, led: &LedWindow, records: i64) -> Candidates {
-        // Before the window: an acquisition that is applied in between then counts twice, instead of not at all.
+        // Read the reservations before the window. An acquisition that is applied in between then counts twice, instead
+        // of not at all.
         let reserved = self
             .queues
             .lock()
@@ -132,12 +134,12 @@ impl Planner {
     }
 }
 
-/// Whether an acquisition would first make records available.
+/// Whether some locks have ended, so that an acquisition would first make their records available.
 fn has_ended_locks(led: &LedWindow) -> bool {
     led.has_expired() || led.look(|window, _| window.has_other_session(&led.command.worker))
 }
 
-/// Finds the first candidates in the log. Also returns the offsets that it has looked at.
+/// Reads the first candidates from the log. Also returns the offsets that the read has examined.
 async fn select(
     led: &LedWindow,
     mut candidates: Candidates,
@@ -178,7 +180,7 @@ impl Default for ReservationQueue {
 }
 
 impl Reservation<'_> {
-    /// `next`: the first offset that is new.
+    /// Reserves the offsets of `runs`. `next` is the first new offset.
     fn reserve(&mut self, runs: &[OffsetRun], next: i64) {
         let mut reserved = Reserved::default();
         for run in runs {
@@ -211,7 +213,7 @@ impl Drop for Reservation<'_> {
             queues.remove(&self.target);
         }
         drop(queues);
-        // The reservation may have hidden records from workers that wait.
+        // Wake the waiting workers, because the reservation may have hidden records from them.
         if self.reserved.is_some() {
             self.planner.wakeups.wake(&[self.target.partition()]);
         }

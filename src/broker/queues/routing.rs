@@ -1,4 +1,4 @@
-//! Sends requests to the leaders of their partitions, and answers those of other members.
+//! Sends queue requests to the leaders of their partitions, and serves the queue requests of other members.
 
 use super::leader::COMMIT_TIMEOUT;
 use super::messages::LeaderRequest;
@@ -13,32 +13,33 @@ use storage::ids::NodeId;
 
 /// The partitions of a request that have the same leader.
 pub(super) struct LeaderTargets {
-    /// `None`: this node, which also refuses the partitions without a leader.
+    /// The remote leader. `None` stands for this node, which also gets the partitions without a leader and refuses
+    /// them.
     node: Option<NodeId>,
-    /// Their places in the request.
+    /// The index of each of `targets` in the original request.
     places: Vec<usize>,
     targets: Vec<QueuePartition>,
 }
 
 impl Queues {
-    /// The leaders are in the order of their first targets.
+    /// Groups `targets` by leader. The groups are ordered by their first target.
     pub(super) fn by_leader(&self, targets: &[QueuePartition]) -> Vec<LeaderTargets> {
         let ranges = &self.leader.local.ranges;
         let catalog = ranges.catalog.view();
         let mut parts: Vec<LeaderTargets> = Vec::new();
-        for (place, &target) in targets.iter().enumerate() {
+        for (index, &target) in targets.iter().enumerate() {
             let id = target.partition();
             let node = catalog
                 .topic_by_id(id.topic)
                 .and_then(|topic| ranges.remote_leader(topic, id.index));
             match parts.iter_mut().find(|part| part.node == node) {
                 Some(part) => {
-                    part.places.push(place);
+                    part.places.push(index);
                     part.targets.push(target);
                 }
                 None => parts.push(LeaderTargets {
                     node,
-                    places: vec![place],
+                    places: vec![index],
                     targets: vec![target],
                 }),
             }
@@ -46,7 +47,8 @@ impl Queues {
         parts
     }
 
-    /// Asks all leaders at once. `request` builds the request for the targets at some places.
+    /// Sends a request to each leader in parallel, and returns the results in the order of `targets`. `request` builds
+    /// one leader's request from the indexes of its targets.
     pub(super) async fn send_all<R: LeaderRequest>(
         &self,
         targets: &[QueuePartition],
@@ -58,11 +60,12 @@ impl Queues {
             calls.push(self.send(part, request));
         }
         let mut results: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
-        results.sort_by_key(|(place, _)| *place);
+        results.sort_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
     }
 
-    /// Returns a result for each target, with its place.
+    /// Sends `request` to one leader. Returns a result for each target, with the target's index in the original
+    /// request.
     pub(super) async fn send<R: LeaderRequest>(
         &self,
         part: LeaderTargets,
@@ -90,7 +93,7 @@ impl Queues {
         request: &QueueRequest,
     ) -> QueueResult<Vec<QueuePartitionResponse>> {
         let bytes = request.encode_to_vec().into();
-        let (encoded, within, in_flight) = match request.operation {
+        let (encoded, within, no_response_error) = match request.operation {
             Some(Operation::Acquire(_) | Operation::Change(_)) => {
                 (Request::QueueChange(bytes), COMMIT_TIMEOUT, QueueError::Unknown)
             }
@@ -104,10 +107,10 @@ impl Queues {
         match self.forward.request(node, encoded, within).await {
             Ok(Part::Queues(bytes)) => match QueueResponses::decode(bytes) {
                 Ok(QueueResponses { responses }) if responses.len() == request.targets.len() => Ok(responses),
-                _ => Err(in_flight),
+                _ => Err(no_response_error),
             },
             Err(ForwardError::NotSent(_)) => Err(QueueError::NotLeader),
-            Ok(_) | Err(ForwardError::Unknown(_)) => Err(in_flight),
+            Ok(_) | Err(ForwardError::Unknown(_)) => Err(no_response_error),
         }
     }
 

@@ -9,17 +9,18 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Goes through a log once, in ascending order. All methods may block on the disk.
+/// Selects records in one ascending pass over a log. All methods may block on the disk.
 pub(super) struct Selection {
     log: Arc<PartitionLog>,
-    /// What may still be taken.
+    /// How many more records and bytes the selection may take.
     pub limits: AcquireLimits,
-    /// Whether runs get their id times. Without them, a run may cover many batches.
+    /// Whether each run gets the id time of its batch (`id_ms`). Without id times, a run may cover many batches.
     has_ids: bool,
-    /// Batches that were read, and the offset after them.
+    /// Batches that were read from the log but not yet taken.
     ahead: VecDeque<(BatchHeader, StoredBatch)>,
+    /// The offset after the last batch that was read.
     read_to: i64,
-    /// The offsets with records in the last batch that was taken.
+    /// The offsets in the last taken batch that still have a record.
     present: Vec<Range<i64>>,
     /// The error that has ended the selection.
     error: Option<QueueError>,
@@ -83,9 +84,9 @@ impl Selection {
         }
     }
 
-    /// Takes the records from `start` on, and passes over those with ids up to `id`.
+    /// Takes the records from offset `start` on, but skips the records whose id is at most `id`.
     pub fn take_after(&mut self, start: i64, id: EntryId) {
-        // Later records may have lower ids, too.
+        // The log end is read first, because records appended later may also have ids below `id`.
         let log_end = self.log.log_end().0;
         let Ok(Offset(end)) = first_from(&self.log, successor(id)) else {
             self.error = Some(QueueError::Unreadable);
@@ -102,7 +103,7 @@ impl Selection {
         self.take(Span::new(start.max(end)..log_end));
     }
 
-    /// What was taken. An error counts only if nothing came before it.
+    /// Returns the selected records. An error is returned only if nothing was selected before it occurred.
     pub fn finish(self) -> QueueResult<FoundRecords> {
         match self.error {
             Some(error) if self.runs.is_empty() => Err(error),
@@ -113,7 +114,7 @@ impl Selection {
         }
     }
 
-    /// The run that begins with the first of these offsets. `None` if its batch would exceed the limit.
+    /// Returns the run that begins at the first offset of `wanted`. `None` if its batch would exceed the byte limit.
     fn run_at(&mut self, wanted: Range<i64>) -> Result<Option<OffsetRun>, QueueError> {
         let start = wanted.start;
         let run = |end, is_gone| {
@@ -148,7 +149,8 @@ impl Selection {
         }
     }
 
-    /// Reads about as many bytes as the wanted records have on average. Returns the batches, and the offset after them.
+    /// Reads about as many bytes as the wanted records take, judging by the log's average record size. Returns the
+    /// batches, and the offset after the last batch.
     fn read(&self, wanted: Range<i64>) -> Result<(VecDeque<(BatchHeader, StoredBatch)>, i64), QueueError> {
         let (log_start, log_end) = self.log.bounds();
         let record_bytes = self.log.size() as i64 / (log_end - log_start).max(1) + 1;
@@ -161,7 +163,7 @@ impl Selection {
             Err(ReadError::OutOfRange { log_start, .. }) if log_start.0 > wanted.start => {
                 return Ok((VecDeque::new(), log_start.0));
             }
-            // The log reports its damage.
+            // The log itself reports any damage, so the cause is dropped here.
             Ok(_) | Err(_) => return Err(QueueError::Unreadable),
         };
         let mut batches = VecDeque::new();
@@ -188,7 +190,8 @@ impl Selection {
                 }
             }
         }
-        // A batch without a wanted record must not use up the limit, or no request might ever pass it.
+        // A batch without a wanted record must not use up the byte limit. Otherwise no request might ever get past that
+        // batch.
         if self.records.is_empty() {
             self.limits.bytes += self.records.bytes() as i64;
             self.records.batches.clear();

@@ -1,4 +1,5 @@
-//! The unfinished records of a window, and the workers that hold them. It keeps totals, so that requests need no scan.
+//! The unfinished records of a window, and the workers that hold them. Running totals save requests from scanning the
+//! records.
 
 use super::{KnownWorker, RecordState, Span, Worker};
 use crate::entry_ids::{EntryId, entry_id, offset_of};
@@ -6,16 +7,18 @@ use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// All offsets.
+/// The range that covers every offset.
 pub(super) const ALL: Range<i64> = 0..i64::MAX;
 
-/// Approximate memory of a span. Each record is charged as one, because acknowledgements split spans and are never refused.
+/// Approximate memory of a span. Each record is charged as one, because acknowledgements split spans and are never
+/// refused.
 pub(super) const RECORD_BYTES: u64 = 100;
 
-/// The same for a worker without its name.
+/// Approximate memory of a worker, not counting its name.
 const WORKER_BYTES: u64 = 150;
 
-/// The invariants of a window with more spans and workers are not checked: each command would scan them all.
+/// Invariants are not checked in a window with more spans and workers than this, because each command would scan them
+/// all.
 const MAX_CHECKED: usize = 128;
 
 impl Span {
@@ -28,22 +31,21 @@ impl Span {
         }
     }
 
-    /// Its offsets.
     pub fn offsets(&self) -> Range<i64> {
         self.start..self.end
     }
 
-    /// The ids of its records.
+    /// The entry ids of the span's records.
     pub fn ids(self) -> impl DoubleEndedIterator<Item = EntryId> {
         self.offsets().map(move |offset| entry_id(self.id_ms, Offset(offset)))
     }
 
-    /// The number of its records.
+    /// The number of records in the span.
     pub fn records(&self) -> i64 {
         self.end - self.start
     }
 
-    /// The same records in another state, without a holder and a due time.
+    /// Returns this span in the given state, with its holder and due time cleared.
     pub(super) fn with_state(self, state: RecordState) -> Self {
         Self {
             state: state.into(),
@@ -62,22 +64,23 @@ pub(super) fn worker_bytes(worker: &Worker) -> u64 {
     WORKER_BYTES + worker.name.len() as u64
 }
 
-/// Spans that do not overlap.
+/// The spans of one window, which never overlap, together with their workers and totals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spans {
     by_start: BTreeMap<i64, Span>,
-    /// By key. One that is not listed ends with its last record.
+    /// The workers by key. A worker without `is_listed` is forgotten as soon as it holds no record.
     workers: BTreeMap<u64, KnownWorker>,
     worker_bytes: u64,
-    /// The number of records in each state, and with each due time.
+    /// The number of records in each state, indexed by `RecordState`.
     by_state: [i64; 5],
+    /// The number of records with each due time.
     by_due_time: BTreeMap<i64, i64>,
     /// The number of held records without a due time.
     endless_locks: i64,
 }
 
 impl Spans {
-    /// The spans with these offsets, cut to them.
+    /// The spans that overlap `offsets`, each clipped to that range.
     pub fn within(&self, offsets: Range<i64>) -> impl DoubleEndedIterator<Item = Span> {
         let Range { start, end } = offsets;
         let first = self
@@ -94,15 +97,15 @@ impl Spans {
         cut.filter(|span| span.start < span.end)
     }
 
-    /// The same for the spans in one state.
+    /// Like [`Self::within`], but only the spans in `state`.
     pub fn in_state(&self, state: RecordState, offsets: Range<i64>) -> impl DoubleEndedIterator<Item = Span> {
         let offsets = if self.count(state) > 0 { offsets } else { 0..0 };
         self.within(offsets).filter(move |span| span.state() == state)
     }
 
-    /// The held records from an id on.
+    /// The held records whose id is at least `from`.
     pub fn held_from(&self, from: EntryId) -> impl Iterator<Item = Span> {
-        // The position in the id usually saves a scan of the earlier spans.
+        // An id encodes its record's offset, which usually saves a scan of the earlier spans.
         let before = self.within(0..offset_of(from).map_or(0, |offset| offset.0)).next_back();
         let start = before
             .filter(|span| span.id_ms as u64 <= from.ms)
@@ -124,7 +127,7 @@ impl Spans {
         self.count(RecordState::Rejected) + self.count(RecordState::Exhausted)
     }
 
-    /// The number of all records.
+    /// The number of unfinished records, in any state.
     pub fn total(&self) -> i64 {
         self.by_state.iter().sum()
     }
@@ -139,20 +142,20 @@ impl Spans {
         self.by_due_time.keys().next().copied()
     }
 
-    /// The memory that is charged.
+    /// The bytes of memory that the records and workers are charged for.
     pub fn bytes(&self) -> u64 {
         self.total() as u64 * RECORD_BYTES + self.worker_bytes
     }
 
-    /// Sets the state of some records. Their holder must have been added.
+    /// Stores `span`, replacing the previous state of its records. The span's holder must already have been added.
     pub fn put(&mut self, span: Span) {
-        // First, so that a worker which keeps the records is not forgotten in between.
+        // Add before removing, so that a worker that keeps these records is not forgotten in between.
         self.add_to_totals(span, span.records());
         self.remove(span.offsets());
         self.by_start.insert(span.start, span);
     }
 
-    /// Finishes records.
+    /// Removes the records at `offsets`, which marks them as finished.
     pub fn remove(&mut self, offsets: Range<i64>) {
         self.split_at(offsets.start);
         self.split_at(offsets.end);
@@ -217,7 +220,7 @@ impl Spans {
         }
     }
 
-    /// Moves back all that began after `now_ms`, so that it begins now. Locks and delays keep their length.
+    /// Moves every timestamp that is later than `now_ms` back to `now_ms`. Locks and delays keep their length.
     pub fn move_back_to(&mut self, now_ms: i64) {
         for mut span in self.within(ALL).collect::<Vec<_>>() {
             let ahead_ms = (span.timed_ms - now_ms).max(0);

@@ -6,9 +6,8 @@ use cluster::catalog::{Queue, Topic};
 use partition_log::Offset;
 use std::sync::Arc;
 
-/// The sums of [`WindowSummary`](super::WindowSummary).
+/// The sums of a queue's [`WindowSummary`](super::WindowSummary) values over all its partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct QueueStatus {
     pub waiting: i64,
     pub held: i64,
@@ -19,20 +18,20 @@ pub struct QueueStatus {
 }
 
 impl Broker {
-    /// The status of each queue; `None` if the leader of one of its partitions does not answer.
+    /// The status of each queue; `None` if the leader of one of its partitions does not respond.
     pub async fn queue_statuses(&self, queues: &[(&Arc<Topic>, &Arc<Queue>)]) -> Vec<Option<QueueStatus>> {
-        let mut places = Vec::new();
+        let mut slots = Vec::new();
         let mut targets = Vec::new();
-        for (place, (topic, queue)) in queues.iter().enumerate() {
+        for (slot, (topic, queue)) in queues.iter().enumerate() {
             targets.extend(queue.partitions(topic).map(|index| QueuePartition::new(queue, index)));
-            places.resize(targets.len(), place);
+            slots.resize(targets.len(), slot);
         }
         let responses = self.queues.inspect(&targets, Inspection::default()).await;
         let mut statuses = vec![Some(QueueStatus::default()); queues.len()];
         let mut oldest = Vec::new();
-        for ((place, target), response) in places.into_iter().zip(targets).zip(responses) {
-            let (Some(status), Ok(summary)) = (&mut statuses[place], response.map(|response| response.summary)) else {
-                statuses[place] = None;
+        for ((slot, target), response) in slots.into_iter().zip(targets).zip(responses) {
+            let (Some(status), Ok(summary)) = (&mut statuses[slot], response.map(|response| response.summary)) else {
+                statuses[slot] = None;
                 continue;
             };
             status.waiting += summary.waiting;
@@ -41,12 +40,12 @@ impl Broker {
             status.archived += summary.archived;
             if summary.lag() > 0 {
                 let query = OffsetQuery::AppendTime(Offset(summary.start));
-                oldest.push((place, PartitionQuery::new(queues[place].0, target.index, query)));
+                oldest.push((slot, PartitionQuery::new(queues[slot].0, target.index, query)));
             }
         }
-        let (places, queries): (Vec<_>, _) = oldest.into_iter().unzip();
-        for (place, result) in places.into_iter().zip(self.queries.query_offsets(queries).await) {
-            if let Some(status) = &mut statuses[place] {
+        let (slots, queries): (Vec<_>, _) = oldest.into_iter().unzip();
+        for (slot, result) in slots.into_iter().zip(self.queries.query_offsets(queries).await) {
+            if let Some(status) = &mut statuses[slot] {
                 let appended_ms = result.ok().and_then(|result| result.found?.timestamp);
                 status.oldest_ms = status.oldest_ms.into_iter().chain(appended_ms).min();
             }

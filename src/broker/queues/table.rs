@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use tokio::time::Instant;
 
-/// A queue has a window in a partition from its first command there on.
+/// The queue windows of one range. A queue's first command in a partition creates its window there.
 #[derive(Default)]
 pub(crate) struct WindowTable {
     windows: BTreeMap<QueuePartition, Window>,
     charges: Charges,
-    /// Those that have changed since the last [`Self::take_changed`].
+    /// The windows that have changed since the last [`Self::take_changed`].
     changed: BTreeSet<QueuePartition>,
     /// The last term in which this node has led the range, and when it noticed that.
     leadership: Option<(u64, Instant)>,
 }
 
 impl WindowTable {
-    /// Applies a command, unless the window's account has no room for its effect.
+    /// Applies a command, unless the window would grow beyond the remaining capacity of its account.
     pub fn apply(&mut self, command: &WindowCommand) -> Result<Changed, QueueError> {
         let stored = self.take(command.target);
         if command.change.kind == Some(WindowChange::Delete(())) {
@@ -33,15 +33,15 @@ impl WindowTable {
         let growth = window.growth(command);
         let fits =
             (growth == 0 && !is_new) || bytes + growth <= self.charges.remaining_capacity(account, command.max_bytes);
-        let response = if fits {
+        let result = if fits {
             window.apply(command)
         } else {
             Err(QueueError::NoCapacity)
         };
-        if response.is_ok() || !is_new {
+        if result.is_ok() || !is_new {
             self.insert(command.target, window);
         }
-        response
+        result
     }
 
     pub fn get(&self, target: QueuePartition) -> Option<&Window> {
@@ -55,7 +55,7 @@ impl WindowTable {
         }
     }
 
-    /// Notes that this node leads the range in `term`, and returns since when.
+    /// Notes that this node leads the range in `term`. Returns when that leadership was first noted.
     pub(super) fn note_leadership(&mut self, term: u64) -> Instant {
         self.leadership.take_if(|(last, _)| *last < term);
         self.leadership.get_or_insert_with(|| (term, Instant::now())).1
@@ -83,7 +83,7 @@ impl WindowTable {
             .inspect(|window| self.charges.remove(window.charge()))
     }
 
-    /// Takes out the windows of the partitions that match.
+    /// Removes and returns the windows of the partitions that satisfy `matches`.
     pub fn extract(&mut self, matches: impl Fn(PartitionId) -> bool) -> Vec<(QueuePartition, Window)> {
         let targets: Vec<_> = self
             .windows
@@ -101,7 +101,7 @@ impl WindowTable {
         std::mem::take(&mut self.changed)
     }
 
-    /// At most how many bytes any change of a window adds to the next checkpoint, which writes whole windows.
+    /// An upper bound on the bytes that changing this window adds to the next checkpoint, which writes whole windows.
     pub fn rewritten_bytes(&self, target: QueuePartition) -> u64 {
         let unchanged = self.get(target).filter(|_| !self.changed.contains(&target));
         unchanged.map_or(0, |window| window.encode().len() as u64)

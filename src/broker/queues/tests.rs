@@ -1,4 +1,4 @@
-//! The rules of the window.
+//! Tests the state transitions of a queue's window.
 
 use super::Acknowledgement::*;
 use super::proto::Acquisition;
@@ -7,7 +7,7 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// One window with locks of 100 ms and three deliveries.
+/// A window with locks of 100 ms and at most three deliveries per record.
 struct Fixture {
     table: WindowTable,
     command: WindowCommand,
@@ -56,7 +56,7 @@ impl Fixture {
         }))
     }
 
-    /// Each offset with its number of deliveries.
+    /// Acquires `offsets`, and returns each acquired offset with its number of deliveries.
     fn acquire(&mut self, offsets: Range<i64>) -> Vec<(i64, u32)> {
         let spans = self.plan(offsets, false).unwrap().spans;
         spans
@@ -173,7 +173,7 @@ fn a_pending_record_becomes_idle_after_the_clock_is_set_back() {
 
 #[test]
 fn a_lock_keeps_its_end_if_the_clock_only_wavers() {
-    // A command that has waited for its turn, and a clock that is ahead for a while.
+    // Two cases: a delayed command with an older time, and a clock that is briefly ahead.
     for wrong_ms in [0, 100_000] {
         let mut queue = Fixture::new();
         queue.command.lock_ms = Some(100_000);
@@ -215,7 +215,7 @@ fn a_plan_behind_a_failed_one_skips_nothing() {
     assert_eq!(queue.acquire(0..1), [(0, 1)]);
 }
 
-/// KAFKA-17351.
+/// Guards against the bug that Kafka had in KAFKA-17351.
 #[test]
 fn removed_records_do_not_stay_available() {
     let mut queue = Fixture::new();
@@ -240,7 +240,7 @@ fn a_full_account_can_finish_its_records_and_leaves_capacity_for_others() {
 }
 
 proptest! {
-    /// The encoding includes holes (KAFKA-18494). Decoding counts the totals anew.
+    /// The encoding must preserve gaps between spans (KAFKA-18494). Decoding recomputes the totals.
     #[test]
     fn each_record_ends_once_and_the_window_survives_its_encoding(steps in prop::collection::vec((0..12, 0..3u64, 0..20i64, 1..6i64), 1..150)) {
         let mut queue = Fixture::new();

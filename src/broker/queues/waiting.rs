@@ -1,13 +1,14 @@
-//! The workers that wait on this node. A record wakes only one of them.
+//! The workers that wait for records on this node. A new record wakes only one worker.
 //!
 //! ```text
-//!   the task of a line waits at the leaders ---> n records are ready --> wake workers until they ask for n
+//!   a wait queue's task waits at the leaders --> n records are ready --> wake workers until they ask for n
 //!                  ^                                                                   |
 //!                  +----------------- they have tried to acquire, or have gone --------+
 //! ```
 //!
-//! Workers that wait for the same partitions form a line. No wake-up is lost with its worker: if the records are still
-//! there, the next wait reports them again. A line has an entry for each waiting request, and ends with the last one.
+//! Workers that wait for the same partitions share a wait queue. A worker that disconnects loses no wake-up: if the
+//! records are still there, the next wait reports them again. A wait queue has an entry for each waiting request, and
+//! ends when its last entry is dropped.
 
 use super::proto::WaitRequest;
 use super::{MAX_RECORDS, MAX_WAIT, QueuePartition, Queues, Worker};
@@ -21,13 +22,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long a line waits for the workers that it has woken. One of them may be waiting for memory.
+/// How long a wait queue waits for the workers that it has woken. A woken worker may itself be waiting for memory.
 const MAX_PERMIT_TIME: Duration = Duration::from_millis(100);
 
-/// The least time between two reports of a line's workers to the leaders.
+/// The minimum time between two reports of a wait queue's workers to the leaders.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Wakes a whole line.
+/// A record count that wakes every worker of a wait queue.
 const ALL_RECORDS: i64 = i64::MAX;
 
 /// Keeps other workers from being woken for the same records. Drop it after the next [`Queues::acquire`].
@@ -36,22 +37,22 @@ pub struct WakePermit {
     _line: Option<watch::Receiver<()>>,
 }
 
-/// The lines by their partitions, which are sorted.
+/// The wait queues of this node, keyed by their sorted partitions.
 #[derive(Default)]
 pub(super) struct WaitingLines(Mutex<BTreeMap<Vec<QueuePartition>, Arc<WaitQueue>>>);
 
 struct WaitQueue {
     targets: Vec<QueuePartition>,
-    /// The last worker has left.
+    /// Cancelled when the last worker has left.
     ended: CancellationToken,
-    /// Each [`WakePermit`] is a receiver.
+    /// Each [`WakePermit`] holds a receiver of this channel, so the channel closes when all permits are dropped.
     permits: watch::Sender<()>,
     state: Mutex<WaitQueueState>,
 }
 
 #[derive(Default)]
 struct WaitQueueState {
-    /// Those that are not woken yet, in the order of their arrival.
+    /// The workers that have not been woken yet, in order of arrival.
     waiters: BTreeMap<u64, Waiter>,
     arrivals: u64,
     departures: u64,
@@ -59,14 +60,14 @@ struct WaitQueueState {
 }
 
 struct Waiter {
-    /// The key of a listed worker.
+    /// The worker's key. Set only if the worker has `is_listed`.
     key: Option<u64>,
-    /// How many records it asks for.
+    /// How many records the worker will request.
     records: i64,
     wake: oneshot::Sender<WakePermit>,
 }
 
-/// A worker's place in a line. Dropping it leaves the line.
+/// A worker's entry in a wait queue. Dropping the entry removes the worker from the queue.
 struct WaitEntry<'l> {
     wait_queues: &'l WaitingLines,
     wait_queue: Arc<WaitQueue>,
@@ -74,8 +75,8 @@ struct WaitEntry<'l> {
 }
 
 impl Queues {
-    /// Resolves when [`Self::acquire`] may get records or an error, and at the latest after `wait`. Changes nothing.
-    /// `records`: how many the worker will ask for.
+    /// Resolves when [`Self::acquire`] may return records or an error, and at the latest after `wait`. Acquires
+    /// nothing. `records` is the number of records that the worker will request.
     pub async fn wait(
         self: &Arc<Self>,
         worker: &Worker,
@@ -91,7 +92,8 @@ impl Queues {
         };
         let entry = self.waiting.join(targets, waiter);
         if entry.number == 0 && !targets.is_empty() {
-            // No worker can do this for the others: its request is not polled while its client is slow to read.
+            // A separate task must serve the wait queue. A worker's own request is not polled while its client is slow
+            // to read.
             storage::tasks::spawn("queue-line", self.clone().serve_wait_queue(entry.wait_queue.clone()));
         }
         match timeout(wait.min(MAX_WAIT), woken).await {
@@ -100,7 +102,7 @@ impl Queues {
         }
     }
 
-    /// Wakes the workers of a line, until it ends.
+    /// Wakes the workers of a wait queue whenever records are ready, until the last worker has left.
     async fn serve_wait_queue(self: Arc<Self>, wait_queue: Arc<WaitQueue>) {
         let mut routes = self.routes.changed();
         loop {
@@ -119,7 +121,8 @@ impl Queues {
         }
     }
 
-    /// Returns how many records are ready at the first leader that responds. All workers must learn of an error.
+    /// Returns how many records are ready at the first leader that responds. An error yields `ALL_RECORDS`, so that
+    /// every worker wakes and sees it.
     async fn wait_at_leaders(&self, wait_queue: &WaitQueue) -> i64 {
         let request = WaitRequest {
             wait_ms: MAX_WAIT.as_millis() as u64,
@@ -161,7 +164,7 @@ impl WaitingLines {
 }
 
 impl WaitQueue {
-    /// Wakes the workers that have waited longest, until they ask for so many records.
+    /// Wakes the workers that have waited longest, until their requests add up to `records`.
     fn wake(&self, mut records: i64) {
         let mut state = self.state.lock();
         while records > 0
@@ -176,7 +179,8 @@ impl WaitQueue {
         }
     }
 
-    /// Without these reports, a Redis consumer would look idle while others get the records.
+    /// The keys of the waiting workers, at most once per `REPORT_PAUSE`. Without these reports, a Redis consumer would
+    /// look idle while other consumers get the records.
     fn workers_to_report(&self) -> Vec<u64> {
         let mut state = self.state.lock();
         if state.reported.is_some_and(|at| at.elapsed() < REPORT_PAUSE) {

@@ -8,7 +8,7 @@
 //!                  Available <-- Delayed
 //! ```
 //!
-//! Offsets from `next` on are new. An earlier record is finished unless a span has it.
+//! Offsets from `next` on are new. An earlier record is finished unless a span contains it.
 
 use super::proto::{Acquisition, Changed, WindowRow};
 use super::spans::{ALL, RECORD_BYTES, Spans, worker_bytes};
@@ -26,8 +26,8 @@ use storage::planted::{self, Bug};
 /// Approximate memory of an empty window.
 const WINDOW_BYTES: u64 = 1500;
 
-/// A command that is this much older than an earlier one shows that the clock was set back. A command that has only
-/// waited for its turn is at most half as old.
+/// If a command's time is more than this behind that of an earlier command, the clock was set back. A command that was
+/// merely delayed is at most half as far behind.
 const SET_BACK_MS: i64 = 20_000;
 
 /// The progress of a queue in one partition.
@@ -38,9 +38,9 @@ pub(crate) struct Window {
     pub(super) cursor: GroupCursor,
     /// The number of rejected and exhausted records that are finished.
     pub(super) archived: i64,
-    /// The term in which sessions have got their records. `None` if they hold none.
+    /// The Raft term in which workers with a session acquired their records. `None` if no such worker holds records.
     session_term: Option<u64>,
-    /// The latest time of a command since the clock was last set back.
+    /// The latest command time seen since the clock was last set back.
     latest_ms: i64,
     account: Account,
 }
@@ -54,7 +54,7 @@ fn lock_end(command: &WindowCommand) -> Option<i64> {
 }
 
 impl Window {
-    /// The window before its first command.
+    /// Creates the window as it is before `command`, its first command, is applied.
     pub(super) fn new(command: &WindowCommand) -> Self {
         Self {
             next: command.start,
@@ -68,7 +68,8 @@ impl Window {
         (self.account, WINDOW_BYTES + self.spans.bytes())
     }
 
-    /// The offset of the first unfinished record that is still stored, or else of the next new one.
+    /// The offset of the first unfinished record that is still stored. If there is none, the offset of the next new
+    /// record.
     pub(crate) fn first_unfinished(&self, log_start: i64) -> i64 {
         let first_new = self.next.max(log_start);
         self.spans
@@ -77,7 +78,7 @@ impl Window {
             .map_or(first_new, |span| span.start)
     }
 
-    /// The most bytes by which a command makes it grow.
+    /// An upper bound on the bytes by which `command` grows the window.
     pub(super) fn growth(&self, command: &WindowCommand) -> u64 {
         let records = match &command.change.kind {
             Some(WindowChange::Acquire(acquisition)) => {
@@ -90,17 +91,19 @@ impl Window {
             Some(WindowChange::Claim(_) | WindowChange::AddWorker(())) => 0,
             _ => return 0,
         };
-        // Other workers end with their records. They must be able to finish those of an account that is full.
+        // Only listed workers are charged, because the rest are forgotten along with their records. Unlisted workers
+        // must be able to finish records even if the account is full.
         let adds_worker = command.worker.is_listed && self.known(&command.worker).is_none();
         records * RECORD_BYTES + if adds_worker { worker_bytes(&command.worker) } else { 0 }
     }
 
-    /// The worker of the same name.
+    /// The worker that the window knows under the name of `worker`, possibly with another session.
     pub(super) fn known(&self, worker: &Worker) -> Option<&Worker> {
         self.spans.workers().get(&worker.key()).map(|known| &known.worker)
     }
 
-    /// Whether a lock or a delay has ended, or the clock was set back. Any command would record that.
+    /// Whether a lock or a delay has ended, or the clock was set back. Applying any command would then update the
+    /// window.
     pub(super) fn has_expired(&self, term: u64, now_ms: i64) -> bool {
         self.session_term.is_some_and(|own| own != term)
             || self.spans.next_due_ms().is_some_and(|due| due <= now_ms)
@@ -122,21 +125,21 @@ impl Window {
         self.add_deadlines(command);
         self.expire(command);
         let worker = &command.worker;
-        let mut response = Changed::default();
+        let mut changed = Changed::default();
         match &command.change.kind {
-            Some(WindowChange::Acquire(acquisition)) => response.spans = self.acquire(acquisition, command),
-            Some(WindowChange::Acknowledge(all)) => response.count = self.acknowledge(all, command)?,
-            Some(WindowChange::Claim(claim)) => response.spans = self.claim(claim, command),
+            Some(WindowChange::Acquire(acquisition)) => changed.spans = self.acquire(acquisition, command),
+            Some(WindowChange::Acknowledge(all)) => changed.count = self.acknowledge(all, command)?,
+            Some(WindowChange::Claim(claim)) => changed.spans = self.claim(claim, command),
             Some(WindowChange::Reset(reset)) => self.reset(*reset),
             Some(WindowChange::EndSession(())) if self.known(worker) == Some(worker) => self.release_all(command),
             Some(WindowChange::AddWorker(())) if self.known(worker).is_none() => {
                 self.spans.add_worker(worker, None);
-                response.count = 1;
+                changed.count = 1;
             }
             Some(WindowChange::RemoveWorker(())) => {
                 for span in self.held_by(worker, ALL) {
                     self.spans.remove(span.offsets());
-                    response.count += span.records();
+                    changed.count += span.records();
                 }
                 self.spans.remove_worker(worker.key());
             }
@@ -148,8 +151,8 @@ impl Window {
         if storage::CHECKS_INVARIANTS {
             self.spans.assert_invariants();
         }
-        response.count += response.spans.iter().map(Span::records).sum::<i64>();
-        Ok(response)
+        changed.count += changed.spans.iter().map(Span::records).sum::<i64>();
+        Ok(changed)
     }
 
     fn select(&self, offsets: Range<i64>, matches: impl Fn(&Span) -> bool) -> Vec<Span> {
@@ -164,7 +167,8 @@ impl Window {
         self.select(offsets, |span| span.holder == Some(key))
     }
 
-    /// Without this, a clock that was a month ahead would hold its locked and delayed records for a month.
+    /// Adjusts the window's timestamps if the clock was set back. Otherwise a clock that was a month ahead would leave
+    /// records locked or delayed for a month.
     fn follow_clock(&mut self, now_ms: i64) {
         if self.is_set_back(now_ms) {
             self.spans.move_back_to(now_ms);
@@ -174,7 +178,7 @@ impl Window {
         }
     }
 
-    /// Whether records are held from a time in which the queue had no deadline.
+    /// Whether the queue now has a lock timeout, but some records were acquired without one and so have no deadline.
     pub(super) fn lacks_deadlines(&self, command: &WindowCommand) -> bool {
         command.lock_ms.is_some() && self.spans.has_endless_locks()
     }
@@ -195,7 +199,8 @@ impl Window {
         if !self.has_expired(command.term, command.now_ms) {
             return;
         }
-        // The sessions have probably ended with the last leader. That is not the fault of their records.
+        // The sessions have probably ended with the previous leader. The records did not cause that, so the delivery is
+        // not counted.
         if self.session_term.take_if(|term| *term != command.term).is_some() {
             for span in self.select(ALL, |span| span.holder.is_some()) {
                 self.undo(span);
@@ -203,7 +208,7 @@ impl Window {
         }
         for span in self.select(ALL, |span| span.due_ms.is_some_and(|due| due <= command.now_ms)) {
             if span.has_delivery_left {
-                // Even at the limit, it gets one more delivery, in which it is alone.
+                // Even at the delivery limit, the record is delivered once more, this time alone.
                 self.spans.put(span.with_state(RecordState::Available));
             } else {
                 self.release(span, 0, command);
@@ -214,7 +219,7 @@ impl Window {
         }
     }
 
-    /// Takes those of the planned records that are still available or new.
+    /// Acquires the planned records that are still available or new.
     fn acquire(&mut self, acquisition: &Acquisition, command: &WindowCommand) -> Vec<Span> {
         if self.has_other_session(&command.worker) {
             self.release_all(command);
@@ -223,7 +228,8 @@ impl Window {
         for run in &acquisition.runs {
             let earlier = run.start..run.end.min(self.next);
             let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
-            // A run beyond `next` was planned behind one that has failed. Taking it would skip records.
+            // A run that starts beyond `next` was planned after an acquisition that failed. Taking the run would skip
+            // records.
             if run.offsets().contains(&self.next) {
                 let new = Span {
                     id_ms: run.id_ms,
@@ -242,7 +248,8 @@ impl Window {
                         self.spans.remove(unheld.offsets());
                     }
                 } else {
-                    // The time may have been lost at one of the deliveries.
+                    // The id time may have been unknown (0) at this delivery or an earlier one, so keep the larger
+                    // value.
                     span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
                     // The limit may be lowered while the record is held.
@@ -254,7 +261,8 @@ impl Window {
         acquired
     }
 
-    /// As in Redis, an unknown number of read entries becomes known at either end of the log.
+    /// Advances the group's cursor past `delivered`. As in Redis, an unknown `entries_read` becomes known at either end
+    /// of the log.
     fn advance_cursor(&mut self, delivered: Span, acquisition: &Acquisition) {
         let entries_read = match self.cursor.entries_read {
             _ if delivered.start <= acquisition.log_start => Some(delivered.end),
@@ -365,7 +373,8 @@ impl Window {
         }
         let may_take = |span: &Span| {
             let is_idle = (command.now_ms - span.delivered_ms).max(0) >= claim.min_idle_ms;
-            // At the limit, the lock must end, so that the record comes alone or becomes a dead letter.
+            // At the delivery limit, the lock must expire instead, so that the record is delivered alone or becomes a
+            // dead letter.
             let is_spent = claim.is_delivery && span.due_ms.is_some() && is_at_limit(span, command);
             span.holder.is_some_and(|holder| holder == key || !claim.only_own) && is_idle && !is_spent
         };

@@ -15,27 +15,27 @@ use storage::ids::{PartitionId, RangeId};
 /// A read of consecutive batches in one partition.
 #[derive(Clone, Debug)]
 pub struct BatchQuery {
-    /// The partition's topic.
     pub topic: Arc<Topic>,
-    /// The partition's number.
+    /// The partition's index within its topic.
     pub index: u32,
-    /// The first batch is the one that contains this offset or, if compaction removed it, the next one.
+    /// The read starts with the batch that contains this offset. If compaction removed that batch, the read starts with
+    /// the next batch.
     pub offset: Offset,
-    /// Maximum size of all batches. One is returned whatever its size.
+    /// Maximum total size of the batches. At least one batch is returned, whatever its size.
     pub max_bytes: usize,
-    /// Instead, the last batch is the one that begins last before `offset`.
+    /// Reads backwards instead: the result ends with the last batch that begins before `offset`.
     pub backwards: bool,
 }
 
-/// Consecutive batches.
+/// The result of a [`BatchQuery`]: consecutive batches of one partition.
 #[derive(Clone, Debug)]
 pub struct BatchRun {
     /// The partition's offsets, taken before the read.
     pub offsets: PartitionOffsets,
-    /// The first offset read: the requested one, or the log start if that is higher. Backwards, that of the first
-    /// batch.
+    /// The first offset read: the requested offset, or the log start if that is higher. In a backward read, the offset
+    /// of the first batch.
     pub from: Offset,
-    /// Empty at the end of the log, backwards at its start.
+    /// Empty at the end of the log or, in a backward read, at its start.
     pub batches: Vec<StoredBatch>,
 }
 
@@ -50,7 +50,7 @@ impl BatchRun {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// The offset from which on the log has had no effect on this result of `query`.
+    /// The end of the part of the log that this result of `query` depends on. Later records cannot change the result.
     pub(crate) fn end(&self, query: &BatchQuery) -> Offset {
         let last = self
             .batches
@@ -62,8 +62,8 @@ impl BatchRun {
 }
 
 impl LocalReader {
-    /// Runs reads on partitions that this node leads, or follows in the ranges `replicas`. Blocks: it may read from
-    /// disk.
+    /// Runs reads on partitions that this node leads, and on partitions of the followed ranges in `replicas`. May block
+    /// on the disk.
     pub(crate) fn read_batch_runs(
         &self,
         queries: Vec<Result<BatchQuery, AccessError>>,
@@ -86,7 +86,7 @@ impl LocalReader {
         queries.into_iter().map(|query| read(query?)).collect()
     }
 
-    /// [`Self::count_sent`] for the runs of these partitions.
+    /// Calls [`Self::count_sent`] with the size of each partition's run.
     pub(crate) fn count_runs(
         &self,
         ids: impl IntoIterator<Item = PartitionId>,
@@ -97,7 +97,7 @@ impl LocalReader {
         }
     }
 
-    /// `None`: the leader must answer.
+    /// Reads from this node's follower replica. `None` if the leader must serve the read.
     fn read_followed_run(&self, query: &BatchQuery, replicas: &BTreeSet<RangeId>, left: usize) -> Option<BatchRun> {
         let id = query.id();
         if !replicas.contains(&self.ranges.current(id)?) {
@@ -118,7 +118,7 @@ impl LocalReader {
             });
         }
         match &partition.log {
-            // A batch that compaction removes after it was read has no append time any more.
+            // Exclude rewrites: if compaction removed a batch right after it was read, its append time would be gone.
             Some(log) => log.between_rewrites(|| self.read_batches(partition, query)),
             None => self.read_batches(partition, query),
         }
@@ -180,7 +180,7 @@ impl LocalReader {
         }
     }
 
-    /// Batches up to the last one in `range`, and maybe more behind it.
+    /// Reads batches that end with the last batch in `range`. The result may also include later batches.
     fn read_up_to(
         &self,
         partition: &ServedPartition,
@@ -189,7 +189,7 @@ impl LocalReader {
         offsets: &PartitionOffsets,
     ) -> Result<Bytes, AccessError> {
         let stored = (offsets.high_watermark - offsets.log_start) as u64;
-        // The number of records that have the wanted size on average. If those at the end are larger, fewer fit.
+        // Estimate how many records of average size fit into `max_bytes`. If the last records are larger, fewer fit.
         let mut count = (query.max_bytes as u64).saturating_mul(stored) / offsets.size.max(1);
         loop {
             count = count.clamp(1, stored);

@@ -25,7 +25,8 @@ pub(crate) struct ChangeTrackers {
 struct TrackedPartitions {
     all: BTreeSet<PartitionId>,
     changed: BTreeSet<PartitionId>,
-    /// All partitions count as changed. The tracker's owner copies them, so that an unused tracker costs nothing.
+    /// Whether all partitions count as changed. The tracker's owner copies `all` to `changed` when it next asks, so an
+    /// unused tracker costs nothing.
     is_all_changed: bool,
     signal: watch::Sender<()>,
 }
@@ -76,7 +77,7 @@ pub struct ChangeTracker {
 }
 
 impl ChangeTracker {
-    /// A tracker without partitions.
+    /// Creates a tracker that tracks no partitions yet.
     pub fn new(local: Arc<LocalReader>) -> Self {
         let number = {
             let mut trackers = local.wakeups.trackers.lock();
@@ -97,14 +98,14 @@ impl ChangeTracker {
             trackers.of(self.number).all.insert(id);
             trackers.unchanged.insert((id, self.number));
         }
-        // The comparison comes second, so that no change falls between the two steps.
+        // Compare the bounds only after registering, so that a change between the two steps is not missed.
         let bounds = self.local.logs.get(id).map(|log| log.bounds()).unwrap_or_default();
         if bounds != (known.start, known.end) {
             self.mark(id);
         }
     }
 
-    /// Lets a tracked partition count as changed.
+    /// Marks a tracked partition as changed.
     pub(crate) fn mark(&self, id: PartitionId) {
         self.trackers().lock().mark_for(id, self.number);
     }
@@ -118,7 +119,7 @@ impl ChangeTracker {
         tracked.changed.remove(&id);
     }
 
-    /// The partitions that may have changed. Each stays among them until [`Self::untrack`].
+    /// The partitions that may have changed. A partition stays in this list until [`Self::untrack`].
     pub fn changed(&self) -> Vec<PartitionId> {
         let mut trackers = self.trackers().lock();
         let tracked = trackers.of(self.number);

@@ -1,8 +1,9 @@
-//! Confirms a leadership before a client is told where a partition begins or ends.
+//! Confirms leadership before a client learns where a partition begins or ends.
 //!
-//! A leader that is cut off serves reads until it notices. All that it returns is committed, but its successor may have
-//! more. If it called that offset out of range, or ended an epoch before it, the consumer would be reset. If it
-//! named its own end, a client that reads up to there would miss acknowledged records.
+//! A leader that is cut off serves reads until it notices. Everything that it returns is committed, but its successor
+//! may have more records, and a client may already have read them. If the old leader reported that client's offset as
+//! out of range, or ended an epoch before that offset, the consumer would be reset. If it reported its own log end, a
+//! client that reads up to that end would miss acknowledged records.
 
 use crate::{LocalReader, OffsetQuery};
 use futures::future::join_all;
@@ -12,8 +13,8 @@ use storage::planted::{self, Bug};
 use tokio::time::timeout;
 
 impl LocalReader {
-    /// Those of the partitions that this node surely leads. Their logs now have all that was committed before this
-    /// call.
+    /// Returns the subset of `partitions` that this node certainly leads. Their logs then have everything that was
+    /// committed before this call.
     pub(crate) async fn confirm_leaderships(&self, partitions: &BTreeSet<PartitionId>) -> BTreeSet<PartitionId> {
         let mut by_range: BTreeMap<RangeId, Vec<PartitionId>> = BTreeMap::new();
         for &id in partitions {
@@ -31,7 +32,7 @@ impl LocalReader {
         join_all(barriers).await.into_iter().flatten().flatten().collect()
     }
 
-    /// The partitions that must refuse their queries, because the leadership is in doubt.
+    /// The partitions whose queries must be refused, because this node's leadership could not be confirmed.
     pub(crate) async fn unconfirmed(&self, queries: &[(PartitionId, OffsetQuery)]) -> BTreeSet<PartitionId> {
         let needs_barrier = |query| match query {
             OffsetQuery::Unconfirmed | OffsetQuery::UnconfirmedFromId(_) => false,

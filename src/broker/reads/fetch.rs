@@ -1,15 +1,15 @@
-//! Fetch: what a partition's leader answers to clients that follow its log.
+//! Serves fetches from the log of a partition's leader.
 //!
 //! Cold data is loaded on blocking threads, so that async workers don't wait for it. See [`MAX_WARM_PASSES`].
 //!
 //! ```text
-//!   a pass over the partitions of a fetch, DiskAccess::Avoid --> all in memory: answer
+//!   a pass over the partitions of a fetch, DiskAccess::Avoid --> all in memory: respond
 //!     ^                  some cold: warm() reads them on a blocking thread
 //!     +---------------------+
 //! ```
 //!
-//! Consumers near the end of the log read from memory and stay on their worker. For one that meets cold data, the disk
-//! reads ahead while the response is sent.
+//! Consumers near the end of the log read from memory, without leaving the async worker. When a consumer reaches cold
+//! data, its next reads are prefetched while the response is sent.
 
 use crate::reads::local::ServedPartition;
 use crate::{AccessError, LocalReader, PartitionOffsets};
@@ -18,14 +18,14 @@ use partition_log::{DiskAccess, Offset, PlannedRead, ReadError, ReadLimit, Slice
 use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 
-/// Maximal number of concurrent cold reads. Further ones queue, so that other blocking work gets threads, too.
+/// Maximum number of concurrent cold reads. Further reads wait, so that other blocking work gets threads, too.
 pub(crate) const MAX_COLD_READS: usize = 32;
 
-/// Maximal number of partitions that are read ahead at once. Others go without.
+/// Maximum number of concurrent read-aheads. Further read-aheads are skipped.
 pub(crate) const MAX_READ_AHEADS: usize = 4;
 
-/// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
-/// read. The last pass then waits for the disk on its worker.
+/// Maximum number of passes that find cold data. More would be needed only if the system evicts pages as fast as they
+/// are read. The final pass then blocks its async worker on the disk.
 const MAX_WARM_PASSES: usize = 4;
 
 /// The parameters of a fetch from one partition.
@@ -33,7 +33,7 @@ const MAX_WARM_PASSES: usize = 4;
 pub struct FetchFrom {
     /// The first offset wanted.
     pub offset: Offset,
-    /// Maximal bytes from this partition.
+    /// Maximum bytes from this partition.
     pub max_bytes: usize,
     /// The leader epoch that the client knows; -1: unknown (KIP-320).
     pub leader_epoch: i32,
@@ -41,10 +41,11 @@ pub struct FetchFrom {
     pub last_fetched_epoch: i32,
 }
 
-/// The response for one partition.
+/// The result of a fetch from one partition.
 #[derive(Clone)]
 pub struct Fetched {
-    /// The high watermark is never below `slice.next`. It is above it only if a size limit ended the read.
+    /// The partition's offsets. The high watermark is never below `slice.next`, and exceeds it only if a size limit
+    /// ended the read.
     pub offsets: PartitionOffsets,
     /// The largest common epoch and its end offset, if the client's log diverges. Nothing is read then.
     pub diverging: Option<(i32, Offset)>,
@@ -53,9 +54,9 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// Bytes that count towards the fetch's `min_bytes`, given that it requested `max_bytes` of this partition. If the
-    /// read stopped before the high watermark, `max_bytes` count in full, as in Kafka: whole batches may fill them only
-    /// in part.
+    /// Bytes that count towards the fetch's `min_bytes`, given that the fetch requested `max_bytes` of this partition.
+    /// If the read stopped before the high watermark, `max_bytes` counts in full, as in Kafka, because whole batches
+    /// may not fill that limit exactly.
     pub fn available(&self, max_bytes: usize) -> usize {
         if self.slice.next < self.offsets.high_watermark {
             self.slice.bytes.max(max_bytes)
@@ -70,13 +71,13 @@ pub struct ReadPass {
     left: ReadLimit,
     disk: DiskAccess,
     cold: Vec<PlannedRead>,
-    /// The reads that the next fetch will make, in partitions that have more.
+    /// The reads that the next fetch will make, in partitions that have more records.
     next: Vec<PlannedRead>,
-    /// Whether any of those begins on the disk.
+    /// Whether any read in `next` begins with data that is not in memory.
     is_next_cold: bool,
-    /// The partitions whose lead was confirmed for this fetch.
+    /// The partitions whose leadership was confirmed for this fetch.
     confirmed: BTreeSet<PartitionId>,
-    /// The others that were refused, because the client is ahead of their logs.
+    /// The unconfirmed partitions whose reads were refused because the client is ahead of their logs.
     doubted: BTreeSet<PartitionId>,
 }
 
@@ -97,8 +98,8 @@ impl ReadPass {
     /// pass will run again.
     ///
     /// # Errors
-    /// Those of `fetch`, and [`AccessError::NotLeader`] for a client that is ahead of a leader whose lead is not
-    /// confirmed.
+    /// The errors of `fetch`. Also [`AccessError::NotLeader`] if the client is ahead of the log and the leadership is
+    /// not confirmed.
     pub fn read(
         &mut self,
         partition: PartitionId,
@@ -149,8 +150,9 @@ fn is_client_ahead(result: &Result<Option<Fetched>, AccessError>) -> bool {
 }
 
 impl LocalReader {
-    /// Checks the client's epochs and reads from a partition that this node leads. Both `limit` and `from`
-    /// limit the read. `None`, only with [`DiskAccess::Avoid`]: the data is cold, and [`Self::read_pass`] loads it.
+    /// Checks the client's epochs and reads from a partition that this node leads. Both `limit` and `from` limit the
+    /// read. Returns `None` if `disk` is [`DiskAccess::Avoid`] and the data is cold; [`Self::read_pass`] then loads the
+    /// data.
     pub fn fetch(
         &self,
         topic: &Topic,
@@ -193,8 +195,9 @@ impl LocalReader {
         }
     }
 
-    /// Reads several partitions within one limit. `pass` reads each with [`ReadPass::read`]. It runs again if data had
-    /// to be loaded from the disk, or a leadership had to be confirmed. Its last result counts.
+    /// Reads several partitions within one limit. `pass` reads each partition with [`ReadPass::read`]. `pass` runs
+    /// again if data had to be loaded from the disk, or a leadership had to be confirmed. Returns the result of the
+    /// last run.
     pub async fn read_pass<T>(&self, limit: ReadLimit, mut pass: impl FnMut(&mut ReadPass) -> T) -> T {
         let mut confirmed = None;
         for _ in 0..MAX_WARM_PASSES {
@@ -202,7 +205,7 @@ impl LocalReader {
             let result = pass(&mut reads);
             if confirmed.is_none() && !reads.doubted.is_empty() {
                 drop(result);
-                // Boxed, because it is rare, and every fetch would have its size.
+                // Boxed, because this case is rare and would otherwise enlarge the future of every fetch.
                 confirmed = Some(Box::pin(self.confirm_leaderships(&reads.doubted)).await);
                 continue;
             }
@@ -225,17 +228,17 @@ impl LocalReader {
     /// Loads the data of these reads into the page cache, on a blocking thread.
     async fn warm(&self, reads: Vec<PlannedRead>) {
         // The semaphore is never closed.
-        let Ok(_turn) = self.cold_reads.acquire().await else {
+        let Ok(_permit) = self.cold_reads.acquire().await else {
             return;
         };
         let logs = self.logs.clone();
-        // The panic hook has logged a panic; the next read runs into the same fault.
+        // If the thread panics, the panic hook logs it, and the next read runs into the same fault.
         let _ = storage::threads::blocking(move || logs.warm(&reads)).await;
     }
 }
 
-/// Checks the client's leader epoch (KIP-320). Returns the end of its last epoch if that ended before its offset
-/// (KIP-595).
+/// Checks the client's leader epoch (KIP-320). If the client's last fetched epoch ended before its fetch offset,
+/// returns a result with the diverging epoch and its end (KIP-595).
 pub(crate) fn check_epochs(partition: &ServedPartition, from: &FetchFrom) -> Result<Option<Fetched>, AccessError> {
     if from.leader_epoch < 0 && from.last_fetched_epoch < 0 {
         return Ok(None);

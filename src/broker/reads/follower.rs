@@ -1,8 +1,9 @@
 //! Fetches that a follower serves from its replica. [`FollowerReads`](crate::FollowerReads) says when their results may
 //! be sent.
 //!
-//! A replica has only committed records, so whatever it returns is right. But it may be behind, so it never decides
-//! that an offset is out of range or that an epoch diverges: either would reset the consumer. The leader answers those.
+//! A replica has only committed records, so whatever it returns is correct. But it may be behind, so it never decides
+//! that an offset is out of range or that an epoch diverges: either would reset the consumer. The leader serves such
+//! fetches.
 
 use crate::reads::fetch::check_epochs;
 use crate::reads::local::ServedPartition;
@@ -10,7 +11,8 @@ use crate::{AccessError, DiskAccess, FetchFrom, Fetched, LocalReader, ReadLimit}
 use storage::ids::PartitionId;
 
 impl LocalReader {
-    /// This node's replica of a partition that another member leads, unless it lags, is damaged or is moving.
+    /// This node's replica of a partition that another member leads. `None` if the replica lags or is damaged, or if
+    /// the partition is moving to another range.
     pub(crate) fn followed_partition(&self, id: PartitionId) -> Option<ServedPartition> {
         let replica = self.ranges.followed(id)?;
         (!self.logs.is_damaged(id)).then(|| ServedPartition::new(self.logs.get(id), replica.leadership().term))
@@ -23,7 +25,7 @@ impl LocalReader {
         (has_offset && matches!(check_epochs(&partition, from), Ok(None))).then_some(partition)
     }
 
-    /// Whether this node follows the partition's leader, and can serve this fetch in its place.
+    /// Whether this node follows the partition's leader, and can serve this fetch instead of the leader.
     pub fn follows(&self, id: PartitionId, from: &FetchFrom) -> bool {
         self.followed(id, from).is_some()
     }
@@ -37,7 +39,7 @@ impl LocalReader {
     /// Like [`Self::fetch`], from a follower's replica.
     ///
     /// # Errors
-    /// Only [`AccessError::NotLeader`]: the leader must answer.
+    /// Only [`AccessError::NotLeader`]: the leader must serve the fetch.
     pub fn fetch_followed(
         &self,
         id: PartitionId,

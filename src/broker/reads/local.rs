@@ -53,7 +53,7 @@ impl ServedPartition {
     }
 }
 
-/// Reads the partitions that this node leads. An unknown partition number counts as one that it does not lead.
+/// Reads the partitions of this node's replicas. A partition index that does not exist counts as not led by this node.
 pub struct LocalReader {
     pub(crate) ranges: Arc<Ranges>,
     pub(crate) logs: Arc<Logs>,
@@ -75,13 +75,13 @@ impl LocalReader {
         }
     }
 
-    /// A subscription that resolves when any of `partitions` may have changed since it was created. Subscribe, check
-    /// again, then wait: so no wake-up is lost. An idle subscription costs nothing.
+    /// Returns a subscription that resolves when any of `partitions` may have changed since this call. To lose no
+    /// wake-up, subscribe, check again, then wait. An idle subscription costs nothing.
     pub fn subscribe(&self, partitions: &[PartitionId]) -> Subscription {
         self.wakeups.subscribe(partitions)
     }
 
-    /// Number of waiting subscriptions. One to few partitions counts once per partition.
+    /// The number of waiting subscriptions. A subscription to only a few partitions counts once per partition.
     pub fn waiting(&self) -> usize {
         self.wakeups.waiting()
     }
@@ -98,8 +98,8 @@ impl LocalReader {
         ))
     }
 
-    /// Adds bytes of a fetch to the metrics and to the range's load. Call it when they are sent: a fetch that waits reads
-    /// the same batches several times.
+    /// Adds the bytes of a fetch to the metrics and to the range's load. Call it when the bytes are sent, not when they
+    /// are read: a waiting fetch reads the same batches several times.
     pub fn count_sent(&self, id: PartitionId, bytes: usize) {
         if bytes > 0
             && let Some(log) = self.logs.get(id)
@@ -118,7 +118,8 @@ impl LocalReader {
         limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<(PartitionOffsets, Slice)>, AccessError> {
-        // Take the offsets first. A read that ends below their high watermark was then ended by its size limit.
+        // Take the offsets first. Then a read that ends below this high watermark can only have been ended by its size
+        // limit.
         let mut offsets = led.offsets();
         let slice = match &led.log {
             Some(log) => log.read_within(from, limit, disk)?,
@@ -139,7 +140,8 @@ impl LocalReader {
         Ok(self.led_partition(topic, index)?.offsets())
     }
 
-    /// Bytes of a partition on this node, whether it leads it or not. `None` if it does not hold the partition's range.
+    /// The size in bytes of this node's replica of a partition, as leader or follower. `None` if this node does not
+    /// hold the partition's range.
     pub fn replica_size(&self, topic: &Topic, index: u32) -> Option<u64> {
         self.ranges.get(*topic.partitions.get(index as usize)?)?;
         let log = self.logs.get(PartitionId { topic: topic.id, index });
@@ -147,7 +149,7 @@ impl LocalReader {
     }
 
     /// Append time of the batch that contains `offset`, in milliseconds since the epoch. Does not read the batch.
-    /// `None` outside of the log, and if the index with the time was lost.
+    /// `None` if the offset is outside the log, or if the index with the time was lost.
     pub fn append_ms(&self, topic: &Topic, index: u32, offset: Offset) -> Result<Option<i64>, AccessError> {
         let log = self.led_partition(topic, index)?.log;
         Ok(log
@@ -155,7 +157,7 @@ impl LocalReader {
             .filter(|append_ms| *append_ms != partition_log::UNKNOWN_TIME))
     }
 
-    /// KIP-320: (largest epoch not above `epoch`, its end offset); `None` for an unknown epoch.
+    /// Returns the largest leader epoch not above `epoch`, and its end offset (KIP-320). `None` for an unknown epoch.
     pub fn epoch_end(&self, topic: &Topic, index: u32, epoch: i32) -> Result<Option<(i32, Offset)>, AccessError> {
         Ok(self.led_partition(topic, index)?.epoch_end(epoch))
     }

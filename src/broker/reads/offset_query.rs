@@ -1,4 +1,4 @@
-//! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader behind a read barrier.
+//! Offset queries (ListOffsets, OffsetForLeaderEpoch). The partition's leader serves them after a read barrier.
 
 use crate::entry_ids::{EntryId, first_from, id_ms_before};
 use crate::reads::local::storage;
@@ -11,12 +11,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// What to find.
+/// What an offset query searches for in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// Only the partition's own offsets.
+    /// No search: returns only the partition's offsets, such as its log start and high watermark.
     Offsets,
-    /// The same without a read barrier, so the offsets may be too low. No client may get them as a final answer.
+    /// Like `Offsets`, but without a read barrier, so the offsets may be too low. Never return them to a client as a
+    /// final result.
     Unconfirmed,
     /// The log start, and the epoch of its record.
     Earliest,
@@ -24,19 +25,19 @@ pub enum OffsetQuery {
     ByTimestamp(i64),
     /// The record with the largest timestamp. As in Kafka, it may be a deleted record of the first batch.
     MaxTimestamp,
-    /// The largest epoch not above this one, and the first offset after it (KIP-320).
+    /// The largest epoch not above the given epoch, and the first offset after that epoch (KIP-320).
     EpochEnd(i32),
-    /// The record at this offset or, if it is not stored, the nearest one. Its timestamp is the append time. Nothing is
-    /// found if the index has lost that.
+    /// The record at this offset or, if that record is not stored, the nearest record. The result's timestamp is the
+    /// append time. Nothing is found if the index has lost the append time.
     AppendTime(Offset),
     /// The first record appended at this time or later, in milliseconds since the epoch.
     Since(i64),
-    /// The first offset whose [id](crate::entry_ids) is at least this one, or the end.
+    /// The first offset whose [id](crate::entry_ids) is at least the given id, or the log end if there is none.
     FromId(EntryId),
-    /// The same without a read barrier, so the end may be too low.
+    /// Like `FromId`, but without a read barrier, so the log end may be too low.
     UnconfirmedFromId(EntryId),
-    /// The last record before this offset. Its timestamp is its id time. If it is deleted or its time is lost, it is found
-    /// only at the end of the partition.
+    /// The last record before this offset. The result's timestamp is the time part of the record's id. A record that
+    /// was deleted or whose time was lost is found only at the end of the partition.
     IdBefore(Offset),
 }
 
@@ -56,18 +57,17 @@ impl OffsetQuery {
 pub struct OffsetQueryResult {
     /// The partition's own offsets, taken before the search.
     pub offsets: PartitionOffsets,
-    /// What the search has found.
+    /// The match of the search. `None` if nothing matched or the query has no search.
     pub found: Option<OffsetMatch>,
 }
 
 /// An offset that a search has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetMatch {
-    /// The offset.
     pub offset: Offset,
-    /// Milliseconds since the epoch. Only searches by time have it.
+    /// Milliseconds since the epoch. Set only by searches by time.
     pub timestamp: Option<i64>,
-    /// Searches by append time don't have it.
+    /// The leader epoch at the offset. Not set by searches by append time or by id.
     pub leader_epoch: Option<i32>,
 }
 
@@ -92,16 +92,13 @@ impl OffsetMatch {
 /// An [`OffsetQuery`] for one partition.
 #[derive(Clone, Debug)]
 pub struct PartitionQuery {
-    /// The partition's topic.
     pub topic: Arc<Topic>,
-    /// The partition's number.
+    /// The partition's index within its topic.
     pub index: u32,
-    /// What to find.
     pub query: OffsetQuery,
 }
 
 impl PartitionQuery {
-    /// A query for the partition `index` of `topic`.
     pub fn new(topic: &Arc<Topic>, index: u32, query: OffsetQuery) -> Self {
         let topic = topic.clone();
         Self { topic, index, query }
@@ -165,7 +162,8 @@ impl LocalReader {
     }
 }
 
-/// Finds the record with the largest timestamp. Within its batch, a record that is not deleted comes first.
+/// Finds the record with the largest timestamp. Within the batch that has this timestamp, a record that is not deleted
+/// is preferred.
 fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadError> {
     let Some(offset) = log.batch_with_max_timestamp()? else {
         return Ok(None);
@@ -184,14 +182,14 @@ fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadErr
             }));
         }
     }
-    // The batch has no such record if it is a filler.
+    // A filler batch has no record with its maximum timestamp, so search on from there.
     find(log, offset, header.max_timestamp)
 }
 
 /// Finds the first record at or after `timestamp` in the batches from `offset` on. Decompresses up to a limit.
 fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<OffsetMatch>, ReadError> {
     let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-    // A second batch is needed only if the matching records of the first lie below the log start.
+    // A second batch is needed only if the matching records of the first batch lie below the log start.
     while let Some((header, batch)) = read_batch(log, offset)? {
         let found = find_by_timestamp(&batch, log.log_start(), timestamp, limit);
         if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {
@@ -206,7 +204,7 @@ fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option
     Ok(None)
 }
 
-/// The batch that contains `offset`, or the first stored one if that was deleted. `None` at the end of the log.
+/// The batch that contains `offset`, or the first stored batch if `offset` was deleted. `None` at the end of the log.
 fn read_batch(log: &PartitionLog, mut offset: Offset) -> Result<Option<(BatchHeader, Bytes)>, ReadError> {
     offset = offset.max(log.log_start());
     let slice = loop {

@@ -1,4 +1,4 @@
-//! Reads from any partition: each query is tried here first, and then sent to the member that leads its partition.
+//! Reads from any partition. Each query is tried on this node first, and otherwise sent to the partition's leader.
 
 use crate::entry_ids::{EntryId, first_from};
 use crate::{
@@ -33,7 +33,7 @@ impl Queries {
             .map(|partition| (partition.id(), partition.query))
             .collect();
         let unconfirmed = self.local.unconfirmed(&by_id).await;
-        let responses = if slow {
+        let results = if slow {
             let local = self.local.clone();
             let all = queries.clone();
             let read = move || {
@@ -42,7 +42,7 @@ impl Queries {
                     .collect()
             };
             match storage::threads::blocking(read).await {
-                Ok(responses) => responses,
+                Ok(results) => results,
                 Err(error) => return all_failed(queries.len(), &error),
             }
         } else {
@@ -51,7 +51,7 @@ impl Queries {
                 .map(|partition| self.local.query_offset(partition, &unconfirmed))
                 .collect()
         };
-        self.remote.query_offsets(&queries, responses).await
+        self.remote.query_offsets(&queries, results).await
     }
 
     /// [`Self::query_offsets`] for one partition.
@@ -66,8 +66,8 @@ impl Queries {
         {
             return Ok(found);
         }
-        let mut responses = self.query_offsets(vec![PartitionQuery::new(topic, index, query)]).await;
-        responses.pop().unwrap_or(Err(AccessError::NotLeader))
+        let mut results = self.query_offsets(vec![PartitionQuery::new(topic, index, query)]).await;
+        results.pop().unwrap_or(Err(AccessError::NotLeader))
     }
 
     /// The first offset whose id is at least `id`, if this node follows the partition and has such a record.
@@ -88,39 +88,40 @@ impl Queries {
         (is_served && offset < offsets.log_end).then_some(OffsetQueryResult { offsets, found })
     }
 
-    /// Runs reads on this node's replicas, and the rest on the leaders, with one request to each of them. Returns the
-    /// results in order. Once a member has read more bytes than the reads ask for, the rest of them returns no batches,
-    /// though there are some.
+    /// Runs reads on this node's replicas, and sends the remaining reads to their leaders, with one request per leader.
+    /// Returns the results in order. Once a member has read more bytes than its reads request in total, its remaining
+    /// reads return no batches, even if batches exist.
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
-        let responses = self.read_current(&queries).await;
-        self.local.count_runs(queries.iter().map(BatchQuery::id), &responses);
-        self.remote.read_batch_runs(&queries, responses).await
+        let results = self.read_current(&queries).await;
+        self.local.count_runs(queries.iter().map(BatchQuery::id), &results);
+        self.remote.read_batch_runs(&queries, results).await
     }
 
-    /// Reads the partitions that this node leads, and those whose replicas are current enough.
+    /// Reads the partitions that this node leads, and the followed partitions whose replicas are current enough.
     async fn read_current(&self, queries: &[BatchQuery]) -> Vec<Result<BatchRun, AccessError>> {
         let followed: BTreeSet<RangeId> = queries
             .iter()
             .filter_map(|query| Some(self.local.ranges.followed(query.id())?.range.id()))
             .collect();
         if followed.iter().all(|range| self.follower_reads.has_lease(*range)) {
-            let responses = self.read_here(queries, followed.clone()).await;
-            if followed.is_empty() || self.use_leases(queries, &responses) {
-                return responses;
+            let results = self.read_here(queries, followed.clone()).await;
+            if followed.is_empty() || self.use_leases(queries, &results) {
+                return results;
             }
         }
         let current = Box::pin(self.follower_reads.catch_up(&followed)).await;
-        let responses = self.read_here(queries, current).await;
-        // The next reads of a backlog need no round trip then.
-        self.use_leases(queries, &responses);
-        responses
+        let results = self.read_here(queries, current).await;
+        // Request read leases, so that the next reads of a backlog need no round trip to the leader.
+        self.use_leases(queries, &results);
+        results
     }
 
-    /// Whether read leases cover all responses from followed copies. Requests those that are missing or old.
-    fn use_leases(&self, queries: &[BatchQuery], responses: &[Result<BatchRun, AccessError>]) -> bool {
+    /// Whether read leases cover all results that came from follower replicas. Requests the leases that are missing or
+    /// old.
+    fn use_leases(&self, queries: &[BatchQuery], results: &[Result<BatchRun, AccessError>]) -> bool {
         let mut is_covered = true;
-        for (query, response) in queries.iter().zip(responses) {
-            let Ok(run) = response else { continue };
+        for (query, result) in queries.iter().zip(results) {
+            let Ok(run) = result else { continue };
             let led = self.local.offsets(&query.topic, query.index);
             if !led.is_ok_and(|led| led.leader_epoch == run.offsets.leader_epoch) {
                 is_covered &= self.follower_reads.covers(query.id(), &run.offsets, run.end(query));
@@ -132,12 +133,12 @@ impl Queries {
     async fn read_here(
         &self,
         queries: &[BatchQuery],
-        follower_reads: BTreeSet<RangeId>,
+        followed_ranges: BTreeSet<RangeId>,
     ) -> Vec<Result<BatchRun, AccessError>> {
         let local = self.local.clone();
         let all = queries.iter().cloned().map(Ok).collect();
-        let responses = storage::threads::blocking(move || local.read_batch_runs(all, &follower_reads)).await;
-        responses.unwrap_or_else(|error| all_failed(queries.len(), &error))
+        let results = storage::threads::blocking(move || local.read_batch_runs(all, &followed_ranges)).await;
+        results.unwrap_or_else(|error| all_failed(queries.len(), &error))
     }
 
     /// [`Self::read_batch_runs`] for the batches of one partition from `offset` on.
@@ -160,7 +161,7 @@ impl Queries {
     }
 }
 
-/// The responses to reads whose thread has panicked.
+/// Returns `count` errors, for reads whose thread has panicked.
 fn all_failed<T>(count: usize, error: &impl Display) -> Vec<Result<T, AccessError>> {
     let failed = || ReadError::Storage {
         file: "the partition's log".to_owned(),

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use storage::ids::PartitionId;
 use tokio::sync::Notify;
 
-/// Subscriptions to more partitions than this are wide.
+/// A subscription to more partitions than this is "wide": it is stored once, instead of once per partition.
 const MAX_NARROW_PARTITIONS: usize = 16;
 
 /// The waiting subscriptions of a node.
@@ -28,7 +28,8 @@ struct Waiting {
     next: u64,
     /// Keyed by partition and subscription, so that an append visits only the subscriptions to its partition.
     narrow: BTreeMap<(PartitionId, u64), Arc<Notify>>,
-    /// Keyed by subscription, with its partitions: adding each of them to `narrow` would cost more than a fetch.
+    /// Wide subscriptions by number, each with its partitions. Adding all those partitions to `narrow` would cost more
+    /// than the fetch itself.
     wide: BTreeMap<u64, (BTreeSet<PartitionId>, Arc<Notify>)>,
 }
 
@@ -62,7 +63,8 @@ impl Wakeups {
         self.wake_for_routes();
     }
 
-    /// Lets all subscribers check which copy serves them. An idle partition stays idle unless its route has changed.
+    /// Wakes all subscribers, so that they check which replica serves them. An idle partition stays idle unless its
+    /// route has changed.
     pub(crate) fn wake_for_routes(&self) {
         self.trackers.lock().signal_all();
         fence(Ordering::SeqCst);
@@ -78,7 +80,8 @@ impl Wakeups {
     pub(crate) fn subscribe(self: &Arc<Self>, partitions: &[PartitionId]) -> Subscription {
         let notify = Arc::new(Notify::new());
         let is_wide = partitions.len() > MAX_NARROW_PARTITIONS;
-        // Outside of the lock, for which all appends wait: there may be thousands of partitions.
+        // Build the set before taking the lock: there may be thousands of partitions, and all appends wait for the
+        // lock.
         let wanted: Option<BTreeSet<PartitionId>> = is_wide.then(|| partitions.iter().copied().collect());
         let narrow = (!is_wide).then(|| partitions.into());
         let number = self.change(|waiting| {
@@ -119,7 +122,7 @@ pub struct Subscription {
     wakeups: Arc<Wakeups>,
     notify: Arc<Notify>,
     number: u64,
-    /// Its partitions, unless it is wide.
+    /// The subscribed partitions. `None` for a wide subscription, whose partitions are in `Waiting::wide`.
     narrow: Option<SmallVec<[PartitionId; 1]>>,
 }
 
@@ -228,7 +231,7 @@ mod tests {
                 assert!(woken(&mut subscription));
                 if begun.elapsed() > Duration::from_secs(60) {
                     let left = subscriptions.len();
-                    // To drop them would take as long.
+                    // Dropping the remaining subscriptions would be just as slow, so leak them.
                     subscriptions.for_each(std::mem::forget);
                     panic!("too slow: {left} subscriptions are left");
                 }

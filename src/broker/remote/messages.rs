@@ -150,12 +150,12 @@ impl From<ReadFailure> for AccessError {
 
 /// A result of a read in one partition, as sent to another member.
 pub(super) trait PartitionResult: Sized {
-    /// The partition's offsets, and the message without them.
+    /// Returns the partition's offsets, and a response in which the offset fields are not yet set.
     fn encode(&self) -> (&PartitionOffsets, PartitionResponse);
     fn decode(offsets: PartitionOffsets, response: PartitionResponse) -> Self;
 }
 
-/// Without the records, which are sent separately.
+/// The encoding omits the records, which are sent separately.
 impl PartitionResult for Fetched {
     fn encode(&self) -> (&PartitionOffsets, PartitionResponse) {
         let diverging = self.diverging.map(|(leader_epoch, offset)| FoundOffset {

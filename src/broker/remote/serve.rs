@@ -1,4 +1,4 @@
-//! Answers other members for the partitions and positions that this node leads.
+//! Serves other members' requests for the partitions and committed offsets whose ranges this node leads.
 
 use super::RemoteFetchRequest;
 use super::messages::{self, PartitionResult, encode};
@@ -30,12 +30,12 @@ use storage::machine::LogIndex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// Maximal bytes of records in one part of a response.
+/// Maximum bytes of records in one part of a response.
 const MAX_PART_BYTES: usize = 256 << 10;
 /// Records of at least this size are sent as they are; smaller ones are combined.
 const MIN_UNCOMBINED_BYTES: usize = 64 << 10;
 
-/// Answers the requests of other members.
+/// Serves the requests of other members.
 pub(crate) struct MemberServer {
     pub sessions: LeaderSessions,
     pub catalog: Catalog,
@@ -47,26 +47,26 @@ pub(crate) struct MemberServer {
 }
 
 impl MemberServer {
-    /// Answers for as long as the result is kept.
+    /// Starts serving requests, until the returned `Arc` is dropped.
     pub fn open(self, forward: &Forward) -> Arc<Self> {
         let server = Arc::new(self);
         let weak = Arc::downgrade(&server);
-        forward.open(ForwardEndpoint::Broker, move |request, response| {
+        forward.open(ForwardEndpoint::Broker, move |request, sender| {
             let server = weak.upgrade();
             async move {
                 let server = server.ok_or_else(|| HandlerError("this node is stopping".into()))?;
-                server.respond(request, &response).await
+                server.respond(request, &sender).await
             }
         });
         server
     }
 
-    async fn respond(self: &Arc<Self>, request: Request, response: &ResponseSender) -> Result<(), HandlerError> {
+    async fn respond(self: &Arc<Self>, request: Request, sender: &ResponseSender) -> Result<(), HandlerError> {
         let unknown = || HandlerError("the request was sent by a newer version".into());
         let part = match request {
-            Request::Fetch(fetch) => return self.serve_fetch(fetch, response).await,
+            Request::Fetch(fetch) => return self.serve_fetch(fetch, sender).await,
             Request::Commits(query) => {
-                self.follower_reads.respond(&query, response).await;
+                self.follower_reads.respond(&query, sender).await;
                 return Ok(());
             }
             Request::Deletion(notice) => {
@@ -138,7 +138,7 @@ impl MemberServer {
             Request::Chunk(query) => {
                 let logs = self.local.logs.clone();
                 let read = storage::threads::blocking(move || read_chunk(&logs, query)).await;
-                // No bytes mean that this replica can't be read. An error would look like a fault of the network.
+                // An empty chunk means that this replica can't be read. An error would look like a network fault.
                 Part::Chunk(read.map_err(failed)?.unwrap_or_default())
             }
             Request::Kafka(_)
@@ -148,7 +148,7 @@ impl MemberServer {
             | Request::QueueQuery(_)
             | Request::QueueChange(_) => return Err(unknown()),
         };
-        response.send(part).await;
+        sender.send(part).await;
         Ok(())
     }
 
@@ -163,14 +163,14 @@ impl MemberServer {
         Ok(Part::Partitions(PartitionResponses { partitions }))
     }
 
-    /// The topic in this node's catalog. An unknown topic (not yet declared here, or dropped) is answered as "not
+    /// Looks up the topic in this node's catalog. An unknown topic (not yet declared here, or dropped) yields "not
     /// leader".
     fn topic(&self, partition: PartitionId) -> Result<Arc<Topic>, AccessError> {
         let view = self.catalog.view();
         view.topic_by_id(partition.topic).cloned().ok_or(AccessError::NotLeader)
     }
 
-    /// Answers a fetch, and may wait for more records.
+    /// Serves a fetch, and may wait for more records.
     ///
     /// ```text
     ///   pass --enough, an error, nothing to wait for--> end
@@ -179,7 +179,7 @@ impl MemberServer {
     ///            ^                |no                                      changed since the first one.
     ///            +----- more -----+          deadline --> pass if anything changed, end
     /// ```
-    async fn serve_fetch(&self, mut fetch: RecordFetch, response: &ResponseSender) -> Result<(), HandlerError> {
+    async fn serve_fetch(&self, mut fetch: RecordFetch, sender: &ResponseSender) -> Result<(), HandlerError> {
         let update = fetch.session.take();
         let session = update
             .map(|update| self.sessions.update(&self.local, update))
@@ -192,7 +192,7 @@ impl MemberServer {
         }
         if requested.wait.is_zero() {
             return self
-                .send(self.read_pass(&requested).await, &requested, named, response)
+                .send(self.read_pass(&requested).await, &requested, named, sender)
                 .await;
         }
         let until = Instant::now() + requested.wait;
@@ -206,7 +206,7 @@ impl MemberServer {
         let first = self.read_pass(&requested).await;
         let mut over = is_enough(&first);
         let mut reported = first.seen;
-        self.send(first, &requested, named, response).await?;
+        self.send(first, &requested, named, sender).await?;
         while !over {
             tokio::select! {
                 () = subscription.changed() => {}
@@ -222,23 +222,23 @@ impl MemberServer {
             let pass = self.read_pass(&requested).await;
             over |= is_enough(&pass);
             if over && (pass.failed || pass.seen != reported) {
-                self.send(pass, &requested, named, response).await?;
+                self.send(pass, &requested, named, sender).await?;
             } else if !over && pass.seen.available > reported.available {
-                // Keep the old marks: if they changed, the last pass must report them.
+                // Keep the old `offsets`: if the high watermarks or log starts changed, the last pass must report them.
                 reported.available = pass.seen.available;
-                response.send(Part::Available(reported.available as u64)).await;
+                sender.send(Part::Available(reported.available as u64)).await;
             }
         }
         Ok(())
     }
 
-    /// Sends a pass. The first `named` partitions are those of the request, and the others those of its session.
+    /// Sends the results of a pass. The first `named` partitions come from the request, and the rest from its session.
     async fn send(
         &self,
         pass: PassResults,
         requested: &RemoteFetchRequest,
         named: usize,
-        response: &ResponseSender,
+        sender: &ResponseSender,
     ) -> Result<(), HandlerError> {
         if requested.parts.len() > named {
             let partitions = requested.parts[named..]
@@ -246,19 +246,19 @@ impl MemberServer {
                 .copied()
                 .map(messages::encode_part)
                 .collect();
-            response.send(Part::Woken(WokenPartitions { partitions })).await;
+            sender.send(Part::Woken(WokenPartitions { partitions })).await;
         }
         let partitions = pass.responses.iter().map(encode).collect();
-        response.send(Part::Partitions(PartitionResponses { partitions })).await;
-        for ((place, fetched), (id, _)) in (0..).zip(pass.responses).zip(&requested.parts) {
+        sender.send(Part::Partitions(PartitionResponses { partitions })).await;
+        for ((index, fetched), (id, _)) in (0..).zip(pass.responses).zip(&requested.parts) {
             let Ok(Fetched { slice, .. }) = fetched else { continue };
             self.local.count_sent(*id, slice.bytes);
-            send_records(place, slice.pieces, response).await?;
+            send_records(index, slice.pieces, sender).await?;
         }
         Ok(())
     }
 
-    /// Reads all parts; cold data is first loaded on a blocking thread.
+    /// Reads all partitions of the fetch. Cold data is first loaded on a blocking thread.
     async fn read_pass(&self, requested: &RemoteFetchRequest) -> PassResults {
         let limit = ReadLimit {
             max_bytes: requested.max_bytes,
@@ -274,7 +274,7 @@ impl MemberServer {
                 let topic = self.topic(*partition)?;
                 self.local.fetch(&topic, partition.index, from, limit, disk)
             });
-            let reported = match read {
+            let result = match read {
                 Ok(Some(fetched)) => {
                     pass.failed |= fetched.diverging.is_some();
                     pass.seen.available += fetched.available(from.max_bytes);
@@ -288,13 +288,13 @@ impl MemberServer {
                     Err(error)
                 }
             };
-            pass.responses.push(reported);
+            pass.responses.push(result);
         }
         pass
     }
 }
 
-/// What the last part reported.
+/// A summary of one pass of a fetch. Comparing two summaries shows whether anything changed between the passes.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct FetchProgress {
     /// Bytes that count towards `min_bytes`.
@@ -310,12 +310,10 @@ struct PassResults {
     seen: FetchProgress,
 }
 
-async fn send_records(partition: u32, pieces: Vec<Piece>, response: &ResponseSender) -> Result<(), HandlerError> {
+async fn send_records(partition: u32, pieces: Vec<Piece>, sender: &ResponseSender) -> Result<(), HandlerError> {
     let send = async |records: Bytes| {
         if !records.is_empty() {
-            response
-                .send(Part::Records(FetchedRecords { partition, records }))
-                .await;
+            sender.send(Part::Records(FetchedRecords { partition, records })).await;
         }
     };
     let mut small = BytesMut::new();
@@ -324,7 +322,7 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, response: &ResponseSen
             let part;
             (part, piece) = match piece {
                 Piece::Memory(_) | Piece::Buffered(_) => (next_part(&mut piece), piece),
-                // It may block on the disk.
+                // Reading a file may block on the disk.
                 _ => storage::threads::blocking(move || (next_part(&mut piece), piece))
                     .await
                     .map_err(failed)?,
@@ -344,7 +342,7 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, response: &ResponseSen
     Ok(())
 }
 
-/// Takes the first bytes of a piece.
+/// Removes and returns up to `MAX_PART_BYTES` from the front of a piece.
 fn next_part(piece: &mut Piece) -> io::Result<Bytes> {
     match piece {
         Piece::Memory(bytes) | Piece::Buffered(bytes) => Ok(bytes.split_to(MAX_PART_BYTES.min(bytes.len()))),

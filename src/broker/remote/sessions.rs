@@ -1,5 +1,5 @@
 //! Fetch sessions between members. A member without a replica names the idle partitions of a client's session once. The
-//! leader then adds those that have changed to each of its fetches.
+//! leader then adds the idle partitions that have changed to each of that member's fetches.
 //!
 //! A changed partition is added until the member removes it from the session, so a cancelled fetch loses nothing.
 //! The leader may forget a session at any time. It then fails the fetch, and the member names all partitions again.
@@ -16,14 +16,15 @@ use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::time::Instant;
 
-/// Maximum size of a leader's sessions, in partitions: about 32 MiB. The least recently used sessions make room.
+/// Maximum total size of a leader's sessions, in partitions: about 32 MiB. Beyond it, the least recently used sessions
+/// are evicted.
 const MAX_TOTAL_SIZE: usize = 160_000;
 /// A session takes as much memory as this many partitions.
 const SESSION_SIZE: usize = 16;
-/// A session that is unused for this long ends when another one is used.
+/// A session that has been unused for this long is removed the next time any session is used.
 const EXPIRY: Duration = Duration::from_secs(120);
 
-/// The requesting member's side of a session: the changes that the leader has not got yet.
+/// The requesting member's side of a session: the changes that have not yet been sent to the leader.
 #[derive(Clone, Debug)]
 pub struct RemoteSession {
     id: u64,
@@ -33,7 +34,7 @@ pub struct RemoteSession {
 }
 
 impl RemoteSession {
-    /// A session without partitions. `id` must be random.
+    /// Creates a session without partitions. `id` must be random.
     pub fn new(id: u64) -> Self {
         Self {
             id,
@@ -55,7 +56,8 @@ impl RemoteSession {
         }
     }
 
-    /// Takes the changes for the next fetch. If that gets no response, the session must not be used again.
+    /// Takes the changes to send with the next fetch. If that fetch gets no response, the session must not be used
+    /// again.
     pub fn take_changes(&mut self) -> Self {
         let changes = std::mem::replace(self, Self::new(self.id));
         self.is_new = false;
@@ -107,7 +109,8 @@ impl LeaderSession {
         SESSION_SIZE + idle.len()
     }
 
-    /// Appends the changed partitions that `parts` lacks after its first `named`. Returns whether there were any.
+    /// Appends the session's changed partitions to `parts`, unless they are already listed after the first `named`
+    /// entries. Returns whether any partition was appended.
     pub fn add_changed(&self, parts: &mut Vec<(PartitionId, FetchFrom)>, named: usize) -> bool {
         let known: BTreeSet<_> = parts[named..].iter().map(|(id, _)| *id).collect();
         let before = parts.len();
@@ -118,7 +121,7 @@ impl LeaderSession {
     }
 }
 
-/// The sessions that other members have at this one.
+/// The fetch sessions that other members have open at this member.
 #[derive(Default)]
 pub(crate) struct LeaderSessions(Mutex<SessionTable>);
 
@@ -167,7 +170,7 @@ impl SessionTable {
         Some(stored.session)
     }
 
-    /// Returns the sessions that have expired or made room.
+    /// Inserts a session. Returns the sessions that were removed because they expired or to free capacity.
     fn insert(&mut self, id: u64, session: Arc<LeaderSession>, size: usize) -> Vec<Arc<LeaderSession>> {
         let mut ended = Vec::from_iter(self.remove(id));
         while let Some(&(used, oldest)) = self.by_use.first()

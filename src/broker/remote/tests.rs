@@ -145,7 +145,7 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
         );
         assert!(is_consecutive(&found), "{found:?}");
     }
-    // The whole partition, from its end to its start.
+    // Read the whole partition backwards, from its end to its start.
     let index = trio.partition_of(&topic, 2);
     let mut end = Offset::MAX;
     let mut seen = 0;
@@ -204,7 +204,7 @@ async fn requests_are_not_forwarded_twice() {
     let topic = trio.topic("t").await;
     let index = trio.partition_of(&topic, 2);
     trio.append(&topic, index, &[1]).await;
-    // A member that takes another one for the leader.
+    // Send the request to a member that is not the leader, as a member with a stale route would.
     let range = topic.partitions[index as usize];
     let lost = &trio.get(1).broker;
     let term = trio.get(2).broker.local.offsets(&topic, index).unwrap().leader_epoch as u64;
@@ -445,7 +445,7 @@ fn fetch() -> impl Strategy<Value = RemoteFetchRequest> {
     )
 }
 
-/// Sends a result to another member, and compares what arrives with `same`.
+/// Encodes and decodes a result as if it were sent to another member, and compares both values with `same`.
 fn round_trip<T: PartitionResult>(
     result: Result<T, u8>,
     same: impl FnOnce(&T, &T) -> bool,

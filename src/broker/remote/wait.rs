@@ -1,4 +1,5 @@
-//! Waits for records in partitions that other members lead. `LocalReader::subscribe` does the same for those led here.
+//! Waits for records in partitions that other members lead. `LocalReader::subscribe` covers the partitions that this
+//! node leads.
 
 use super::{FetchFrom, RemoteFetchPart, RemoteFetchRequest, RemoteReader};
 use cluster::catalog::Topic;
@@ -15,8 +16,8 @@ const REQUEST_WAIT: Duration = Duration::from_secs(30);
 const UNREACHABLE_DELAY: Duration = Duration::from_millis(200);
 
 impl RemoteReader {
-    /// Resolves when one of these partitions may have records from its offset on, and after `wait`. Each leader gets
-    /// one request. Partitions led here don't count: without others, this never resolves.
+    /// Resolves when one of these partitions may have records from its offset on, or after `wait`. Each leader gets one
+    /// request. Partitions that this node leads are ignored; if no partition has a remote leader, this never resolves.
     pub(crate) async fn wait_for_records(&self, partitions: Vec<(Arc<Topic>, u32, Offset)>, wait: Duration) {
         let mut leaders: BTreeMap<NodeId, Vec<(PartitionId, FetchFrom)>> = BTreeMap::new();
         for (topic, index, offset) in partitions {
@@ -43,13 +44,15 @@ impl RemoteReader {
         }
     }
 
-    /// Waits at another member, or pauses if it is unreachable. The records are read again afterwards.
+    /// Waits for records at a remote leader, or pauses if the leader is unreachable. The caller reads the records
+    /// afterwards.
     async fn wait_at_leader(&self, node: NodeId, parts: Vec<(PartitionId, FetchFrom)>, wait: Duration) {
         let requested = RemoteFetchRequest {
             wait,
             min_bytes: 1,
             max_bytes: 1,
-            // The response ends once there is a batch, without it: the caller reads it anyway.
+            // The response ends as soon as a batch exists, but omits the batch, because the caller reads it afterwards
+            // anyway.
             first_whole: false,
             parts,
         };

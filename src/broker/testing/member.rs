@@ -44,7 +44,8 @@ pub async fn until(what: &str, mut check: impl FnMut() -> bool) {
 }
 
 impl TestMember {
-    /// All [`MEMBERS`] and their addresses. The first one holds the catalog; the others wait to become replicas.
+    /// Starts all [`MEMBERS`], and returns them with their addresses. The first member holds the catalog; the other
+    /// members wait to become replicas.
     pub async fn all(config: HostConfig) -> (Vec<Self>, Arc<BTreeMap<NodeId, String>>) {
         let mut listeners = Vec::new();
         let mut addresses = BTreeMap::new();

@@ -19,8 +19,8 @@ impl ReplicatedCluster {
         Self::electing(Duration::from_secs(200)).await
     }
 
-    /// For tests that stop a leader: elections start after this lease, on a busy machine also while the leader
-    /// lives.
+    /// Starts a cluster for tests that stop a leader. Elections start after `lease`, on a busy machine even while the
+    /// leader is running.
     pub async fn electing(lease: Duration) -> Self {
         Self::with(HostConfig {
             lease,
@@ -42,7 +42,7 @@ impl ReplicatedCluster {
         &self.members[id as usize - 1]
     }
 
-    /// Adds replicas on all members to a range of node 1.
+    /// Replicates a range that node 1 leads to all other members.
     async fn replicate(&self, range: RangeId) {
         let host = &self.member(1).host;
         for id in [2, 3] {
@@ -76,14 +76,14 @@ impl ReplicatedCluster {
         topic
     }
 
-    /// Transfers leadership of a range. Another member may win it nevertheless.
+    /// Requests one leadership transfer to the member `to`. Another member may still win the election.
     pub async fn hand_over(&self, range: RangeId, to: u128) {
         if let Some(leader) = self.leader(range) {
             let _ = self.member(leader).host.transfer_leader(range, NodeId(to)).await;
         }
     }
 
-    /// Transfers leadership until the member leads.
+    /// Repeats the leadership transfer until the member `to` leads the range.
     pub async fn give(&self, range: RangeId, to: u128) {
         let given = tokio::time::timeout(Duration::from_secs(90), async {
             while self.leader(range) != Some(to) {
@@ -94,7 +94,7 @@ impl ReplicatedCluster {
         given.await.expect("a member comes to lead");
     }
 
-    /// The member that leads a data range and is ready to answer.
+    /// The member that leads a data range and is ready to serve.
     pub fn leader(&self, range: RangeId) -> Option<u128> {
         let leading = self.members.iter().filter(|m| m.leads(range)).map(|m| {
             let term = m.broker.ranges.leadership(range).map(|l| l.borrow().term);

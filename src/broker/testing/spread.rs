@@ -1,5 +1,5 @@
-//! Three members, where each range has a single replica, on the member given by its number. So tests know who leads a
-//! range, and who has no data of it.
+//! A cluster of three members in which each range has a single replica, on the member that the range's number selects.
+//! So tests know which member leads a range, and which members have none of its data.
 
 use super::member::{MEMBERS, TestMember, until};
 use super::store::{self, batch_at, define, partitions, to};
@@ -63,7 +63,7 @@ impl SpreadCluster {
         led.expect("every member leads a partition") as u32
     }
 
-    /// A topic with ranges on all members. Returns once all members know it.
+    /// Declares a topic with ranges on all members. Returns once all members know the topic.
     pub async fn topic(&self, name: &str) -> Arc<Topic> {
         let catalog = self.get(1).broker.catalog();
         let topic = define(catalog, name, partitions(6)).await;
@@ -77,7 +77,7 @@ impl SpreadCluster {
         topic
     }
 
-    /// Starts a range on its member, and reports the leader to the others.
+    /// Starts a range on its member, and reports that leader to all members.
     async fn serve(&self, id: RangeId) {
         let leader = self.get(leads(id));
         if leader.broker.ranges.leadership(id).is_some() {
@@ -94,14 +94,14 @@ impl SpreadCluster {
     /// Appends a batch with these timestamps on the partition's leader.
     pub async fn append(&self, topic: &Topic, index: u32, timestamps: &[i64]) {
         let batch = to(topic, index, batch_at(timestamps));
-        let responses = self
+        let results = self
             .leader(topic, index)
             .broker
             .appender
             .append(vec![batch])
             .await
             .await;
-        assert!(responses.iter().all(Result::is_ok), "{responses:?}");
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
     }
 
     /// Stops a member at once.

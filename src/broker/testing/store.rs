@@ -161,7 +161,7 @@ pub async fn define(catalog: &Catalog, name: &str, spec: TopicSpec) -> Arc<Topic
     topic
 }
 
-/// A configuration without periodic work.
+/// A broker configuration in which retention does not run during a test.
 pub fn config() -> BrokerConfig {
     BrokerConfig {
         retention_interval: Duration::from_secs(24 * 60 * 60),
@@ -169,7 +169,7 @@ pub fn config() -> BrokerConfig {
     }
 }
 
-/// Segments that fill up after a few batches.
+/// A log configuration whose segments fill up after a few batches.
 pub fn log_config() -> LogConfig {
     LogConfig {
         dir: "/data/partitions".into(),
@@ -180,7 +180,7 @@ pub fn log_config() -> LogConfig {
     }
 }
 
-/// A small write-ahead log.
+/// A host configuration with a small write-ahead log.
 pub fn host_config() -> HostConfig {
     HostConfig {
         wal: WalConfig {

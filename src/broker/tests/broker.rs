@@ -1,4 +1,4 @@
-//! The broker over real ranges.
+//! Tests of the broker on real Raft ranges.
 
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
 use crate::maintenance::compaction::compacted_end;
@@ -19,7 +19,7 @@ use storage::clock::own_ms;
 use storage::fs::MemoryFs;
 use storage::ids::{DatabaseId, PartitionId, UserId};
 
-/// What a query finds in the first partition.
+/// Runs `query` on the topic's first partition, and returns the offset, timestamp and leader epoch of the match.
 fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset, i64, i32)> {
     let query = PartitionQuery::new(topic, 0, query);
     let found = store
@@ -133,7 +133,7 @@ async fn appends_are_counted_once_also_after_a_restart() {
     assert_eq!(metrics.append_seconds.count(), 1);
     let ranges = store.broker.catalog().view().ranges().count() as u64;
     assert_eq!(store.broker.routes().elections_won(), ranges + 1, "and the catalog's");
-    // The write-ahead log is applied again.
+    // The restart replays the write-ahead log.
     let store = store.crash().await;
     assert_eq!(store.broker.local.offsets(&topic, 0).unwrap().log_end, Offset(3));
     assert_eq!(counted(&store), (0, 0));
@@ -163,7 +163,7 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(header.max_timestamp, appended.log_append_time);
     assert_eq!(header.crc, batch_crc(&stored));
-    // A repeat returns the append time of the original.
+    // A duplicate batch returns the append time of the original.
     let again = store.broker.appender.append(vec![to(&topic, 0, sent)]).await.await;
     assert_eq!(again[0], Ok(appended));
     let found = find(&store, &topic, OffsetQuery::ByTimestamp(before));
@@ -406,7 +406,7 @@ async fn epochs_end_where_the_next_begins() {
         Some((second, Offset(6)))
     );
     assert_eq!(store.broker.local.epoch_end(&topic, 0, second + 1).unwrap(), None);
-    // As in Kafka, an epoch before the first one ends where the first begins.
+    // As in Kafka, an epoch older than the log's first epoch ends where the first epoch begins.
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, first - 1).unwrap(),
         Some((first - 1, Offset(0)))
@@ -623,7 +623,7 @@ async fn producer_ids_are_never_given_twice() {
     }
 }
 
-/// Regression: the later of two clocks that disagree stamps records, and its stamps expired all producers.
+/// Regression: when two clocks disagree, records get the later clock's time, and that time expired all producers.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_is_recognised_while_clocks_disagree() {
     let store = Store::new().await;

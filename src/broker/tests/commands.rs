@@ -1,4 +1,4 @@
-//! Round trips of commands and answers; no input can harm the decoder.
+//! Tests that commands and responses survive encoding, and that no input crashes the decoder.
 
 use crate::command::OffsetChangeResult::{Changed, Moved, NoCapacity};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
@@ -141,7 +141,7 @@ proptest! {
     #[test]
     fn any_bytes_are_read_or_refused(bytes in vec(any::<u8>(), 0..200), kind in 2..7u8) {
         let _ = RangeCommand::decode(&bytes);
-        // Version 1, and the bytes as the content of a kind.
+        // A valid header (version 1, and a command kind) with the random bytes as the command's body.
         let _ = RangeCommand::decode(&[&[8, 1, kind << 3 | 2, bytes.len() as u8][..], &bytes].concat());
         let _ = RangeResponse::decode(&bytes);
     }

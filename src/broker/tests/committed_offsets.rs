@@ -1,4 +1,4 @@
-//! StoredReader committed offsets and groups' metadata.
+//! Tests of the stored committed offsets and group metadata.
 
 use crate::command::OffsetChangeResult::Changed;
 use crate::committed_offsets::OffsetTable;

@@ -1,4 +1,4 @@
-//! Reads at a member that follows.
+//! Tests of reads from a follower.
 
 use super::member::until;
 use super::replicated::ReplicatedCluster;
@@ -10,7 +10,7 @@ use partition_log::Offset;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// Node 1 leads the topic's only partition, which has three batches of one record.
+/// Starts a cluster in which node 1 leads the topic's only partition, which has three batches of one record.
 async fn cluster() -> (ReplicatedCluster, Arc<Topic>) {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "t", partitions(1)).await;
@@ -24,7 +24,7 @@ async fn cluster() -> (ReplicatedCluster, Arc<Topic>) {
     (many, topic)
 }
 
-/// Returns the base offset.
+/// Appends one batch of `records` records, and returns its base offset.
 async fn append(many: &ReplicatedCluster, topic: &Topic, records: usize) -> Offset {
     let batch = to(topic, 0, batch_at(&vec![1; records]));
     let mut responses = many.member(1).broker.appender.append(vec![batch]).await.await;
@@ -65,7 +65,7 @@ async fn no_lease_covers_records_whose_deletion_was_acknowledged() {
     let follower = &many.member(3).broker;
     for (offset, at) in (0..12).zip([1, 2, 3].into_iter().cycle()) {
         until("the follower has a lease", || is_leased(follower, &topic, offset)).await;
-        // Raft delays the notice of a commit that follows another one.
+        // Raft delays the notice of a commit that closely follows another commit.
         append(&many, &topic, 1).await;
         let deleter = &many.member(at).broker.deleter;
         deleter
@@ -84,7 +84,7 @@ async fn a_replica_that_stands_still_leaves_its_readers_to_the_leader() {
     let log = follower.logs.get(id).unwrap();
     let range = topic.partitions[0];
     follower.files.set_capacity(follower.files.used());
-    // These are more bytes than the follower's files have room for.
+    // Write more bytes than the follower's disk has space for.
     let mut last = Offset(0);
     for _ in 0..40 {
         last = append(&many, &topic, 10_000).await;
@@ -106,7 +106,7 @@ async fn a_replica_that_stands_still_leaves_its_readers_to_the_leader() {
 async fn a_replica_that_lags_leaves_the_partitions_of_other_ranges_idle() {
     let (many, topic) = cluster().await;
     let follower = &many.member(3).broker;
-    // A late notice of a leader wakes all partitions, and the replica may lag already. Then the attempt is repeated.
+    // A late notice of a new leader wakes all partitions, and the replica may already lag. In that case, try again.
     until("a session is signalled, and has no changed partition", || {
         let tracker = ChangeTracker::new(follower.local.clone());
         tracker.track(PartitionId::new(u64::MAX, 0), Offset(0)..Offset(0));

@@ -203,7 +203,7 @@ impl Node {
         self.machine.checkpoint(marker.to_vec())()
     }
 
-    /// Replaces this node's state by a snapshot of another one. Every third chunk of data arrives damaged.
+    /// Replaces this node's state with a snapshot of `other`. Every third chunk of data arrives damaged.
     fn install_from(&mut self, other: &mut Node, marker: &[u8]) -> std::io::Result<()> {
         let from = BatchSource {
             logs: other.logs.clone(),
@@ -268,7 +268,7 @@ fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
     }
 }
 
-/// Fetches chunks from another node and damages every third.
+/// Fetches chunks from another node, and damages every third chunk.
 struct DamagingFetcher {
     from: BatchSource,
     count: usize,

@@ -117,7 +117,7 @@ fn partitions() -> impl Iterator<Item = PartitionId> {
     (0..4).map(|index| partition(1, index))
 }
 
-/// About 40 KiB for each partition.
+/// Writes `rounds` batches of 400 records to each partition.
 async fn write(range: &Range, rounds: usize) {
     for _ in 0..rounds {
         let batches = partitions().map(|id| (id, batch(None, 400))).collect();
@@ -137,7 +137,7 @@ async fn hand_over(from: &Member, (to, node): (&Member, NodeId)) {
         }
     };
     let handed = tokio::time::timeout(Duration::from_secs(90), handed).await;
-    assert!(handed.is_ok(), "the lead was not handed over");
+    assert!(handed.is_ok(), "the leadership was not transferred");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,7 +156,7 @@ async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
     };
     until("the log is gone", || purged(&one, 20)).await;
 
-    // A member without any state.
+    // Add a member that has no state yet.
     let two = member(2, MemoryFs::new(2), Start::Join, &addresses, store).await;
     one.host.add_learner(RANGE, NodeId(2)).await.unwrap();
     write(&one.range, 2).await;
@@ -170,8 +170,8 @@ async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
     let both: BTreeSet<NodeId> = [1, 2].map(NodeId).into();
     one.host.change_voters(RANGE, both).await.unwrap();
 
-    // Remove the voter and let it miss more than the log keeps. With two voters nothing would commit meanwhile, so it
-    // must be a learner.
+    // Demote the second member to a learner, and let it miss more entries than the log keeps. If it stayed one of two
+    // voters, nothing would commit meanwhile.
     one.host.change_voters(RANGE, [NodeId(1)].into()).await.unwrap();
     let files = two.stop().await;
     write(&one.range, 30).await;
@@ -188,7 +188,7 @@ async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
     let files = two.stop().await;
     files.crash();
     let two = member(2, files, Start::Restart, &addresses, store).await;
-    until("it may be handed the lead", || {
+    until("it can take over the leadership", || {
         let progress = one.host.progress(RANGE);
         progress.is_some_and(|progress| progress.members[&NodeId(2)].lag_bytes == 0)
     })
@@ -205,7 +205,8 @@ async fn an_absent_member_does_not_block_the_snapshot_of_another() {
     let addresses = Addresses::default();
     let store = Uuid::new_v4();
     let leader = member(5, MemoryFs::new(5), Start::Bootstrap, &addresses, store).await;
-    // The new member requests data from these first, by id: one never starts, the other lacks the range.
+    // The new member requests data from these two learners first, because they have the lowest ids. Node 1 never
+    // starts, and node 2 lacks the range.
     for id in [1, 2] {
         leader.host.add_learner(RANGE, NodeId(id)).await.unwrap();
     }
@@ -245,8 +246,8 @@ async fn a_snapshot_is_completed_from_newer_replicas() {
     until("the second holds the same", || level(&two)).await;
     one.host.remove_learner(RANGE, NodeId(2)).await.unwrap();
 
-    // It can't reach the only other member in the snapshot, as if that had no data, but it can reach one that joined
-    // later.
+    // Node 3 can't reach node 1, the only other member in the snapshot, as if node 1 had no data. But it can reach node
+    // 2, which joined later.
     let others = Addresses::default();
     let three = member(3, MemoryFs::new(3), Start::Join, &others, store).await;
     let at = |addresses: &Addresses, id: u128| addresses.borrow()[&NodeId(id)].clone();

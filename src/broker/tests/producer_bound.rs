@@ -41,7 +41,7 @@ fn a_flood_of_producers_is_bounded_and_costs_other_partitions_nothing() {
         assert!(counts.values().sum::<usize>() <= MAX_PRODUCERS as usize, "{counts:?}");
         assert_eq!(counts[&quiet], 100);
     }
-    // Repeats are still detected, also from the newest producer of the flooded partition.
+    // Duplicates are still detected, including those from the newest producer of the flooded partition.
     for (id, producer) in [(quiet, 0), (flooded, 20_999)] {
         let verdict = write(&mut node, 30, [(id, producer, 0)].into_iter())[0];
         assert!(

@@ -1,4 +1,4 @@
-//! The producer table against a model that never forgets.
+//! Tests the producer table against a model that never forgets a producer.
 
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict, WINDOW};
 use cluster::peer::proto::ProducerRow;
@@ -108,7 +108,7 @@ fn a_producer_that_may_have_been_forgotten_may_begin_anywhere() {
     let mut partition = Partition::with_forgotten_producers(100);
     assert_eq!(partition.append(claim(3, 17, 3)), SequenceVerdict::Accept);
     assert_eq!(partition.append(claim(3, 20, 3)), SequenceVerdict::Accept);
-    // Batches before 17 are unknown. Acknowledging one as a repeat could lose it.
+    // The batches before sequence 17 are unknown. Acknowledging such a batch as a duplicate could lose it.
     assert_eq!(partition.append(claim(3, 10, 7)), out_of_order(23));
     assert_eq!(partition.append(claim(3, -1, 1)), out_of_order(23));
 }
@@ -131,7 +131,8 @@ fn a_second_batch_is_refused_until_the_first_is_stored() {
     assert_eq!(partition.append(claim(0, 134, 6)), SequenceVerdict::Accept);
 }
 
-/// Regression: its batch was refused as out of order, and the producer failed.
+/// Regression: after a topic was recreated, a producer's next batch was refused as out of order, and the producer
+/// failed.
 #[test]
 fn a_producer_continues_its_sequence_in_a_recreated_topic() {
     let mut partition = Partition::default();
@@ -187,7 +188,7 @@ fn sequences_wrap_to_zero() {
     let mut partition = Partition::with_forgotten_producers(1);
     let near = i32::MAX - 4;
     assert_eq!(partition.append(claim(0, near, 3)), SequenceVerdict::Accept);
-    // Sequences near+3, near+4 (the largest), 0, 1.
+    // The batch wraps around: its sequences are near+3, near+4 (the largest), 0 and 1.
     assert_eq!(partition.append(claim(0, near + 3, 4)), SequenceVerdict::Accept);
     assert_eq!(partition.append(claim(0, near + 3, 4)), repeat(4));
     assert_eq!(partition.append(claim(0, 3, 1)), out_of_order(2));
@@ -202,7 +203,7 @@ fn sequences_wrap_to_zero() {
 #[test]
 fn a_gap_across_the_wrap_is_not_taken_for_old() {
     let mut table = ProducerTable::default();
-    // All sequences but the last few, in one batch from 0.
+    // One batch from sequence 0 uses up all but the last few sequences.
     table.record(claim(0, 0, i32::MAX - 100), Offset(0), 0, DAY_MS);
     table.record(claim(0, i32::MAX - 100, 101), Offset(0), 0, DAY_MS);
     let judge = |first, count| table.judge(claim(0, first, count), 0, DAY_MS);
@@ -252,7 +253,7 @@ enum Step {
     Again(usize),
     Gap(i32, i32),
     Bump(i32),
-    /// A fenced instance writes.
+    /// A fenced producer instance, with an older epoch, writes a batch.
     Stale(i32),
     Restart,
 }
@@ -281,7 +282,7 @@ proptest! {
         let mut partition = Partition::with_forgotten_producers(1);
         let mut epoch = 0i16;
         let mut next = start;
-        // Stored under the current epoch: (claim, base offset), oldest first.
+        // The batches stored under the current epoch, as (sequence, base offset), oldest first.
         let mut stored: Vec<(BatchSequence, i64)> = Vec::new();
         for step in steps {
             match step {
@@ -305,7 +306,7 @@ proptest! {
                     }
                 }
                 Step::Gap(gap, count) if !stored.is_empty() => {
-                    // It was never stored, so it must not count as a repeat.
+                    // This batch was never stored, so it must not count as a duplicate.
                     prop_assert_eq!(partition.append(claim(epoch, after(next, gap), count)), out_of_order(next));
                 }
                 Step::Bump(count) if !stored.is_empty() => {
@@ -332,8 +333,8 @@ proptest! {
         prop_assert_eq!(partition.log_end, 1 + records);
     }
 
-    /// A client with five batches in flight, over a network that loses requests, loses answers and repeats both. Every
-    /// batch is stored once, in order, and each acknowledged offset is correct.
+    /// A client with five batches in flight, over a network that loses and duplicates both requests and responses.
+    /// Every batch is stored once, in order, and each acknowledged offset is correct.
     #[test]
     fn a_retrying_client_stores_each_batch_once(faults in vec(0..4u8, 0..200)) {
         let mut partition = Partition::default();

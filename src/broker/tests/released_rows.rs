@@ -1,6 +1,7 @@
 //! Rows that exist only while an operation runs, as release 0.1.0 writes them.
 //!
-//! A member can be stopped for an upgrade at any moment, so later builds must read them. Never change these samples.
+//! A member can be stopped for an upgrade at any moment, so later builds must read these rows. Never change the
+//! samples.
 
 use crate::checkpoint::{CheckpointRows, RangeState, given_up, was_given_up};
 use partition_log::Offset;

@@ -15,8 +15,8 @@ use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio_util::sync::CancellationToken;
 
-/// An idempotent producer like a Kafka client: five batches in flight. Batches that may not be stored are sent again,
-/// in order, with their old sequences. Returns the offset of each record.
+/// An idempotent producer like a Kafka client, with five batches in flight. Batches that may not have been stored are
+/// sent again, in order, with their old sequences. Returns the offset of each record.
 async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: CancellationToken) -> BTreeMap<i32, i64> {
     let batch = |sequence: i32| {
         let bytes = batch_of(BatchBuilder::new().producer(producer, 0, sequence), &[1]);
@@ -182,7 +182,7 @@ async fn a_declaration_returns_once_every_member_knows_it() {
             "{id}"
         );
     }
-    // A stopped member, though still listed as live, does not block declarations for good.
+    // A stopped member that is still listed as live does not block declarations forever.
     many.stop(3).await;
     let mut declared = Err(());
     for n in 0..100 {

@@ -1,4 +1,4 @@
-//! A stalled range must not block the others.
+//! A stalled range must not block other ranges.
 
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_at, host_config, partitions, to};
@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 use storage::ids::NodeId;
 
-/// The disks of both followers are full. They still answer heartbeats, so the leader keeps leading, but they write
+/// The disks of both followers are full. They still respond to heartbeats, so the leader keeps leading, but they write
 /// nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_range_does_not_block_other_ranges() {
@@ -51,7 +51,7 @@ async fn a_stalled_range_does_not_block_other_ranges() {
     };
     let refused = tokio::time::timeout(Duration::from_secs(60), refused).await;
     if refused.is_err() {
-        // So that the members can stop.
+        // Free the disks before failing, so that the members can stop.
         for id in [2, 3] {
             many.member(id).files.set_capacity(u64::MAX);
         }
@@ -78,7 +78,7 @@ async fn a_stalled_range_does_not_block_other_ranges() {
     assert!(responses[0].is_ok(), "{responses:?}");
 }
 
-/// Retention goes through the ranges one after the other.
+/// Retention processes the ranges one after the other, so a deletion that waited forever would block all later ranges.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_deletion_does_not_wait_for_ever_for_a_majority() {

@@ -1,4 +1,4 @@
-//! When compaction gives way to a repair.
+//! Tests when compaction yields to a repair.
 
 use super::store::{Store, batch_at, log_config, partitions, to};
 use crate::maintenance::throttle::Throttle;
@@ -30,7 +30,7 @@ async fn a_rewrite_waits_for_known_damage_that_another_replica_can_repair() {
         "no repair comes for a sole copy"
     );
     store.host.add_learner(replica.range.id(), NodeId(8)).await.unwrap();
-    // Raft publishes its members after it has responded.
+    // Raft publishes the new membership only after `add_learner` has returned.
     while replica.range.members().len() == 1 {
         tokio::task::yield_now().await;
     }

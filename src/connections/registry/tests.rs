@@ -78,13 +78,13 @@ async fn the_oldest_idle_unauthenticated_connection_is_evicted() {
     let enter = || enter(&registry, "10.0.0.1", false);
     let first = enter().unwrap();
     let second = enter().unwrap();
-    // Its authentication is in progress.
+    // The first connection's authentication is in progress.
     first.activity.request_arrived();
     let third = enter().unwrap();
     assert!(second.close.is_cancelled() && !first.close.is_cancelled());
     third.activity.request_arrived();
     assert_eq!(enter().err(), Some(CloseReason::Unauthenticated));
-    // A connection that authenticates or closes frees its place without closing another.
+    // A connection that authenticates or closes frees its slot, so no other connection must be closed.
     third.activity.admit();
     let fourth = enter().unwrap();
     drop(fourth);
@@ -118,7 +118,7 @@ async fn the_largest_incomplete_frames_are_closed_first() {
     assert_eq!(count_closed(&registry, "half_frame"), 3);
 }
 
-/// Regression: a request that waited for memory was closed instead of the stalled one that held it.
+/// Regression: a request that waited for memory was closed instead of the stalled request that held the memory.
 #[tokio::test(start_paused = true)]
 async fn a_silent_client_is_closed_before_one_that_waits_for_memory() {
     let registry = registry(99, 99, 99);

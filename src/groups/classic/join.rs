@@ -1,4 +1,4 @@
-//! JoinGroup: new members, known ones, and restarted static members.
+//! Handles JoinGroup for new members, known members, and restarted static members.
 
 use super::{ClassicGroup, ClassicMember};
 use crate::consumer_protocol;
@@ -11,7 +11,8 @@ use std::sync::Arc;
 const NEW_MEMBER_TIMEOUT: Millis = 5 * 60 * 1000;
 
 impl ClassicGroup {
-    /// JoinGroup. [`GroupEffect::Joined`] answers `ticket`, now or when the next generation begins.
+    /// Handles a JoinGroup request. `ticket` gets its response through [`GroupEffect::Joined`], now or when the next
+    /// generation begins.
     pub(crate) fn join(&mut self, mut join: JoinRequest, ticket: Ticket, now: Millis) {
         let mut seen = HashSet::new();
         join.protocols.retain(|p| seen.insert(p.name.clone()));
@@ -38,7 +39,8 @@ impl ClassicGroup {
         }
     }
 
-    /// While a rebalance is being prepared, only waiting members count: a full group accepts those that rejoin first.
+    /// Whether the limit on members admits `id`. While a rebalance is being prepared, only waiting members count, so a
+    /// full group accepts the members that rejoin first.
     fn has_capacity_for(&self, id: &str) -> bool {
         let max = self.limits.max_members;
         let member = self.members.get(id);
@@ -50,7 +52,7 @@ impl ClassicGroup {
         known && (member.is_some() || self.pending.len() < max || self.pending.contains_key(id))
     }
 
-    /// By how much a join makes the group grow. A member may always rejoin with as much metadata as before.
+    /// How many bytes a join adds to the group. A member may always rejoin with as much metadata as before.
     fn bytes_to_add(&self, join: &JoinRequest) -> usize {
         let replaced = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
         let replaced = self.members.get(replaced.unwrap_or(&join.member_id));
@@ -59,7 +61,7 @@ impl ClassicGroup {
         } else {
             &join.member_id
         };
-        // A known member keeps its names, whatever the request says.
+        // A known member keeps its instance id and client information, whatever the request says.
         let (instance, client) = match self.members.get(id) {
             Some(member) => (&member.instance, &member.client),
             None => (&join.instance, &join.client),
@@ -94,7 +96,7 @@ impl ClassicGroup {
             if MEMBER_BYTES + id.len() > self.limits.free_bytes {
                 return self.refuse_join(ticket, GroupError::CoordinatorNotAvailable, join.member_id);
             }
-            // First return the id. If the client never receives it, no member is left behind.
+            // Return the id without adding a member yet. If the client never receives the id, no member is left behind.
             self.add_pending(id.clone(), join.session_timeout, now);
             self.refuse_join(ticket, GroupError::MemberIdRequired, id);
         } else {
@@ -120,7 +122,7 @@ impl ClassicGroup {
         let id = join.member_id;
         let unchanged = self.members.get(&id).is_some_and(|m| m.protocols == join.protocols);
         let respond_at_once = match self.state {
-            // The response to its first JoinGroup may have been lost.
+            // The response to the member's earlier JoinGroup may have been lost.
             GroupState::CompletingRebalance => unchanged,
             // The leader rejoins to trigger a new assignment.
             GroupState::Stable => unchanged && !self.is_leader(&id),
@@ -173,12 +175,13 @@ impl ClassicGroup {
             // In CompletingRebalance, the leader may already assign partitions to the old id.
             return self.rebalance_or_complete(now);
         }
-        // Otherwise the next coordinator would fence the new member id (KAFKA-10284).
+        // Store the group, or the next coordinator would fence the new member id (KAFKA-10284).
         self.is_unsaved = true;
         let mut response = self.joined(&id);
         response.skip_assignment = was_leader && can_skip_assignment;
         if !can_skip_assignment {
-            // An older client can't skip the assignment. Name the old leader, so that it does not act as the leader.
+            // An older client can't skip the assignment. Name the old leader, so that the client does not act as the
+            // leader.
             response.leader = old_leader;
             response.members.clear();
         }

@@ -15,20 +15,22 @@ pub(crate) struct ClassicMember {
     pub(crate) rebalance_timeout: u32,
     pub(crate) protocols: Vec<AssignmentProtocol>,
     pub(crate) assignment: Bytes,
-    /// Another generation that it may claim until the next rebalance ends. After a change from KIP-848, that is its
-    /// member epoch. After a failover, it is the previous generation.
+    /// A second generation that the member may claim until the next rebalance ends. After a conversion from KIP-848,
+    /// this is its member epoch. After a failover, it is the previous generation.
     pub(crate) epoch: Option<i32>,
-    /// Its waiting JoinGroup request.
+    /// The member's waiting JoinGroup request, if any.
     pub(crate) joining: Option<Ticket>,
-    /// Its waiting SyncGroup request.
+    /// The member's waiting SyncGroup request, if any.
     pub(crate) syncing: Option<Ticket>,
-    /// Whether it sent SyncGroup in this generation.
+    /// Whether the member has sent SyncGroup in this generation.
     pub(crate) synced: bool,
-    /// Whether its JoinGroup response may have been lost: it has not claimed this generation at this coordinator.
+    /// Whether the member's JoinGroup response may have been lost: the member has not yet claimed this generation at
+    /// this coordinator.
     pub(crate) may_lack_generation: bool,
-    /// Its first JoinGroup is still waiting. It can't send heartbeats yet, so its session may end meanwhile.
+    /// Whether the member's first JoinGroup is still waiting. Unlike other waiting members, a new member is removed
+    /// when its deadline passes.
     pub(crate) new: bool,
-    /// When its session ends.
+    /// When the member's session ends.
     pub(crate) deadline: Millis,
 }
 
@@ -52,7 +54,7 @@ impl ClassicMember {
         }
     }
 
-    /// A stored member, with a full new session.
+    /// Restores a stored member, and gives it a full session timeout from `now`.
     pub(crate) fn from_row(id: Arc<str>, row: MemberRow, now: Millis) -> Self {
         Self {
             id,

@@ -11,13 +11,13 @@ const SESSION: u32 = 10_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Act {
-    /// The client's next regular request: join, sync or heartbeat.
+    /// The client sends its next regular request: join, sync or heartbeat.
     Go(usize),
-    /// A heartbeat whose response is ignored.
+    /// The client sends a heartbeat, and ignores the response.
     Stall(usize),
-    /// Joins again in any state.
+    /// The client joins again, whatever its state.
     JoinAgain(usize),
-    /// Disappears without LeaveGroup.
+    /// The client disappears without LeaveGroup.
     Crash(usize),
     Leave(usize),
     Pass(u16),
@@ -66,8 +66,8 @@ struct World {
     responded: HashMap<i32, HashSet<Arc<str>>>,
     durable: HashSet<i32>,
     rebalance_timeout: u32,
-    /// The owner of each partition by generation. Static members count by their instance id, because a restarted one
-    /// inherits.
+    /// The owner of each partition by generation. Static members count by their instance id, because a restarted static
+    /// member inherits its predecessor's partitions.
     owners: HashMap<i32, HashMap<u8, Arc<str>>>,
     newest: i32,
 }
@@ -242,11 +242,11 @@ impl World {
         for effect in std::mem::take(&mut self.group.effects) {
             match effect {
                 GroupEffect::Joined(ticket, response) => {
-                    assert!(self.open.remove(&ticket), "{ticket:?} answered twice");
+                    assert!(self.open.remove(&ticket), "{ticket:?} got two responses");
                     self.joined(ticket, response);
                 }
                 GroupEffect::Synced(ticket, response) => {
-                    assert!(self.open.remove(&ticket), "{ticket:?} answered twice");
+                    assert!(self.open.remove(&ticket), "{ticket:?} got two responses");
                     self.synced(ticket, response);
                 }
             }
@@ -332,7 +332,7 @@ impl World {
         assert_eq!(
             waiting,
             self.open.len(),
-            "every request is answered or waits in a member"
+            "every request has a response or waits in a member"
         );
         assert_eq!(group.members.is_empty(), group.leader.is_none());
         if let Some(leader) = &group.leader {
@@ -373,7 +373,8 @@ impl World {
         assert!(group.wake <= earliest, "the timer would be late");
     }
 
-    /// From here on, all clients behave correctly, and the group must become stable with exactly these members.
+    /// Lets the first `alive` clients behave correctly from now on. The group must become stable with exactly those
+    /// members.
     fn settle(&mut self, alive: usize) {
         for _ in 0..120 {
             for n in 0..alive {

@@ -1,4 +1,4 @@
-//! Rebalances: when they begin, which members they wait for, and the generation that results.
+//! Rebalances: when they begin, which members they wait for, and the generation that they produce.
 
 use super::{ClassicGroup, ClassicMember};
 use crate::member::{Millis, NEVER};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// The initial rebalance of an empty group, which waits for more members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InitialRebalance {
-    /// A member has joined since the delay began.
+    /// Whether a member has joined since the current delay began.
     pub(crate) joined: bool,
     /// The total time left for further delays.
     remaining: Millis,
@@ -35,7 +35,8 @@ impl ClassicGroup {
         self.join_deadline = until;
     }
 
-    /// Starts a rebalance after a change, or completes the current one if it waits for nothing else.
+    /// Starts a rebalance after a change of members. If a rebalance is running, completes it once all members have
+    /// joined.
     pub(crate) fn rebalance_or_complete(&mut self, now: Millis) {
         match self.state {
             GroupState::PreparingRebalance => self.complete_if_all_joined(now),
@@ -160,7 +161,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Chooses the protocol by majority among those that all members support. The leader's preference breaks a tie.
+    /// Chooses the protocol by majority vote, among the protocols that all members support. The leader's preference
+    /// breaks a tie.
     pub(crate) fn choose_protocol(&self) -> Arc<str> {
         let mut votes: HashMap<&Arc<str>, usize> = HashMap::new();
         for member in self.members.values() {

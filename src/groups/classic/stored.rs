@@ -2,8 +2,8 @@
 //!
 //! The whole group is stored twice in a rebalance: before members learn the new generation, and before they get their
 //! assignments. So each coordinator knows every member id and generation that a member can claim. Kafka stores only the
-//! assignment, and members lose their partitions if it fails in between. A removed member is deleted at once, so that
-//! no rebalance waits for it after a failover.
+//! assignment, so its members lose their partitions if the coordinator fails in between. A removed member is deleted at
+//! once, so that no rebalance waits for it after a failover.
 
 use super::{ClassicGroup, ClassicMember};
 use crate::group::GroupLimits;
@@ -15,7 +15,7 @@ use cluster::peer::proto::MemberRow;
 use std::sync::Arc;
 
 impl ClassicGroup {
-    /// The stored group. A rebalance that was under way begins again.
+    /// Restores a group from its stored rows. A rebalance that was under way begins again.
     pub(crate) fn restore(
         limits: GroupLimits,
         stored: GroupMetadata,
@@ -25,7 +25,7 @@ impl ClassicGroup {
         let protocol_type = Some(stored.protocol_type).filter(|name| !name.is_empty());
         let mut group = Self::new(limits, stored.generation, protocol_type.map(Arc::from));
         for (id, mut row) in members {
-            // The response with the new generation may have been lost with the last coordinator.
+            // The response with the new generation may have been lost with the previous coordinator.
             row.epoch = row
                 .epoch
                 .or_else(|| stored.is_rebalancing.then(|| stored.generation - 1));
@@ -46,11 +46,12 @@ impl ClassicGroup {
         group
     }
 
-    /// What must be stored, if anything.
+    /// Takes the changes that must be stored, if any.
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         if std::mem::take(&mut self.is_unsaved) {
             self.unsaved_removals = Some(Vec::new());
-            // The assignments of a new generation follow. They keep the room of the old ones.
+            // The new generation's assignments are stored next. Keep the space of the old assignments reserved for
+            // them.
             let kept = if self.state == GroupState::CompletingRebalance {
                 self.stored_bytes
             } else {

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 impl ClassicGroup {
-    /// SyncGroup. The leader sends the assignment; the others receive theirs.
+    /// Handles a SyncGroup request. The leader sends all assignments, and each member receives its own.
     pub(crate) fn sync(&mut self, sync: SyncRequest, ticket: Ticket, now: Millis) {
         if let Err(refusal) = self.check_sync(&sync) {
             return self.refuse_sync(ticket, refusal);
@@ -80,7 +80,8 @@ impl ClassicGroup {
         self.is_unsaved = true;
     }
 
-    /// Sends the waiting members their assignments, or refuses all and clears the assignments.
+    /// Sends the waiting members their assignments. With a `refusal`, sends that error instead, and clears all
+    /// assignments.
     pub(crate) fn respond_to_syncs(&mut self, refusal: Option<GroupError>, now: Millis) {
         let good = self.synced(Bytes::new());
         for member in self.members.values_mut() {

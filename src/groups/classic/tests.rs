@@ -1,4 +1,4 @@
-//! One test for each rule, with a small group and manual steps.
+//! Tests each rule of the classic protocol with a small group, step by step.
 
 use super::*;
 use crate::group::Group;
@@ -25,7 +25,7 @@ pub(super) fn claim(id: &str, instance: Option<&str>, generation: i32) -> Member
     }
 }
 
-/// A group with a clock and its responses.
+/// A group under test, with a manual clock and the responses that the group has produced.
 struct Rig {
     group: ClassicGroup,
     now: Millis,
@@ -56,8 +56,8 @@ impl Rig {
     fn take(&mut self) {
         for effect in std::mem::take(&mut self.group.effects) {
             match effect {
-                GroupEffect::Joined(t, a) => assert!(self.joins.insert(t, a).is_none(), "{t:?} answered twice"),
-                GroupEffect::Synced(t, a) => assert!(self.syncs.insert(t, a).is_none(), "{t:?} answered twice"),
+                GroupEffect::Joined(t, a) => assert!(self.joins.insert(t, a).is_none(), "{t:?} got two responses"),
+                GroupEffect::Synced(t, a) => assert!(self.syncs.insert(t, a).is_none(), "{t:?} got two responses"),
             }
         }
         if let Some(write) = self.group.take_write() {
@@ -122,14 +122,14 @@ impl Rig {
     }
 
     fn joined(&self, t: Ticket) -> &JoinResult {
-        self.joins.get(&t).expect("the join should be answered")
+        self.joins.get(&t).expect("the join should have a response")
     }
 
     fn synced(&self, t: Ticket) -> &SyncResult {
-        self.syncs.get(&t).expect("the sync should be answered")
+        self.syncs.get(&t).expect("the sync should have a response")
     }
 
-    /// Members a and b in a stable group led by a. Each one's assignment is its own name.
+    /// Creates a stable group of the members a and b, led by a. Each member's assignment is its own name.
     fn two(limits: GroupLimits) -> Self {
         let mut rig = Rig::new(limits);
         rig.join(fresh("a"));
@@ -144,7 +144,7 @@ impl Rig {
     }
 }
 
-/// A join without a member id, in a version that does not require one.
+/// A join without a member id, in a protocol version that does not require a known id.
 fn fresh(name: &str) -> JoinRequest {
     JoinRequest {
         member_id: Arc::from(""),
@@ -592,7 +592,7 @@ fn a_waiting_member_needs_no_heartbeats() {
     rig.sync("a", &[("b", "mine")]);
     assert_eq!(rig.heartbeat("b"), Ok(()));
     rig.advance(Millis::from(SESSION) - 1);
-    assert_eq!(rig.heartbeat("b"), Ok(()), "counted from the answer on");
+    assert_eq!(rig.heartbeat("b"), Ok(()), "counted from the response on");
 }
 
 #[test]

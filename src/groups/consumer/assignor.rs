@@ -5,30 +5,32 @@ use crate::topics::Topics;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use storage::ids::{PartitionId, TopicId};
 
-/// With different subscriptions, a move can allow another one. The assignor stops after this many rounds.
+/// The maximum number of balancing rounds. If members have different subscriptions, moving one partition can make
+/// another move possible.
 const MAX_ROUNDS: usize = 10;
 
 /// A strategy that distributes partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Assignor {
-    /// Even shares. As few partitions as possible move.
+    /// Gives all members even shares, and moves as few partitions as possible.
     #[default]
     Uniform,
-    /// A contiguous range of each topic. Equal partition numbers of equally large topics go to the same member.
+    /// Gives each member a contiguous range of each topic. Equal partition numbers of equally large topics go to the
+    /// same member.
     Range,
 }
 
 /// A member, as an assignor sees it.
 pub(super) struct Subscriber<'g> {
     pub(super) subscription: SubscriptionId,
-    /// Its target so far.
+    /// The member's current target assignment.
     pub(super) target: &'g BTreeSet<PartitionId>,
 }
 
 /// Topics that have the same subscribers.
 #[derive(Default)]
 struct TopicPool {
-    /// Indexes of the members, ascending.
+    /// Indexes of the subscribing members, in ascending order.
     members: Vec<usize>,
     /// The number of partitions of each topic.
     topics: BTreeMap<TopicId, u32>,
@@ -48,7 +50,7 @@ impl Assignor {
         }
     }
 
-    /// The new target of each member. Each partition of a subscribed topic is in exactly one.
+    /// Computes the new target of each member. Each partition of a subscribed topic is in exactly one target.
     pub(super) fn assign(
         self,
         members: &[Subscriber<'_>],
@@ -62,7 +64,7 @@ impl Assignor {
     }
 }
 
-/// The pools, those with the fewest members first.
+/// Groups the topics by their subscribers. The pools with the fewest members come first.
 fn pools(members: &[Subscriber<'_>], topics: &BTreeMap<SubscriptionId, &Topics>) -> Vec<TopicPool> {
     let mut subscribers: BTreeMap<SubscriptionId, Vec<usize>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -150,7 +152,7 @@ impl<'p> PoolShares<'p> {
         }
     }
 
-    /// Leaves a partition with its member. `false` if the member may no longer have it.
+    /// Keeps a partition with its current member. Returns `false` if the member may no longer have it.
     fn keep(&mut self, member: usize, partition: PartitionId) -> bool {
         let exists = partition.index < self.pool.topics[&partition.topic];
         let stays = exists && self.pool.members.binary_search(&member).is_ok() && self.kept.insert(partition);
@@ -179,7 +181,8 @@ impl<'p> PoolShares<'p> {
             loads[member] += 1;
             by_load.insert((loads[member], member));
         }
-        // Members give up their last partitions first. In this order, those are of all topics.
+        // Members give up their last partitions first. Sorting by partition index spreads those partitions over all
+        // topics.
         for share in self.shares.values_mut() {
             share.sort_unstable_by_key(|partition| (partition.index, partition.topic));
         }
@@ -192,7 +195,7 @@ impl<'p> PoolShares<'p> {
         while let (Some((most, giver)), Some(&(least, taker))) = (by_load.pop_last(), by_load.first())
             && most > least + 1
         {
-            // A member whose load comes from other pools stays out.
+            // Skip a member whose load comes only from other pools.
             let Some(partition) = self.shares.get_mut(&giver).and_then(Vec::pop) else {
                 continue;
             };

@@ -1,7 +1,7 @@
 //! Members with the classic protocol in a KIP-848 group, while an application migrates.
 //!
-//! No member is the leader. JoinGroup reconciles the member, and its generation is the member epoch. SyncGroup returns
-//! the assigned partitions. Heartbeat calls a member to rejoin only if its own partitions must change.
+//! Such a group has no leader. JoinGroup reconciles the member, whose generation is its member epoch. SyncGroup returns
+//! the assigned partitions. Heartbeat makes a member rejoin only if its own partitions must change.
 
 use super::ConsumerGroup;
 use super::member::ConsumerMember;
@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// Most bytes of the subscription of a classic member. It is decoded while all groups are locked.
+/// Maximum size of a classic member's subscription. It is limited because it is decoded while all groups are locked.
 const MAX_SUBSCRIPTION_BYTES: usize = 1 << 20;
 
-/// The existing ones among partitions that are named by topic name.
+/// Resolves (topic name, partition indexes) pairs to partition ids, and skips the partitions that do not exist.
 pub(super) fn partition_ids(
     named: Vec<(String, Vec<i32>)>,
     view: &TopicView,
@@ -36,7 +36,7 @@ pub(super) fn partition_ids(
 }
 
 impl ConsumerGroup {
-    /// JoinGroup. It never waits for other members.
+    /// Handles a JoinGroup request. The response never waits for other members.
     pub(crate) fn join(&mut self, join: JoinRequest, ticket: Ticket, view: &TopicView, now: Millis) {
         let is_new = join.member_id.is_empty();
         let id = if is_new { &join.fresh_id } else { &join.member_id }.clone();
@@ -97,7 +97,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Whether all classic members support one of the protocols. They need one when the group becomes classic again.
+    /// Whether all classic members support one of `protocols`. They need a common protocol if the group becomes classic
+    /// again.
     fn shares_a_protocol(&self, protocols: &[AssignmentProtocol]) -> bool {
         protocols.iter().any(|protocol| {
             let mut classic = self.members.values().filter(|member| member.is_classic());
@@ -105,7 +106,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// SyncGroup.
+    /// Handles a SyncGroup request, which returns the member's assigned partitions.
     pub(crate) fn sync(&mut self, sync: &SyncRequest, ticket: Ticket, view: &TopicView, now: Millis) {
         self.refresh_topics(view);
         let response = self.classic_member(&sync.claim).and_then(|member| {
@@ -125,7 +126,8 @@ impl ConsumerGroup {
         self.effects.push(GroupEffect::Synced(ticket, response));
     }
 
-    /// Heartbeat.
+    /// Handles a classic member's Heartbeat. Returns `RebalanceInProgress` if the member must rejoin to gain or lose
+    /// partitions.
     pub(crate) fn classic_heartbeat(
         &mut self,
         claim: &MemberClaim,
@@ -139,7 +141,7 @@ impl ConsumerGroup {
         let loses = !member.revoking.is_empty() || member.assigned.keys().any(|id| !member.target.contains(id));
         let gains = member.target.iter().any(|id| !self.owned_partitions.contains(id));
         if !loses && !gains {
-            // The targets may have changed back before it rejoined.
+            // The targets may have changed back before the member rejoined.
             member.rebalance_deadline = NEVER;
             return Ok(());
         }

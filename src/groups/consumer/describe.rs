@@ -1,4 +1,4 @@
-//! Descriptions of a KIP-848 group, for tools.
+//! Descriptions of a KIP-848 group, for administration tools.
 
 use super::member::ConsumerMember;
 use super::{Assignor, ConsumerGroup};
@@ -14,15 +14,12 @@ use storage::ids::{PartitionId, TopicId};
 /// A group in a ConsumerGroupDescribe response.
 #[derive(Clone, Debug)]
 pub struct ConsumerDescription {
-    /// The group's state.
     pub state: GroupState,
-    /// The group epoch.
     pub epoch: i32,
     /// The group epoch for which the targets were computed.
     pub assignment_epoch: i32,
     /// The assignor that most members prefer.
     pub assignor: Assignor,
-    /// Its members.
     pub members: Vec<DescribedConsumer>,
     /// The topics that members name or that their patterns match.
     pub subscribed: BTreeSet<String>,
@@ -31,32 +28,28 @@ pub struct ConsumerDescription {
 /// A member in a ConsumerGroupDescribe response.
 #[derive(Clone, Debug)]
 pub struct DescribedConsumer {
-    /// The member id.
     pub id: Arc<str>,
     /// The instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// The client's rack.
     pub rack: Option<Arc<str>>,
-    /// The client.
     pub client: Client,
-    /// The member epoch.
     pub epoch: i32,
-    /// Whether it uses the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
-    /// The partitions that it may use.
+    /// The partitions that the member may consume now.
     pub assigned: Vec<NamedPartitions>,
-    /// The partitions that it will have.
+    /// The partitions that the member will have once it is reconciled.
     pub target: Vec<NamedPartitions>,
     subscription: Arc<Subscription>,
 }
 
 impl DescribedConsumer {
-    /// The topic names in its subscription.
+    /// The topic names in the member's subscription.
     pub fn topics(&self) -> &BTreeSet<String> {
         &self.subscription.names
     }
 
-    /// The pattern in its subscription; empty for none.
+    /// The regular expression in the member's subscription; empty if there is none.
     pub fn pattern(&self) -> &str {
         &self.subscription.pattern
     }
@@ -65,15 +58,15 @@ impl DescribedConsumer {
 /// Partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPartitions {
-    /// The topic.
     pub topic: TopicId,
-    /// The name by which the member subscribes to it; `None` if it no longer does, or if that is not resolved yet.
+    /// The name by which the member subscribes to the topic. `None` if the member no longer subscribes to it, or if the
+    /// subscription is not resolved yet.
     pub name: Option<String>,
-    /// Ascending.
+    /// The partition indexes, in ascending order.
     pub indexes: Vec<i32>,
 }
 
-/// Groups ordered partitions by topic. `topics` has the names.
+/// Groups sorted partitions by topic. The topic names come from `topics`.
 pub(super) fn named<'p>(
     partitions: impl Iterator<Item = &'p PartitionId>,
     topics: Option<&Topics>,
@@ -87,7 +80,7 @@ pub(super) fn named<'p>(
     partitions.chunk_by(|a, b| a.topic == b.topic).map(of_topic).collect()
 }
 
-/// The partitions that have a name, as an assignment of the classic protocol.
+/// Encodes partitions as an assignment of the classic protocol. Topics without a name are left out.
 pub(super) fn encode(topics: &[NamedPartitions]) -> Bytes {
     let named = topics.iter().filter_map(|t| Some((t.name.as_deref()?, &t.indexes[..])));
     encode_assignment(named.collect::<Vec<_>>().into_iter())

@@ -13,37 +13,36 @@ use storage::ids::PartitionId;
 /// The epoch with which a static member leaves. Its partitions stay reserved for one session timeout.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// The default time between the heartbeats of a KIP-848 member. Kafka's is 5 s, and a partition needs up to two
-/// intervals to move. A coordinator with many members chooses a longer one.
+/// The default time between the heartbeats of a KIP-848 member. It is below Kafka's 5 s, because moving a partition
+/// takes up to two intervals. A coordinator with many members chooses a longer interval.
 const HEARTBEAT_INTERVAL_MS: u32 = 1_000;
 /// The default session timeout of a KIP-848 member, as in Kafka.
 const SESSION_TIMEOUT_MS: u32 = 45_000;
 /// The shortest heartbeat interval while a group reconciles, in milliseconds. It must cover a round trip and a
 /// replicated write, because librdkafka also uses it as the heartbeat's timeout.
 const MIN_INTERVAL_MS: u32 = 250;
-/// The longest default interval, in milliseconds.
+/// The longest default heartbeat interval, in milliseconds.
 const MAX_INTERVAL_MS: u32 = 5_000;
-/// The default interval grows by so many milliseconds for each member of the coordinator.
+/// The default heartbeat interval grows by this many milliseconds for each member in the coordinator's groups.
 const INTERVAL_MS_PER_MEMBER: usize = 4;
 
 /// A ConsumerGroupHeartbeat request. A field that is `None` has not changed since the member's last heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerHeartbeat {
-    /// The member id, also in a join.
+    /// The member id. It is set even when the member joins.
     pub member_id: Arc<str>,
     /// The member's epoch, 0 to join, -1 to leave, or [`STATIC_LEAVE_EPOCH`].
     pub epoch: i32,
     /// The instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// The client's rack.
     pub rack: Option<Arc<str>>,
-    /// Who sends the request.
+    /// The client that sends the request.
     pub client: Client,
     /// How long the member may take to give up partitions, in milliseconds.
     pub rebalance_timeout: Option<u32>,
     /// The names of the subscribed topics.
     pub topics: Option<BTreeSet<String>>,
-    /// A pattern that has passed [`check_pattern`](crate::check_pattern); empty for none.
+    /// A regular expression for topic names that has passed [`check_pattern`](crate::check_pattern); empty for none.
     pub pattern: Option<String>,
     /// The assignor that the member prefers.
     pub assignor: Option<Assignor>,
@@ -52,7 +51,7 @@ pub struct ConsumerHeartbeat {
 }
 
 impl ConsumerHeartbeat {
-    /// Whether it has all fields. A client sends them after it has lost a response.
+    /// Whether the heartbeat has all fields set. A client sends such a full heartbeat after it has lost a response.
     fn is_full(&self) -> bool {
         self.rebalance_timeout.is_some() && (self.topics.is_some() || self.pattern.is_some()) && self.owned.is_some()
     }
@@ -67,15 +66,14 @@ impl ConsumerHeartbeat {
 /// The ConsumerGroupHeartbeat response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeartbeatResult {
-    /// The member's epoch.
     pub epoch: i32,
     /// When to send the next heartbeat, in milliseconds.
     pub interval: u32,
-    /// The partitions that the member may use, in order. `None`: they have not changed.
+    /// The partitions that the member may use, sorted. `None` if they have not changed.
     pub assignment: Option<Vec<PartitionId>>,
 }
 
-/// The times that apply to a group, in milliseconds.
+/// The timeouts and intervals that apply to a group, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     session_timeout: u32,
@@ -84,8 +82,9 @@ pub(crate) struct Timing {
     assignment_interval: Option<u32>,
 }
 
-/// Notices that the coordinator answers slowly. librdkafka waits for a response only for one heartbeat interval, and
-/// then connects again after longer and longer pauses. With short intervals, an overload would end its sessions.
+/// Lengthens heartbeat intervals while the coordinator responds slowly. librdkafka waits only one heartbeat interval
+/// for a response, and then reconnects after longer and longer pauses. With short intervals, an overload would end the
+/// sessions of such clients.
 #[derive(Debug, Default)]
 pub(crate) struct SlowResponses {
     last: Option<Millis>,
@@ -94,10 +93,10 @@ pub(crate) struct SlowResponses {
 impl SlowResponses {
     /// A response that takes this long is slow.
     const THRESHOLD_MS: Millis = HEARTBEAT_INTERVAL_MS as Millis / 2;
-    /// How long intervals stay long after it.
+    /// How long heartbeat intervals stay long after a slow response.
     const BACKOFF_MS: Millis = 30_000;
 
-    /// The interval for a response that is ready `now`, to a heartbeat that has arrived at `arrived`.
+    /// The heartbeat interval to send in a response that is ready at `now`, for a heartbeat that arrived at `arrived`.
     pub(crate) fn interval(&mut self, usual: u32, timing: Timing, arrived: Millis, now: Millis) -> u32 {
         if now - arrived >= Self::THRESHOLD_MS {
             self.last = Some(now);
@@ -110,7 +109,7 @@ impl SlowResponses {
 }
 
 impl Timing {
-    /// `members`: the number of members in all groups of the coordinator.
+    /// The timing of a KIP-848 group. `members` is the number of members in all groups of the coordinator.
     pub(crate) fn new(settings: &GroupSettings, members: usize) -> Self {
         let get = |setting| settings.number(setting);
         Self {
@@ -123,7 +122,7 @@ impl Timing {
         }
     }
 
-    /// The same for a share group.
+    /// Like [`Self::new`], but from the settings for share groups.
     pub(crate) fn of_share_group(settings: &GroupSettings, members: usize) -> Self {
         let get = |setting| settings.number(setting);
         Self::with_defaults(
@@ -163,7 +162,8 @@ impl ConsumerGroup {
         let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
         let interval = self.interval(timing, now);
         let member = self.members.get_mut(id).expect("the member was checked or admitted");
-        // librdkafka gives up on a response after one interval, and its next heartbeat does not show that.
+        // librdkafka gives up on a response after one interval, and its next heartbeat does not reveal the loss. So the
+        // assignment is repeated until the member reports it.
         let is_assigned = |owned: &BTreeSet<PartitionId>| member.assigned.keys().eq(owned);
         if request.owned.as_ref().is_some_and(is_assigned) {
             member.repeat_assignment_until = 0;
@@ -179,7 +179,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Admits a member that joins. Checks the epoch of any other, and takes its changes.
+    /// Admits a joining member. For an existing member, checks the epoch and applies the changes in the request.
     pub(super) fn update_member(
         &mut self,
         request: &ConsumerHeartbeat,
@@ -197,14 +197,15 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// The heartbeat interval. Partitions move with the heartbeats, so it is short after a change, and then grows.
+    /// The next heartbeat interval. Partitions move only with heartbeats, so the interval is short after a change, and
+    /// then grows.
     fn interval(&self, timing: Timing, now: Millis) -> u32 {
         let quiet = self.changed_at.and_then(|at| u32::try_from((now - at) / 4).ok());
         let shortest = MIN_INTERVAL_MS.max(self.members.len() as u32 / 2);
         quiet.unwrap_or(u32::MAX).max(shortest).min(timing.heartbeat_interval)
     }
 
-    /// The member whose place a joining one takes: itself, or a static member that has left.
+    /// The member that a joining member replaces: its own earlier entry, or a static member that has left.
     fn replaced_by(&self, join: &ConsumerHeartbeat) -> Result<Option<&ConsumerMember>, GroupError> {
         let holder = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
         let same_id = self.members.get(&join.member_id);
@@ -238,7 +239,7 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeat,
         timing: Timing,
     ) -> Option<(ConsumerMember, Subscription)> {
-        // A join says everything.
+        // A join carries all fields, so nothing is taken over from the known member.
         let before = known.filter(|_| request.epoch > 0);
         let instance = request.instance.clone().or_else(|| before?.instance.clone());
         let rebalance_timeout = request.rebalance_timeout.or_else(|| Some(before?.rebalance_timeout));
@@ -250,7 +251,7 @@ impl ConsumerGroup {
             ..ConsumerMember::new(request.member_id.clone(), instance, request.client.clone())
         };
         let subscribed = before.map(|before| self.subscriptions.get(before.subscription));
-        // The host is left out: behind a balancer, it can change with each connection.
+        // The host is not compared: behind a load balancer, it can change with each connection.
         let fields = |m: &ConsumerMember| (m.assignor, m.session_timeout, m.rebalance_timeout, m.client.user);
         let is_unchanged = before.zip(subscribed).is_some_and(|(before, subscribed)| {
             fields(before) == fields(&member)
@@ -274,7 +275,7 @@ impl ConsumerGroup {
         Some((member, subscription))
     }
 
-    /// A heartbeat with which the member leaves.
+    /// Handles a heartbeat with a negative epoch, by which the member leaves the group.
     pub(super) fn depart(&mut self, request: &ConsumerHeartbeat, now: Millis) -> Result<HeartbeatResult, GroupError> {
         let id = &request.member_id;
         self.member(id, request.instance.as_deref())?;

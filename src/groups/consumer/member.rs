@@ -18,27 +18,30 @@ pub(super) struct ConsumerMember {
     pub(super) rack: Option<Arc<str>>,
     pub(super) client: Client,
     pub(super) subscription: SubscriptionId,
-    /// The assignor that it prefers.
+    /// The assignor that the member prefers.
     pub(super) assignor: Option<Assignor>,
-    /// Only a member with the classic protocol has some.
+    /// The assignment protocols of a classic member. Empty for a KIP-848 member.
     pub(super) protocols: Vec<AssignmentProtocol>,
-    /// Milliseconds.
+    /// In milliseconds.
     pub(super) session_timeout: u32,
+    /// In milliseconds.
     pub(super) rebalance_timeout: u32,
-    /// The assignment epoch that it has reached; [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while it is away.
+    /// The assignment epoch that the member has reached; [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while a
+    /// static member is away.
     pub(super) epoch: i32,
-    /// The epoch that it claimed when it got the current one. It claims that again if the response was lost.
+    /// The epoch that the member claimed when it was given `epoch`. The member claims this epoch again if that response
+    /// was lost.
     pub(super) previous_epoch: i32,
-    /// The partitions that it should have in the assignment epoch.
+    /// The partitions that the member should have in the group's assignment epoch.
     pub(super) target: BTreeSet<PartitionId>,
-    /// The partitions that it may use.
+    /// The partitions that the member may use now.
     pub(super) assigned: OwnedPartitions,
-    /// The partitions that it must give up, until it reports that it has.
+    /// The partitions that the member must give up. They stay here until the member reports that it has released them.
     pub(super) revoking: OwnedPartitions,
-    /// Until this time, each response repeats its assignment. 0 once it has reported the assignment.
+    /// Until this time, each response repeats the member's assignment. 0 once the member has reported that assignment.
     pub(super) repeat_assignment_until: Millis,
     pub(super) session_deadline: Millis,
-    /// It is removed unless it has given up `revoking` by then. A classic member must also have rejoined.
+    /// The member is removed unless it has given up `revoking` by this time. A classic member must also have rejoined.
     pub(super) rebalance_deadline: Millis,
 }
 
@@ -55,7 +58,7 @@ impl ConsumerMember {
         }
     }
 
-    /// Continues with the epoch and the partitions of `old`.
+    /// Takes over the epoch and the partitions of `old`, the member that this one replaces.
     pub(super) fn inherit(&mut self, old: Self) {
         self.epoch = old.epoch.max(0);
         self.previous_epoch = old.previous_epoch;
@@ -70,7 +73,8 @@ impl ConsumerMember {
         !self.protocols.is_empty()
     }
 
-    /// Whether it has exactly its target. A classic member is not called to rejoin only for a new epoch.
+    /// Whether the member has exactly its target. A classic member may be in an older epoch, because a new epoch alone
+    /// does not make it rejoin.
     pub(super) fn is_reconciled(&self, assignment_epoch: i32) -> bool {
         // In the assignment epoch, all assigned partitions are in the target.
         let has_target = if self.epoch == assignment_epoch {
@@ -81,14 +85,14 @@ impl ConsumerMember {
         has_target && self.revoking.is_empty()
     }
 
-    /// Whether it has nothing left to give up, if it reports `owned`.
+    /// Whether the member has nothing left to give up, given that it reports owning `owned`.
     ///
-    /// The report must also list all assigned partitions. While librdkafka takes up an assignment, it reports the one
-    /// before. That lacks the revoked partitions, although the application is about to get them.
+    /// The report must also list all assigned partitions. While librdkafka takes up an assignment, it still reports the
+    /// previous assignment. That report lacks the revoked partitions, although the application is about to get them.
     pub(super) fn has_released(&self, owned: Option<&BTreeSet<PartitionId>>, view: &TopicView) -> bool {
         let is_acknowledged = |owned: &BTreeSet<PartitionId>| {
             let is_dropped = |id: &PartitionId| view.state.topic_by_id(id.topic).is_none();
-            // A member in epoch 0 has inherited its partitions, and has not heard of them yet.
+            // A member in epoch 0 has inherited its partitions, and does not know them yet.
             let is_joining = self.is_classic() || self.epoch == 0;
             let is_current = is_joining || self.assigned.keys().all(|id| owned.contains(id) || is_dropped(id));
             is_current && !self.revoking.keys().any(|id| owned.contains(id))
@@ -100,7 +104,7 @@ impl ConsumerMember {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
-    /// The member epoch in which it got the partition; `None` if it does not hold it.
+    /// The member epoch in which the member got the partition; `None` if the member does not hold the partition.
     pub(super) fn owned_since(&self, partition: PartitionId) -> Option<i32> {
         let since = self.assigned.get(&partition).or_else(|| self.revoking.get(&partition));
         since.copied()
@@ -110,12 +114,12 @@ impl ConsumerMember {
         self.session_deadline.min(self.rebalance_deadline)
     }
 
-    /// Starts the rebalance timeout, unless it runs.
+    /// Starts the rebalance timeout, unless it is already running.
     pub(super) fn expect_rebalance(&mut self, now: Millis) {
         self.rebalance_deadline = self.rebalance_deadline.min(now + Millis::from(self.rebalance_timeout));
     }
 
-    /// Approximate memory without its subscription and partitions, in bytes.
+    /// Approximate memory of the member without its subscription and partitions, in bytes.
     pub(super) fn bytes(&self) -> usize {
         member_bytes(&self.id, self.instance.as_deref(), &self.client, &self.protocols)
             + self.rack.as_deref().map_or(0, str::len)

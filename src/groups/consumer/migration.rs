@@ -1,4 +1,5 @@
-//! Changes the type of a group. The members stay, with their ids and partitions. One write stores the result.
+//! Converts a group between the classic protocol and KIP-848. The members keep their ids and partitions. One write
+//! stores the converted group.
 
 use super::ConsumerGroup;
 use super::classic_members::partition_ids;
@@ -14,18 +15,19 @@ use cluster::peer::proto::MemberRow;
 use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 
-/// The assignors of Kafka's clients. librdkafka adds user data to their assignments, but does not need it.
+/// The assignors that come with Kafka's clients. librdkafka adds user data to their assignments, but does not need that
+/// data.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
-/// Most bytes of a classic group that is converted. It is decoded while all groups are locked. By default, Kafka stores
-/// at most 1 MiB of a group.
+/// Maximum size of a classic group that can be converted. It is limited because the group is decoded while all groups
+/// are locked. By default, Kafka stores at most 1 MiB of a group.
 const MAX_CONVERTED_BYTES: usize = 4 << 20;
 
 impl ConsumerGroup {
-    /// Takes over a classic group. Its generation becomes the epoch, and its waiting members must rejoin.
+    /// Converts a classic group. Its generation becomes the group epoch, and its waiting members must rejoin.
     ///
     /// # Errors
-    /// The group is full, or not one of plain consumers (KAFKA-18134). It is left as it was.
+    /// The group is full, or its members are not standard consumers (KAFKA-18134). The classic group is then unchanged.
     pub(crate) fn from_classic(classic: &mut ClassicGroup, view: &TopicView, now: Millis) -> Result<Self, GroupError> {
         if classic.members.len() >= classic.limits.max_members || classic.bytes() > MAX_CONVERTED_BYTES {
             return Err(GroupError::GroupFull);
@@ -54,7 +56,7 @@ impl ConsumerGroup {
         if group.bytes().saturating_sub(classic.bytes()) > classic.limits.free_bytes {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        // All clients retry this error without telling the application.
+        // All clients retry this error without reporting it to the application.
         for id in classic.ids_of(|_| true) {
             classic.respond_to_join(&id, JoinResult::refused(GroupError::CoordinatorLoading, id.clone()));
         }
@@ -96,13 +98,13 @@ impl ConsumerGroup {
         Some(())
     }
 
-    /// Those of the partitions that no member holds, as if they were assigned now.
+    /// The subset of `partitions` that no member holds, each marked as assigned in the current epoch.
     fn unheld(&self, partitions: BTreeSet<PartitionId>) -> OwnedPartitions {
         let unheld = partitions.into_iter().filter(|id| !self.owned_partitions.contains(id));
         unheld.map(|id| (id, self.epoch)).collect()
     }
 
-    /// The group as a classic one. It must have no other members than classic ones. They rebalance.
+    /// Converts the group to a classic group, which begins with a rebalance. All members must use the classic protocol.
     pub(crate) fn downgrade(&mut self, view: &TopicView, now: Millis) -> ClassicGroup {
         let stored = GroupMetadata {
             generation: self.epoch,
@@ -111,7 +113,7 @@ impl ConsumerGroup {
             ..GroupMetadata::default()
         };
         let rows = self.members.values().map(|member| {
-            // The group may change back before it has rebalanced. It must then know what each member owns.
+            // The group may be converted back before it has rebalanced. It must then know what each member owns.
             let mut assigned = named(member.assigned.keys(), self.subscriptions.topics(member.subscription));
             for unnamed in assigned.iter_mut().filter(|partitions| partitions.name.is_none()) {
                 let topic = view.state.topic_by_id(unnamed.topic);

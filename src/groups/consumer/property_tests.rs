@@ -1,4 +1,4 @@
-//! Random members of both protocols in one group, with lost answers and changes of the coordinator.
+//! Random members of both protocols in one group, with lost responses and changes of the coordinator.
 
 use super::tests::{Rig, claim, joining};
 use super::*;
@@ -8,7 +8,7 @@ use crate::results::GroupEffect;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-/// The first three use the classic protocol, and revoke eagerly.
+/// The number of clients. The first three use the classic protocol, and revoke eagerly.
 const CLIENTS: usize = 7;
 const CLASSIC: usize = 3;
 
@@ -41,9 +41,9 @@ pub(super) fn classic_sync(id: &str, generation: i32, assignments: Vec<(Arc<str>
 
 #[derive(Clone, Copy, Debug)]
 enum Act {
-    /// The client's next request.
+    /// The client sends its next request.
     Go(usize),
-    /// A KIP-848 heartbeat whose response is lost.
+    /// The client sends a KIP-848 heartbeat, and the response is lost.
     Lose(usize),
     Leave(usize),
     FailOver,
@@ -63,7 +63,7 @@ enum Phase {
     #[default]
     MustJoin,
     Waiting,
-    /// With the members, for the leader.
+    /// The client must send SyncGroup next. If it is the leader, the list has the ids of all members.
     MustSync(Vec<Arc<str>>),
     Member,
 }
@@ -120,7 +120,7 @@ impl World {
         format!("m{}", self.ids)
     }
 
-    /// No failover and no lost answer may cost the member its partitions.
+    /// Sends a heartbeat of client `n`. No failover and no lost response may cost the member its partitions.
     fn heartbeat(&mut self, n: usize) -> HeartbeatResult {
         if self.clients[n].id.is_empty() {
             self.clients[n].id = self.fresh_id().into();

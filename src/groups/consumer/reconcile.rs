@@ -1,4 +1,4 @@
-//! Computes the targets, and moves each member towards its own.
+//! Computes the target assignment, and moves each member towards its target.
 
 use super::PARTITION_BYTES;
 use super::assignor::Subscriber;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// By default, the targets are computed at most once in a millisecond for each so many members and partitions. So a
-/// small group never waits, and many members that join together cause few computations.
+/// Sets the default pause between two computations of the targets: one millisecond per this many members and
+/// partitions. So a small group never waits, and many members that join together cause few computations.
 const SIZE_PER_MILLISECOND: usize = 100;
 
 impl ConsumerGroup {
@@ -28,14 +28,14 @@ impl ConsumerGroup {
     }
 
     /// Computes the targets if they are outdated, all topics are resolved, and `interval` has passed since the last
-    /// time.
+    /// computation.
     ///
     /// # Errors
-    /// The topics or their partitions need more memory than the group may have. The member that asks is removed then,
+    /// The topics or their partitions need more memory than the group may have. The requesting member is then removed,
     /// unless it has partitions and a newer member may be the cause.
     pub(super) fn update_targets(
         &mut self,
-        asking: &str,
+        requester: &str,
         view: &TopicView,
         interval: Option<u32>,
         now: Millis,
@@ -50,7 +50,7 @@ impl ConsumerGroup {
         }
         let more = self.subscriptions.partitions().saturating_sub(self.partitions) * PARTITION_BYTES;
         if self.subscriptions.lacks_capacity || more > self.remaining_capacity() {
-            return self.free_capacity(asking, now);
+            return self.free_capacity(requester, now);
         }
         let Some(changed) = self.changed_targets() else {
             return Ok(());
@@ -75,20 +75,20 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    fn free_capacity(&mut self, asking: &str, now: Millis) -> Result<(), GroupError> {
+    fn free_capacity(&mut self, requester: &str, now: Millis) -> Result<(), GroupError> {
         let is_new = |member: &ConsumerMember| member.target.is_empty();
-        if !is_new(&self.members[asking]) && self.members.values().any(is_new) {
+        if !is_new(&self.members[requester]) && self.members.values().any(is_new) {
             return Ok(());
         }
         self.remove(
-            asking,
+            requester,
             "the partitions of its group need more memory than its user may have",
             now,
         );
         Err(GroupError::GroupFull)
     }
 
-    /// The members whose targets change, with the new ones. `None` if a subscription is not resolved yet.
+    /// The members whose targets change, each with its new target. `None` if a subscription is not resolved yet.
     fn changed_targets(&self) -> Option<Vec<(Arc<str>, BTreeSet<PartitionId>)>> {
         let topics = self.subscriptions.all_topics()?;
         let mut members: Vec<_> = self.members.values().collect();
@@ -104,8 +104,9 @@ impl ConsumerGroup {
         Some(changed.map(|(member, target)| (member.id.clone(), target)).collect())
     }
 
-    /// Renews a member's session, and moves it one step towards its target. `claimed` is the epoch in its request, and
-    /// `owned` the partitions that it reports, if it does. Returns whether its assigned partitions have changed.
+    /// Renews a member's session, and moves the member one step towards its target. `claimed` is the epoch in its
+    /// request, and `owned` has the partitions that it reports, if any. Returns whether its assigned partitions have
+    /// changed.
     pub(super) fn reconcile(
         &mut self,
         id: &Arc<str>,
@@ -118,7 +119,7 @@ impl ConsumerGroup {
         let member = self.members.get_mut(id).expect("the caller has checked the member");
         let is_revoking = |member: &ConsumerMember| !member.has_released(owned, view);
         let is_current = member.epoch == self.assignment_epoch && member.is_reconciled(self.assignment_epoch);
-        // A partition that has returned to the target is revoked all the same (KAFKA-16147).
+        // A running revocation must complete, even if the partition has meanwhile returned to the target (KAFKA-16147).
         if is_current || is_revoking(member) {
             return false;
         }

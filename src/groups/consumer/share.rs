@@ -1,7 +1,7 @@
 //! The members of a share group (KIP-932). They join, subscribe and leave as in KIP-848.
 //!
-//! A partition may have many members, so nothing is revoked. An assignment follows from the list of members, and is not
-//! stored.
+//! Many members may share a partition, so nothing is revoked. An assignment is derived from the list of members, and is
+//! not stored.
 
 use super::describe::named;
 use super::subscriptions::SubscriptionId;
@@ -14,10 +14,11 @@ use broker::GroupMetadata;
 use itertools::Itertools;
 use storage::ids::{PartitionId, TopicId};
 
-/// A member gets at least so many partitions of a topic, if it has them. So a member that dies rarely leaves one alone.
+/// A member gets at least this many partitions of a topic, if the topic has that many. So a partition is rarely left
+/// without a member when one member dies.
 const MIN_PARTITIONS: usize = 16;
 
-/// The metadata as that of a share group.
+/// Marks `metadata` as belonging to a share group.
 pub(crate) fn as_share(metadata: GroupMetadata) -> GroupMetadata {
     GroupMetadata {
         is_share: true,
@@ -26,7 +27,7 @@ pub(crate) fn as_share(metadata: GroupMetadata) -> GroupMetadata {
     }
 }
 
-/// The partitions of one of several members with the same subscription, in order.
+/// The sorted partition indexes for the member at `rank` among `members` members with the same subscription.
 fn share_of(rank: usize, members: usize, partitions: usize) -> impl Iterator<Item = u32> {
     let count = partitions.div_ceil(members).max(MIN_PARTITIONS).min(partitions);
     let first = rank * partitions / members;
@@ -34,7 +35,7 @@ fn share_of(rank: usize, members: usize, partitions: usize) -> impl Iterator<Ite
 }
 
 impl ConsumerGroup {
-    /// ShareGroupHeartbeat. Also returns the member's topics.
+    /// Handles a ShareGroupHeartbeat request. Returns the response and the member's topics.
     pub(crate) fn share_heartbeat(
         &mut self,
         request: &ConsumerHeartbeat,
@@ -85,7 +86,7 @@ impl ConsumerGroup {
         Ok((response, topics.map(|(topic, _)| *topic).collect()))
     }
 
-    /// Whether the topics, or the assignments of all members in a description, would take too much memory.
+    /// Whether the resolved topics, or a description with the assignments of all members, would take too much memory.
     fn has_too_many_shares(&self) -> bool {
         let partitions = self.subscriptions.partitions();
         let shared = partitions.min(MIN_PARTITIONS * self.subscriptions.names().count());
@@ -125,7 +126,7 @@ impl ConsumerGroup {
         description
     }
 
-    /// See [`Self::take_write`].
+    /// Like [`Self::take_write`], but marks the metadata as belonging to a share group.
     pub(crate) fn take_share_write(&mut self) -> Option<GroupWrite> {
         self.take_write().map(|write| GroupWrite {
             metadata: as_share(write.metadata),

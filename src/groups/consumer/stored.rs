@@ -13,7 +13,7 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 
 impl ConsumerGroup {
-    /// The stored group. Sessions and revocations start their timeouts again.
+    /// Restores a group from its stored rows. The timeouts of sessions and revocations start again.
     pub(crate) fn restore(
         limits: GroupLimits,
         stored: &GroupMetadata,
@@ -41,7 +41,8 @@ impl ConsumerGroup {
                 target: decode(&row.target).into_keys().collect(),
                 assigned: decode(&row.assigned),
                 revoking: decode(&row.revoking),
-                // Its report is not stored, and it may have no reason to send another.
+                // Whether the member has reported its assignment is not stored, and the member may never report it
+                // again. So repeat the assignment for one session timeout.
                 repeat_assignment_until: now + Millis::from(row.session_timeout_ms),
                 session_deadline: now + Millis::from(row.session_timeout_ms),
                 ..ConsumerMember::new(id, row.instance.as_deref().map(Arc::from), client)
@@ -60,7 +61,7 @@ impl ConsumerGroup {
         self.unsaved.get_or_insert_default();
     }
 
-    /// Takes what has changed since the last call.
+    /// Takes the changes since the last call, which the caller must store.
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         let changed = self.unsaved.take()?;
         let metadata = GroupMetadata {

@@ -1,4 +1,4 @@
-//! The different subscriptions of a group's members, and their topics. Most groups have one.
+//! The distinct subscriptions of a group's members, and their topics. Most groups have a single subscription.
 //!
 //! Topics are not stored. They are resolved again when the catalog changes, and by each new coordinator.
 
@@ -6,10 +6,12 @@ use crate::topics::{NAME_BYTES, Subscription, TopicView, Topics};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// So many names are resolved within a step, while all groups are locked. More, and patterns, are resolved by a job.
+/// Up to this many topic names are resolved within a step, while all groups are locked. More names, and all patterns,
+/// are resolved by a background job.
 const MAX_NAMES_IN_STEP: usize = 1_000;
 
-/// Most different subscriptions with a pattern. Their topics count towards the limits only once they are resolved.
+/// Maximum number of distinct subscriptions with a pattern. This limit exists because their topics count towards the
+/// memory limits only once they are resolved.
 const MAX_PATTERNS: usize = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,14 +30,14 @@ pub(crate) struct Subscriptions {
     is_job_running: bool,
     /// Whether topics have changed since the targets were computed.
     pub(super) have_changed: bool,
-    /// The last topics that were resolved did not fit, and no subscription has ended since.
+    /// Whether the most recently resolved topics exceeded the capacity, and no subscription has ended since.
     pub(super) lacks_capacity: bool,
 }
 
 struct SharedSubscription {
     subscription: Arc<Subscription>,
     members: usize,
-    /// Its topics, and the [`TopicView::version`] that they are of.
+    /// The subscription's topics, with the [`TopicView::version`] at which they were resolved.
     resolved: Option<(u64, Topics)>,
 }
 
@@ -53,11 +55,11 @@ fn topics_bytes(topics: &Topics) -> usize {
     topics.values().map(|topic| topic.name.len() + NAME_BYTES).sum()
 }
 
-/// Resolves subscriptions.
+/// A job that resolves subscriptions to topics. It can run on another thread.
 pub(crate) struct ResolveJob {
     view: TopicView,
     subscriptions: Vec<Arc<Subscription>>,
-    /// The job gives up when its topics take more bytes.
+    /// The job gives up if the resolved topics take more than this many bytes.
     max_bytes: usize,
 }
 
@@ -69,7 +71,7 @@ pub(crate) struct ResolvedTopics {
 }
 
 impl ResolveJob {
-    /// Can take long.
+    /// Resolves the subscriptions. Can take long.
     pub(crate) fn run(self) -> ResolvedTopics {
         let mut bytes = 0;
         let resolve = |subscription: Arc<Subscription>| {
@@ -124,17 +126,16 @@ impl Subscriptions {
         }
     }
 
-    /// The subscription of a member.
     pub(super) fn get(&self, id: SubscriptionId) -> &Arc<Subscription> {
         &self.entries[&id].subscription
     }
 
-    /// The topics of a member; `None` if they are not resolved yet.
+    /// The topics of a subscription; `None` if they are not resolved yet.
     pub(super) fn topics(&self, id: SubscriptionId) -> Option<&Topics> {
         self.entries[&id].resolved.as_ref().map(|(_, topics)| topics)
     }
 
-    /// The topics of all subscriptions; `None` if one is not resolved yet.
+    /// The topics of all subscriptions; `None` if any subscription is not resolved yet.
     pub(super) fn all_topics(&self) -> Option<BTreeMap<SubscriptionId, &Topics>> {
         self.entries.keys().map(|id| Some((*id, self.topics(*id)?))).collect()
     }
@@ -150,7 +151,7 @@ impl Subscriptions {
         distinct.into_values().sum()
     }
 
-    /// All names that members have given, and those of the topics that patterns match.
+    /// All topic names that members subscribe to, and the names of the topics that their patterns match.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         self.entries.values().flat_map(|entry| {
             let topics = entry.resolved.iter().flat_map(|(_, topics)| topics.values());
@@ -173,7 +174,8 @@ impl Subscriptions {
             .then(|| subscription.row_bytes() + subscription.bytes())
     }
 
-    /// Resolves what is new or older than `view`: at once, or by a job. It may take `capacity` more bytes.
+    /// Resolves the subscriptions that are new or older than `view`, either at once or in a background job. The
+    /// resolved topics may take up to `capacity` more bytes.
     pub(super) fn refresh(&mut self, view: &TopicView, capacity: usize) {
         if self.is_job_running || self.version >= Some(view.version) {
             return;
@@ -194,12 +196,12 @@ impl Subscriptions {
         }
     }
 
-    /// The caller must run the job, and pass its result to the group.
+    /// Takes the pending job, if any. The caller must run the job, and pass its result to the group.
     pub(crate) fn take_job(&mut self) -> Option<ResolveJob> {
         self.job.take()
     }
 
-    /// Takes resolved topics, unless they need more than `capacity` further bytes.
+    /// Stores the resolved topics, unless they need more than `capacity` additional bytes.
     pub(super) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics, capacity: usize) {
         self.is_job_running = false;
         let growth = |(subscription, topics): &(Arc<Subscription>, Topics)| {
@@ -209,7 +211,7 @@ impl Subscriptions {
         let topics = topics.filter(|topics| topics.iter().filter_map(growth).sum::<usize>() <= capacity);
         self.lacks_capacity = topics.is_none();
         for (subscription, topics) in topics.into_iter().flatten() {
-            // Its last member may have left.
+            // The subscription's last member may have left while the job ran.
             let Some(entry) = self.ids.get(&subscription).and_then(|id| self.entries.get_mut(id)) else {
                 continue;
             };

@@ -1,4 +1,4 @@
-//! One test for each rule, with a small group and manual steps.
+//! Tests each rule of the KIP-848 protocol with a small group, step by step.
 
 mod assignors;
 mod migration;
@@ -82,7 +82,7 @@ impl Rig {
         });
     }
 
-    /// Does what the coordinator does after a step.
+    /// Finishes a step as the coordinator would.
     pub(super) fn finish_step(&mut self) {
         self.group.tick(|| self.view.clone(), self.now);
         if let Some(write) = self.group.take_write() {
@@ -106,7 +106,7 @@ impl Rig {
         response
     }
 
-    /// Sends a member's full state, takes the response into it, and returns its partition numbers.
+    /// Sends `member` as a full heartbeat, updates it from the response, and returns its partition indexes.
     fn beat(&mut self, member: &mut ConsumerHeartbeat) -> Vec<u32> {
         let response = self.send(member).unwrap();
         member.epoch = response.epoch;
@@ -130,7 +130,7 @@ impl Rig {
         self.group = self.stored.restore(LIMITS, self.now);
     }
 
-    /// Returns whether the offset is stored.
+    /// Commits an offset for partition `index`. Returns whether the offset would be stored.
     fn commit(&mut self, member: &str, epoch: i32, index: u32) -> Result<bool, GroupError> {
         let topic = self.view.state.topic("main", "main", "t").unwrap().id;
         let mut commits = vec![crate::PartitionCommit {
@@ -226,7 +226,7 @@ fn the_interval_is_short_after_a_change_and_then_grows() {
     assert_eq!(intervals, [250, 500, 1_000]);
 }
 
-/// Regression: librdkafka never gave up its partitions if that answer came too late.
+/// Regression: librdkafka never gave up its partitions if the response that revoked them came too late.
 #[test]
 fn an_assignment_is_repeated_until_the_member_reports_it() {
     let mut rig = Rig::new();
@@ -284,7 +284,7 @@ fn an_old_epoch_with_released_partitions_is_fenced() {
     assert_eq!(rig.send(&old), Err(GroupError::FencedEpoch));
 }
 
-/// KIP-1251.
+/// Checks the rule of KIP-1251.
 #[test]
 fn an_older_epoch_commits_the_partitions_that_it_had() {
     let mut rig = Rig::new();
@@ -329,7 +329,7 @@ fn a_report_from_before_the_assignment_releases_nothing() {
     rig.settle(&mut [&mut a, &mut b]);
 }
 
-/// KAFKA-16147.
+/// Guards against the bug that Kafka had in KAFKA-16147.
 #[test]
 fn a_partition_that_returns_during_its_revocation_keeps_one_holder() {
     let mut rig = Rig::new();

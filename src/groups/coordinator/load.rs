@@ -1,4 +1,4 @@
-//! Brings groups into memory: stored ones and new ones.
+//! Loads stored groups into memory, and creates new groups.
 
 use super::empty_bytes;
 use super::{Coordinator, GroupKey, LiveGroup, LiveGroups};
@@ -16,7 +16,8 @@ use std::collections::HashMap;
 use storage::ids::SYSTEM_RANGE;
 
 impl Coordinator {
-    /// Loads a group that has members, unless it is in memory. Returns the term in which this node coordinates it.
+    /// Loads a group that has members, unless it is already in memory. Returns the term in which this node coordinates
+    /// the group.
     pub(crate) fn load(&self, groups: &mut LiveGroups, key: &GroupKey) -> Result<CoordinatorTerm, GroupError> {
         if groups.closed {
             return Err(GroupError::NotCoordinator);
@@ -49,8 +50,8 @@ impl Coordinator {
             .local_reader(group_scope.storage_id(), &reader_name(group), select)?
     }
 
-    /// The metadata of a group in this node's copy; `None` if the group does not exist. A share group exists as long as
-    /// it has a queue.
+    /// The metadata of a group in this node's replica; `None` if the group does not exist. A share group exists as long
+    /// as it has a queue.
     pub(super) fn stored_metadata(&self, group_scope: Scope, group: &str) -> Option<GroupMetadata> {
         let stored =
             self.broker
@@ -64,7 +65,7 @@ impl Coordinator {
         stored
     }
 
-    /// Creates a group in memory, unless it is there. `new`: its metadata, if it does not exist.
+    /// Puts a group into memory, unless it is already there. `new` is the metadata to use if none is stored.
     pub(crate) fn create(&self, address: &GroupAddress, new: GroupMetadata) -> Result<(), GroupError> {
         let mut groups = self.groups.lock();
         let key = (address.group_scope, address.group.clone());

@@ -7,7 +7,8 @@ use std::ops::{Deref, DerefMut};
 #[derive(Default)]
 pub(crate) struct GroupsLock(Mutex<LiveGroups>);
 
-/// When it is dropped, it logs the members that were removed. It does so without the lock, because a log line can block.
+/// The guard of [`GroupsLock`]. When dropped, it logs the members that were removed. It releases the lock for that,
+/// because logging can block.
 pub(crate) struct GroupsGuard<'l>(MutexGuard<'l, LiveGroups>);
 
 impl GroupsLock {

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use storage::ids::{DatabaseId, NodeId, PartitionId, SYSTEM_RANGE};
 
-/// Fails a test that would wait for ever.
+/// Awaits `what` with a timeout, so that a stuck test fails instead of hanging.
 async fn soon<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), what)
         .await
@@ -31,7 +31,7 @@ fn quick() -> GroupConfig {
     }
 }
 
-/// A group of the topic's database, or else of the store.
+/// The address of a group in the database of `topic`, or in the store's scope if there is no topic.
 fn at(group: &str, topic: Option<&Topic>) -> GroupAddress {
     GroupAddress::new(
         group,
@@ -358,7 +358,7 @@ async fn a_replaced_coordinator_completes_waiting_requests() {
         ..join("")
     };
     assert_eq!(soon(groups.join(&address, patient())).await.error, None);
-    // It waits for the first member, which does not rejoin.
+    // This join waits for the first member, which does not rejoin.
     let waiting = tokio::spawn({
         let groups = groups.clone();
         let address = address.clone();

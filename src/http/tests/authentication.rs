@@ -19,7 +19,7 @@ async fn a_store_with_users_serves_authenticated_clients() {
         format!("Authorization: Bearer {}\r\n", "A".repeat(43)),
     ] {
         for what in ["POST /script", "GET /metrics", "POST /session"] {
-            // At most one wrong password per name: three would throttle it.
+            // Send at most one wrong password per user name: three would throttle the user.
             if what != "POST /script" && authorization.contains("Basic") {
                 continue;
             }

@@ -58,7 +58,7 @@ fn before_authentication_one_api_versions_and_sasl() {
             authentication.admit(key, WANTED, now),
             Err(RequestError::AuthenticationRequired(key))
         );
-        // Requests pipelined behind it are refused, too.
+        // Requests that are pipelined behind the refused request are refused, too.
         assert_eq!(
             authentication.admit(ApiKey::SaslHandshake, WANTED, now),
             Err(RequestError::AfterEnd)
@@ -92,7 +92,7 @@ fn an_open_store_requires_no_authentication_and_accepts_any() {
         authentication.admit(ApiKey::Produce, OPEN, now),
         run(Subject::Anonymous)
     );
-    // The first user is declared.
+    // The store gets its first user, so authentication becomes required.
     assert_eq!(
         authentication.admit(ApiKey::Produce, WANTED, now),
         Err(RequestError::AuthenticationRequired(ApiKey::Produce))
@@ -158,7 +158,7 @@ fn without_a_session_end_a_second_authentication_is_refused() {
 fn a_session_ends_unless_the_same_user_reauthenticates() {
     let authentication = authenticated(10);
     assert_eq!(authentication.admit(ApiKey::Fetch, STANDS, later(9)), run(user(1)));
-    // Too soon after the first authentication.
+    // A reauthentication is refused if it comes too soon after the first authentication.
     assert_eq!(
         authentication.admit(ApiKey::SaslHandshake, STANDS, Instant::now()),
         Ok(Admission::IllegalState)

@@ -1,9 +1,10 @@
-//! The idle partitions of a session: its client has read them to their ends. A fetch does not read them.
+//! The idle partitions of a fetch session: those that the client has read to the end. A fetch skips them until they
+//! wake.
 //!
 //! | a partition wakes if | which is found by |
 //! |---|---|
 //! | its log start or end changes | a [`ChangeTracker`] here, or a [`RemoteSession`] at its leader |
-//! | its leader changes, or another copy must serve it | a check of one partition for each [`ReadRoute`] |
+//! | its leader changes, or another replica must serve it | a check of one partition for each [`ReadRoute`] |
 //! | its topic changes, or the permission to read it | a check of each topic, if the catalog or the caller has changed |
 //! | the client names it | [`IdlePartitions::find`] |
 
@@ -17,18 +18,18 @@ use std::sync::Arc;
 use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use tokio::sync::watch;
 
-/// The copy that serves a partition.
+/// The replica that serves a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ReadSource {
     /// This member leads the partition.
     Leader,
-    /// This member follows the leader.
+    /// This member has a follower replica of the partition.
     Follower,
     /// The leader, which is another member.
     Remote(NodeId),
 }
 
-/// Where a partition is read. It is usually the same for all partitions of a range.
+/// Where a partition is read. All partitions of a range usually have the same route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReadRoute {
     pub range: RangeId,
@@ -39,14 +40,14 @@ pub(crate) struct ReadRoute {
 struct IdleTopic {
     key: TopicKey,
     topic: Arc<Topic>,
-    /// The number of its idle partitions.
+    /// The number of the topic's idle partitions.
     count: usize,
 }
 
 #[derive(Default)]
 pub(crate) struct IdlePartitions {
     partitions: BTreeMap<PartitionId, (RequestedPartition, ReadRoute)>,
-    /// No set is empty.
+    /// The idle partitions of each route. No set is empty.
     by_route: BTreeMap<ReadRoute, BTreeSet<PartitionId>>,
     topics: BTreeMap<TopicId, IdleTopic>,
     topic_ids: BTreeMap<TopicKey, TopicId>,
@@ -54,7 +55,7 @@ pub(crate) struct IdlePartitions {
     checked: Option<(u64, Subject)>,
     tracker: Option<ChangeTracker>,
     remote: BTreeMap<NodeId, RemoteSession>,
-    /// The memory of `topics`.
+    /// The memory that `topics` takes, in bytes.
     topic_bytes: usize,
     /// The sum of the partitions' fetch limits.
     max_bytes: usize,
@@ -65,17 +66,17 @@ impl IdlePartitions {
         self.partitions.is_empty()
     }
 
-    /// The memory that the session needs for them.
+    /// The memory that the session needs for its idle partitions, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.topic_bytes + self.partitions.len() * PARTITION_BYTES
     }
 
-    /// The most bytes that a fetch could return from them.
+    /// The maximum number of bytes that a fetch could return from the idle partitions.
     pub fn max_bytes(&self) -> usize {
         self.max_bytes
     }
 
-    /// Their routes, each with its number of partitions.
+    /// The routes of the idle partitions, each with its number of partitions.
     pub fn routes(&self) -> impl Iterator<Item = (ReadRoute, usize)> {
         self.by_route.iter().map(|(route, ids)| (*route, ids.len()))
     }
@@ -88,8 +89,8 @@ impl IdlePartitions {
         })
     }
 
-    /// Adds a partition that was read to its end. Returns false if the session knows its topic by another name, or in
-    /// another version.
+    /// Makes a partition idle that was read to its end. Returns false if the session has idle partitions of this topic
+    /// under another name, or from another version of the topic's declaration.
     pub fn insert(
         &mut self,
         local: &Arc<LocalReader>,
@@ -129,7 +130,8 @@ impl IdlePartitions {
         true
     }
 
-    /// Moves those of the partitions that are idle to the end of `wants`, in order. Returns their last routes.
+    /// Moves each idle partition in `ids` to the end of `wants`, in order. Returns the routes that these partitions
+    /// had.
     pub fn wake(&mut self, ids: Vec<PartitionId>, wants: &mut RequestedPartitions) -> Vec<ReadRoute> {
         let mut woken = RequestedPartitions::default();
         let mut routes = Vec::new();
@@ -167,7 +169,7 @@ impl IdlePartitions {
         Some((key, wanted, route))
     }
 
-    /// Signals that [`Self::with_changed_log`] has more. `None` if it never will.
+    /// A channel that signals when [`Self::with_changed_log`] has new results. `None` if no local log is tracked.
     pub fn subscribe(&self) -> Option<watch::Receiver<()>> {
         self.tracker.as_ref().map(ChangeTracker::subscribe)
     }
@@ -177,7 +179,8 @@ impl IdlePartitions {
         self.tracker.as_ref().map(ChangeTracker::changed).unwrap_or_default()
     }
 
-    /// The partitions of each route that `route_of` no longer returns for the first of them.
+    /// The idle partitions whose route has changed. Calls `route_of` only for the first partition of each route, and
+    /// returns all partitions of the route if the result differs.
     pub fn with_changed_route(
         &self,
         route_of: impl Fn(&Topic, u32, &RequestedPartition) -> Option<ReadRoute>,
@@ -192,7 +195,8 @@ impl IdlePartitions {
         changed
     }
 
-    /// The partitions of the topics that `resolve` no longer returns, for this catalog version and caller.
+    /// The idle partitions of the topics for which `resolve` now fails or returns a changed declaration. Checks nothing
+    /// if the catalog `version` and `caller` are the same as in the last call.
     pub fn with_changed_topic<'s>(
         &mut self,
         version: u64,
@@ -213,12 +217,12 @@ impl IdlePartitions {
         changed
     }
 
-    /// The changes for the next fetch at `node`.
+    /// Takes the changes of the remote session at `node`, to send them with the next fetch there.
     pub fn take_remote_changes(&mut self, node: NodeId) -> Option<RemoteSession> {
         self.remote.get_mut(&node).map(RemoteSession::take_changes)
     }
 
-    /// Gives up the session at `node`. The caller must wake the returned partitions.
+    /// Ends the remote session at `node`, and returns its idle partitions. The caller must wake them.
     pub fn end_remote_session(&mut self, node: NodeId) -> Vec<PartitionId> {
         self.remote.remove(&node);
         let routes = self.by_route.iter();

@@ -9,11 +9,12 @@ use partition_log::Offset;
 use std::collections::{HashMap, HashSet};
 use uuid::Uuid;
 
-/// The memory of an idle partition, with its entries in all indexes. Others count the same, as they may become idle.
+/// The memory of an idle partition, with its entries in all indexes. An active partition is charged as much, because it
+/// may become idle.
 pub(super) const PARTITION_BYTES: usize = 384;
-/// The same for a topic, without its name.
+/// The memory of a topic in a session, without its name.
 const TOPIC_BYTES: usize = 256;
-/// A request that names a longer topic gets no session. No topic has such a name.
+/// The longest possible full name of a topic. A request with a longer name gets no session.
 const MAX_NAME_BYTES: usize = 2 * MAX_NAME + MAX_TOPIC_NAME + 2;
 
 /// A topic as named by the client: by name before version 13, then by id.
@@ -24,7 +25,8 @@ pub(crate) struct TopicKey {
 }
 
 impl TopicKey {
-    /// The memory that a session needs for the topic. More than all sessions may have, if the name is too long.
+    /// The memory that a session needs for the topic. If the name is too long, the result exceeds the limit of all
+    /// sessions, so that the request gets no session.
     pub(super) fn bytes(&self) -> usize {
         if self.name.len() > MAX_NAME_BYTES {
             MAX_TOTAL_BYTES + 1
@@ -49,7 +51,7 @@ pub(crate) struct RequestedPartition {
     pub topic: usize,
     pub partition: i32,
     pub from: FetchFrom,
-    /// -1: not sent yet.
+    /// The high watermark in the last response; -1 if none was sent yet.
     pub sent_high_watermark: i64,
     pub sent_log_start: i64,
 }
@@ -62,7 +64,7 @@ pub(crate) struct RequestedPartitions {
 }
 
 impl RequestedPartitions {
-    /// The partitions of a request. If one is repeated, the last entry counts.
+    /// Collects the partitions of a request. If a partition is repeated, its last entry counts.
     pub(crate) fn new(topics: Vec<FetchTopic>) -> Self {
         let listed = Self::listed(topics);
         if listed.has_no_duplicates() {
@@ -73,7 +75,8 @@ impl RequestedPartitions {
         wants
     }
 
-    /// Puts the partitions into an order that does not depend on the request, and serves the one at `first` next.
+    /// Sorts the partitions by topic and index, then rotates them so that the partition at index `first` is served
+    /// first.
     pub(crate) fn sort(&mut self, first: usize) {
         self.partitions
             .sort_by_key(|wanted| (&self.topics[wanted.topic], wanted.partition));
@@ -82,12 +85,13 @@ impl RequestedPartitions {
         }
     }
 
-    /// The memory that a session needs for them.
+    /// The memory that a session needs for these partitions and their topics, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.topics.iter().map(TopicKey::bytes).sum::<usize>() + self.partitions.len() * PARTITION_BYTES
     }
 
-    /// True if no partition is repeated. A quick check: it expects them in order, as clients send them.
+    /// True if certainly no partition is repeated. This quick check also returns false if the partitions are not in
+    /// order, but clients usually send them in order.
     fn has_no_duplicates(&self) -> bool {
         let mut seen = HashSet::with_capacity(self.topics.len());
         self.topics.iter().all(|topic| seen.insert(topic))
@@ -120,24 +124,24 @@ impl RequestedPartitions {
         wants
     }
 
-    /// Adds partitions, and replaces those that exist.
+    /// Adds the partitions of `changed`. A partition that is already present gets the new fetch parameters.
     pub(crate) fn merge(&mut self, changed: Self) {
         if changed.partitions.is_empty() {
             return;
         }
         let mut topics: HashMap<TopicKey, usize> = self.topics.iter().cloned().zip(0..).collect();
-        let places = self.partitions.iter().map(|p| (p.topic, p.partition));
-        let mut places: HashMap<(usize, i32), usize> = places.zip(0..).collect();
+        let indexes = self.partitions.iter().map(|p| (p.topic, p.partition));
+        let mut indexes: HashMap<(usize, i32), usize> = indexes.zip(0..).collect();
         for mut wanted in changed.partitions {
             let key = &changed.topics[wanted.topic];
             wanted.topic = *topics.entry(key.clone()).or_insert_with(|| {
                 self.topics.push(key.copied());
                 self.topics.len() - 1
             });
-            let place = *places
+            let index = *indexes
                 .entry((wanted.topic, wanted.partition))
                 .or_insert(self.partitions.len());
-            match self.partitions.get_mut(place) {
+            match self.partitions.get_mut(index) {
                 Some(known) => known.from = wanted.from,
                 None => self.partitions.push(wanted),
             }

@@ -70,7 +70,7 @@ fn a_session_lives_by_its_epochs() {
         go_on(&sessions, id, 2, vec![topic("b", &[5]), topic("a", &[1])], vec![]).unwrap(),
         named(&[("a", 0), ("a", 1), ("b", 5)])
     );
-    // A repeated epoch, and one ahead.
+    // Epochs that were already used are refused, and so is an epoch that is too high.
     for wrong in [2, 4, 1] {
         assert_eq!(
             go_on(&sessions, id, wrong, vec![], vec![]),
@@ -224,7 +224,7 @@ fn a_session_is_not_there_for_other_users() {
             sessions.begin(other, id, 1, false, vec![], vec![]).err(),
             Some(ResponseError::FetchSessionIdNotFound)
         );
-        // Other users can't end it either.
+        // Other users can't end the session either.
         let _ = sessions.begin(other, id, -1, false, vec![topic("a", &[0])], vec![]);
     }
     assert!(sessions.begin(user(1), id, 1, false, vec![], vec![]).is_ok());

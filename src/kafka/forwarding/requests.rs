@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// Timeout for the response of another member.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for requests that wait for other group members: as long as the client waits and the coordinator lives.
+/// Timeout for requests that wait for other group members. It is in effect unlimited: the wait ends when the client
+/// leaves or the coordinator fails.
 const REBALANCE_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
 
 /// Partial responses, each with the indexes of its groups in the request.
@@ -18,16 +19,16 @@ type Parts<T> = Vec<(Vec<usize>, T)>;
 /// A group request that can be forwarded.
 pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     type Response: Decodable + Encodable + Send;
-    /// The right it needs on the groups.
+    /// The permission that the request needs on its groups.
     const ACTION: Action = Action::Read;
     const TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
     fn groups(&self, version: i16) -> Vec<&GroupId>;
 
-    /// Notes what the connection must remember of the request, before it is forwarded.
+    /// Stores on the connection what it must remember of the request. Called before the request is forwarded.
     fn note_on(&self, _peer: &KafkaPeer) {}
 
-    /// The part of the request for these groups, if it can name several.
+    /// A copy of the request with only the groups at these indexes. `None` if the request type names a single group.
     fn only(&self, _groups: &[usize]) -> Option<Self> {
         None
     }
@@ -37,7 +38,7 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     }
 }
 
-/// Merges lists in the order of the request.
+/// Merges the per-group lists of partial responses into the order of the request's groups.
 fn in_order<A, T>(parts: Parts<A>, list: fn(A) -> Vec<T>) -> Vec<T> {
     let all = parts.into_iter().flat_map(|(at, part)| at.into_iter().zip(list(part)));
     all.sorted_by_key(|(at, _)| *at).map(|(_, group)| group).collect()
@@ -144,7 +145,7 @@ impl GroupRequest for DeleteGroupsRequest {
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
-        // A repeated group is answered once, as in a request that is not split.
+        // A repeated group gets one result, as in a request that is not split.
         let names = select(&self.groups_names, groups).into_iter().unique().collect();
         Some(self.clone().with_groups_names(names))
     }

@@ -107,7 +107,7 @@ async fn a_claimed_length_takes_little_memory() {
     let mut a = BytePermit::default();
     let mut b = BytePermit::default();
     arriving.grow(&mut a, 10).now_or_never().unwrap();
-    // This permit exceeds the budget, so the frame can't do so as well.
+    // Only one permit may exceed the budget. This permit does, so the frame has to wait.
     arriving.grow(&mut b, 1).now_or_never().unwrap();
     assert!(arriving.grow(&mut BytePermit::default(), 1).now_or_never().is_none());
 }

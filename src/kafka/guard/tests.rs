@@ -201,8 +201,8 @@ proptest! {
         let bytes = Bytes::from(bytes);
         if let Ok(checked) = check(api, version, &bytes) {
             let mut rest = bytes.clone();
-            // The codec may refuse invalid UTF-8 and misplaced nulls. Otherwise both must find the same end of the
-            // body.
+            // The codec may refuse invalid UTF-8 and misplaced nulls. Otherwise the codec and the guard must find the
+            // same end of the body.
             if RequestKind::decode(api.key, &mut rest, version).is_ok() {
                 prop_assert_eq!(bytes.len() - rest.len(), checked.len);
             }

@@ -1,6 +1,7 @@
 //! DescribeAcls (29), CreateAcls (30) and DeleteAcls (31): the grants of users, in Kafka's terms (KIP-140).
 //!
-//! An owner manages the users within its scope. Roles are not listed, like Kafka's super users.
+//! An owner manages the users within its scope. Permissions that come from roles are not listed, just as Kafka lists no
+//! ACLs for super users.
 
 mod acl;
 mod filter;
@@ -51,7 +52,7 @@ fn administers(access: &Access<'_>, user: &User) -> bool {
     AccessTarget::of_scope(access.state(), user.scope).is_some_and(|on| access.may(Action::Administer, on))
 }
 
-/// The ACLs of all users that the caller manages. Reserves the memory to list each once.
+/// The ACLs of all users that the caller manages. Reserves enough response memory to list each ACL once.
 async fn managed_acls<'s>(call: &KafkaCall, access: &Access<'s>) -> Result<Vec<Acl<'s>>, NoMemory> {
     let state = access.state();
     let users: Vec<&User> = state
@@ -114,7 +115,7 @@ pub(crate) async fn describe_acls(
         .with_resources(resources.collect()))
 }
 
-/// Each invalid ACL gets its own error. The others are created together.
+/// Creates all valid ACLs of the request in one change. Each invalid ACL gets its own error.
 pub(crate) async fn create_acls(call: &KafkaCall, request: CreateAclsRequest) -> CreateAclsResponse {
     let state = call.view();
     let access = Access::new(call, &state);
@@ -140,7 +141,8 @@ pub(crate) async fn create_acls(call: &KafkaCall, request: CreateAclsRequest) ->
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-/// `pending`: the catalog with the ACLs before this one.
+/// Validates one ACL of CreateAcls, and applies it to `pending`: a copy of the catalog with the earlier ACLs of the
+/// request.
 fn check_creation<'s>(
     call: &KafkaCall,
     access: &Access<'s>,
@@ -183,7 +185,7 @@ pub(crate) async fn delete_acls(call: &KafkaCall, request: DeleteAclsRequest) ->
     let mut matches = Vec::new();
     for filter in request.filters {
         let filter = check_owner(&access).and_then(|()| AclFilter::new(filter));
-        // An ACL is listed for the first filter that matches it, so the response has each at most once.
+        // List an ACL only for the first filter that matches it, so that it appears at most once in the response.
         let found = filter.map(|filter| {
             acls.iter()
                 .positions(|acl| filter.matches(acl))
@@ -221,7 +223,7 @@ fn matching_acl(acl: &Acl<'_>) -> DeleteAclsMatchingAcl {
         .with_permission_type(ALLOW)
 }
 
-/// Applies all changes or none. Each has a line for the audit log.
+/// Applies all changes to the catalog, or none. Each change comes with its line for the audit log.
 async fn declare(
     call: &KafkaCall,
     access: &Access<'_>,

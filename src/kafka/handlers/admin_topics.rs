@@ -30,7 +30,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// Each topic of a request once, with an error if it is repeated.
+/// Returns each topic of a request once, with an error if the request repeats it.
 fn distinct<T, K: Hash + Eq>(topics: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, Result<(), AdminError>)> {
     let mut counts = topics.iter().counts_by(&key);
     let repeated = || AdminError::new(ResponseError::InvalidRequest, "the topic is named more than once");
@@ -41,7 +41,8 @@ fn distinct<T, K: Hash + Eq>(topics: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, R
     topics.into_iter().filter_map(once).collect()
 }
 
-/// Runs changes a batch at a time. Those of a batch share a sync, and each takes memory while it runs.
+/// Runs catalog changes concurrently, one batch at a time. The changes of a batch share a sync, and the batch size
+/// limits their memory.
 pub(super) async fn in_batches<F: Future>(mut changes: impl Iterator<Item = F>) -> Vec<F::Output> {
     const BATCH_SIZE: usize = 256;
     let mut outcomes = Vec::new();
@@ -168,7 +169,8 @@ async fn create(
     Err(AdminError::new(ResponseError::RequestTimedOut, why))
 }
 
-/// The replicas of a new topic: those of its namespace, whatever the request says.
+/// The replication factors that matter for a new topic. A topic always gets its namespace's factor, whatever the
+/// request says.
 struct NamespaceReplicas<'a> {
     namespace: &'a str,
     own: usize,
@@ -177,8 +179,8 @@ struct NamespaceReplicas<'a> {
 }
 
 impl NamespaceReplicas<'_> {
-    /// Checks a requested replication factor. A lower one than the namespace's is accepted, as the topic gets more
-    /// replicas than requested. A higher one is refused, as the client would rely on replicas that don't exist.
+    /// Checks a requested replication factor. A factor below the namespace's is accepted, because the topic gets more
+    /// replicas than requested. A higher factor is refused, because the client would rely on replicas that don't exist.
     fn check(&self, requested: usize) -> Result<(), AdminError> {
         let Self { namespace, own, most } = self;
         if requested <= *own {
@@ -205,7 +207,8 @@ fn check_partitions(count: usize) -> Result<u32, AdminError> {
     })
 }
 
-/// The partition count of a request that gives numbers. -1 stands for the defaults (KIP-464).
+/// Validates the partition count and the replication factor of a request without assignments, and returns the partition
+/// count. -1 stands for the defaults (KIP-464).
 fn counts(requested: &CreatableTopic, default: u32, replicas: &NamespaceReplicas<'_>) -> Result<u32, AdminError> {
     let partitions = match requested.num_partitions {
         -1 => default,

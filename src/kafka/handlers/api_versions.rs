@@ -10,11 +10,11 @@ use kafka_protocol::protocol::StrBytes;
 
 /// The feature by which tools recognise a broker's release. Clients ignore it.
 const METADATA_VERSION: &str = "metadata.version";
-/// Its levels in Kafka 4.4: the oldest supported and the current one.
+/// The levels of `metadata.version` in Kafka 4.4: the oldest supported level and the current level.
 const METADATA_VERSION_LEVELS: (i16, i16) = (7, 33);
 
-/// Reports the whole table, but no other feature: a finalized `transaction.version` would change what producers send
-/// (KIP-890).
+/// Reports all served APIs, and `metadata.version` as the only feature. A finalized `transaction.version` would change
+/// what producers send (KIP-890).
 pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let response = ApiVersionsResponse::default();
     if call.version < 3 {
@@ -57,7 +57,8 @@ fn row(api: &Api) -> ApiVersion {
         .with_max_version(api.max)
 }
 
-/// KIP-511: letters, digits, `-` and `.`, but the latter two not at either end.
+/// Whether `text` is a valid client software name or version (KIP-511): letters, digits, `-` and `.`, with a letter or
+/// digit at both ends.
 fn is_name(text: &str) -> bool {
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
     text.chars().all(inner)

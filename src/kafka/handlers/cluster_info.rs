@@ -24,8 +24,10 @@ use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use storage::ids::NodeId;
 
-/// KIP-919 endpoint types. Each member is both.
+/// The endpoint type for brokers (KIP-919). Each member is both a broker and a controller, but only this type is
+/// served.
 const BROKERS: i8 = 1;
+/// The endpoint type for controllers (KIP-919).
 const CONTROLLERS: i8 = 2;
 
 pub(crate) async fn describe_cluster(call: &KafkaCall, request: DescribeClusterRequest) -> DescribeClusterResponse {
@@ -104,7 +106,7 @@ pub(crate) async fn describe_log_dirs(
     ]))
 }
 
-/// Lists the partitions whose ranges are moving to other members (KIP-455).
+/// Lists the partitions whose ranges are being reassigned to other members (KIP-455).
 pub(crate) async fn list_partition_reassignments(
     call: &KafkaCall,
     request: ListPartitionReassignmentsRequest,
@@ -151,7 +153,8 @@ pub(crate) async fn list_partition_reassignments(
         .with_topics(topics))
 }
 
-/// The requested topics that exist, with their names and partitions. `None`: all that the client may see.
+/// The requested topics that exist, with their names and partitions. If `requested` is `None`, all topics that have a
+/// name on this port.
 fn selected<'s>(
     access: &Access<'s>,
     requested: Option<impl Iterator<Item = (TopicName, Vec<i32>)>>,

@@ -35,10 +35,13 @@ const GROUP: i8 = 32;
 
 /// Approximate memory of a setting in a response, without its synonyms and documentation.
 pub(super) const CONFIG_BYTES: usize = 224;
-/// Operations of IncrementalAlterConfigs.
+/// The operation of IncrementalAlterConfigs that sets a key.
 const SET: i8 = 0;
+/// The operation of IncrementalAlterConfigs that resets a key to its default.
 const DELETE: i8 = 1;
+/// The operation of IncrementalAlterConfigs that adds items to a list.
 const APPEND: i8 = 2;
+/// The operation of IncrementalAlterConfigs that removes items from a list.
 const SUBTRACT: i8 = 3;
 
 pub(super) fn invalid_request(message: String) -> AdminError {
@@ -52,12 +55,12 @@ fn unknown_kind(kind: i8) -> AdminError {
 /// A name, its value, and the source of the value.
 type NamedValue = (&'static str, (String, ConfigSource));
 
-/// A key as reported for a resource.
+/// A configuration key with its value, as DescribeConfigs reports it for a resource.
 struct ConfigEntry {
     key: &'static ConfigKey,
     value: NamedValue,
     read_only: bool,
-    /// The value and its defaults, under the names that they are set by.
+    /// The resource's own value and the default behind it, each under the name of the key that sets it.
     synonyms: Vec<NamedValue>,
 }
 
@@ -97,7 +100,8 @@ pub(crate) async fn describe_configs(
     Ok(DescribeConfigsResponse::default().with_results(results.collect()))
 }
 
-/// Approximate memory of a resource's part of the response. A value that a client has set is in it up to four times.
+/// Approximate memory of a resource's part of the response. A value that a client has set appears there up to four
+/// times.
 fn response_bytes(access: &Access<'_>, resource: &DescribeConfigsResource, key_bytes: usize) -> usize {
     let topic = access.names.topic(access.state(), &resource.resource_name).ok();
     let values = topic.iter().flat_map(|topic| topic.kafka_configs.values());
@@ -137,7 +141,7 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
                 return Ok(Vec::new());
             }
             // Behind a load balancer, requests for another member may arrive here. All members should have the same
-            // configuration, so this node answers with its own.
+            // configuration, so this node responds with its own.
             check_broker(call, state, name, call.brokers(state).listed())?;
             let groups = call.shared.groups.config();
             let replicas = state.replicas(None);
@@ -257,8 +261,8 @@ pub(crate) async fn alter_configs(call: &KafkaCall, request: AlterConfigsRequest
     AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-/// Returns the type and name of each resource, with its error code and message. If a resource is repeated, one change
-/// could undo the other, so both are refused.
+/// Alters each resource, and returns its type and name with its error code and message. If the request repeats a
+/// resource, one change could undo the other, so both are refused.
 async fn alter_all(
     call: &KafkaCall,
     resources: Vec<AlterConfigsResource>,
@@ -283,7 +287,8 @@ async fn alter_all(
     outcomes
 }
 
-/// A change of a topic or a group, for the audit log. Values are cut short, so that none can hide the others.
+/// Describes a change of a topic or a group for the audit log. Values are truncated, so that a long value can't hide
+/// the other changes.
 fn audit_line(call: &KafkaCall, resource: &AlterConfigsResource) -> String {
     let state = call.view();
     let name = &resource.resource_name;
@@ -339,7 +344,8 @@ fn alter_command(
     for config in &resource.configs {
         change(call, &mut after, config)?;
     }
-    // A reset keeps the default retention of a topic that has it. Another topic must not begin to delete records.
+    // Resetting `retention.ms` keeps the retention if it equals the default for new topics. Any other topic does not
+    // get that default, because it must not begin to delete records.
     if state.retain_ms_for(&topic.namespace_name, &after) == before.retain_ms {
         after.retain_ms = before.retain_ms;
     }

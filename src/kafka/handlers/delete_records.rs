@@ -1,4 +1,4 @@
-//! DeleteRecords (21): moves the start of partitions (KIP-107).
+//! DeleteRecords (21): raises the log start offset of partitions (KIP-107).
 
 use super::admin_topics::in_batches;
 use crate::access::Access;
@@ -43,7 +43,7 @@ pub(crate) async fn delete_records(call: &KafkaCall, mut request: DeleteRecordsR
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-/// Moves the log start offset. -1 means the high watermark.
+/// Raises the log start offset of a partition to `offset`, and returns the new log start. -1 means the high watermark.
 async fn trim(
     call: &KafkaCall,
     topic: Result<Arc<Topic>, ResponseError>,

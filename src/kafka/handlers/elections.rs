@@ -1,7 +1,8 @@
-//! ElectLeaders (43, KIP-183 and KIP-460): gives partitions to their preferred leaders now.
+//! ElectLeaders (43, KIP-183 and KIP-460): transfers the leadership of partitions to their preferred leaders now.
 //!
-//! Leaderships return by themselves, but not while the preferred member is held down. All partitions of a range have
-//! one leader, so those that were not named may move, too.
+//! Leadership also returns to the preferred member automatically, but not while that member is held down after it lost
+//! a leadership. All partitions of a range have one leader, so partitions that the request does not name may change
+//! their leader, too.
 
 use crate::access::Access;
 use crate::call::KafkaCall;
@@ -18,8 +19,9 @@ use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicN
 use std::collections::BTreeMap;
 use storage::ids::RangeId;
 
-/// The types of elections.
+/// The election type that moves leadership to the preferred replica.
 const PREFERRED: i8 = 0;
+/// The election type that would accept a replica that is not in sync. Such an election never succeeds here.
 const UNCLEAN: i8 = 1;
 
 /// A topic, and the range of each requested partition.

@@ -47,13 +47,13 @@ struct FetchLimits {
 struct FetchPass {
     responses: Vec<FetchPartitionResponse>,
     bytes: usize,
-    /// Bytes that count towards `min_bytes` (`Fetched::available`).
+    /// Bytes that count towards `min_bytes` (see `Fetched::available`).
     available: usize,
     /// A partition has an error, a redirect or a diverging epoch, so the client must not wait.
     needs_reaction: bool,
     /// Another member must serve a partition, or confirm that this member's replica is current.
     needs_leader: bool,
-    /// The followed ranges whose replicas could not serve a partition.
+    /// The ranges whose follower replica on this member failed to serve a partition.
     failed_replicas: BTreeSet<RangeId>,
 }
 
@@ -64,7 +64,7 @@ impl FetchPass {
         self.responses.push(response);
     }
 
-    /// Whether the fetch needs neither a wait nor another member.
+    /// Whether the fetch can respond with this pass, without waiting and without asking another member.
     fn is_final(&self, bounds: &FetchLimits) -> bool {
         let has_enough = self.available >= bounds.min_bytes;
         !self.needs_leader && (has_enough || self.needs_reaction || Instant::now() >= bounds.deadline)
@@ -76,7 +76,7 @@ impl FetchPass {
     }
 }
 
-/// Answers a fetch, or returns why the connection must close.
+/// Runs a fetch and returns its response, or the reason why the connection must close.
 pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<KafkaResponse, RequestError> {
     let by_id = call.version >= 13;
     // `None` if the client is above its quota. It then gets no records.
@@ -120,13 +120,15 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             return write(&head, &[], Vec::new()).map(|pieces| KafkaResponse::Pieces(pieces, BytePermit::default()));
         }
     };
-    // A client without a session rotates its partitions itself, but it can't know which fetches its quota leaves empty.
-    let takes_turns = session.is_none() && allowed_bytes != Some(usize::MAX);
-    let turn = call.peer.fetch_turn.load(Relaxed).min(wants.partitions.len());
-    if takes_turns {
-        wants.sort(turn);
+    // Rotate the partitions for a client that has a quota but no session. Such a client rotates them itself, but it
+    // can't know which fetches its quota leaves empty.
+    let must_rotate = session.is_none() && allowed_bytes != Some(usize::MAX);
+    let first_index = call.peer.fetch_turn.load(Relaxed).min(wants.partitions.len());
+    if must_rotate {
+        wants.sort(first_index);
     }
-    // Never wait for more than fits into the response. Kafka waits if the partition limits are the reason.
+    // Never wait for more bytes than fit into the response. Kafka differs: it still waits if the per-partition limits
+    // are too small.
     let fits: usize = wants.partitions.iter().map(|wanted| wanted.from.max_bytes).sum();
     bounds.min_bytes = bounds.min_bytes.min(bounds.max_bytes).min(fits + idle.max_bytes());
     let mut fetcher = Fetcher::new(call, wants, idle, &request.rack_id);
@@ -145,10 +147,10 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     let mut active = RequestedPartitions::default();
     if session.is_some() {
         active = fetcher.record_sent(&mut responses, changed_only, next_turn);
-    } else if takes_turns && !responses.is_empty() {
+    } else if must_rotate && !responses.is_empty() {
         call.peer
             .fetch_turn
-            .store((turn + next_turn) % responses.len(), Relaxed);
+            .store((first_index + next_turn) % responses.len(), Relaxed);
     }
     let endpoints = if call.version >= 12 && pass.needs_reaction {
         name_leaders(&mut fetcher, &mut responses)
@@ -165,7 +167,8 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     Ok(KafkaResponse::Pieces(pieces, permit))
 }
 
-/// The response and its memory, if the fetch needs neither a wait nor another member.
+/// Tries to serve a fetch from this member's replicas without waiting. Returns the pass and its memory, or `None` if
+/// the fetch must wait or needs another member.
 async fn read_at_once(fetcher: &mut Fetcher<'_>, bounds: &FetchLimits, rack: &str) -> Option<(FetchPass, BytePermit)> {
     let first = fetcher.read_first(bounds, rack).await;
     if !first.is_final(bounds) {
@@ -175,7 +178,8 @@ async fn read_at_once(fetcher: &mut Fetcher<'_>, bounds: &FetchLimits, rack: &st
     (!pass.needs_leader).then_some((pass, permit))
 }
 
-/// Where the next fetch begins: at the first partition whose records did not fit, or else after the last one served.
+/// The index of the partition at which the next fetch begins: the first partition whose records did not fit, or else
+/// the partition after the last one that returned records.
 fn next_turn(wants: &RequestedPartitions, responses: &[FetchPartitionResponse]) -> usize {
     let Some(first) = responses.iter().position(|response| response.bytes > 0) else {
         return 0;
@@ -197,7 +201,8 @@ fn next_turn(wants: &RequestedPartitions, responses: &[FetchPartitionResponse]) 
     left_out.unwrap_or(last + 1) % responses.len()
 }
 
-/// KIP-951: adds the current leader to partitions that another member leads, and from version 16 on its address.
+/// KIP-951: adds the current leader to each partition that failed with a leadership error. Returns the brokers whose
+/// addresses the response lists from version 16 on.
 fn name_leaders(
     fetcher: &mut Fetcher<'_>,
     responses: &mut [FetchPartitionResponse],

@@ -88,7 +88,7 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
             log.log_limited(|more| tracing::warn!(more, "a group has no coordinator: {why}"));
             Err(GroupError::CoordinatorNotAvailable)
         }
-        // Only a caller who may use the groups of all group scopes learns that one is missing.
+        // Only a caller who may use the groups of all group scopes learns that a group scope does not exist.
         Err(GroupNameError::UnknownGroupScope) if access.may(Action::Declare, AccessTarget::Store) => {
             Err(GroupError::InvalidGroupId)
         }
@@ -99,8 +99,8 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
     }
 }
 
-/// Reserves the memory for a copy of a group's state and its encoding. Groups that make the response too large get an
-/// error, and clients ask for them again.
+/// Reserves the memory for a copy of a group's state and its encoding. A group that would make the response too large
+/// gets an error, and clients request that group again.
 async fn reserve_for_group(call: &KafkaCall, stored_bytes: usize) -> Result<(), ResponseError> {
     const MAX_LIST_BYTES: usize = 64 << 20;
     let reserved = match call.reservation.bytes() {
@@ -110,13 +110,13 @@ async fn reserve_for_group(call: &KafkaCall, stored_bytes: usize) -> Result<(), 
     reserved.map_err(errors::no_memory)
 }
 
-/// The group of a member's own request.
+/// Finds the group for a request of one of its members. The caller needs the permission to read the group.
 fn own_group(call: &KafkaCall, name: &str) -> Result<GroupAddress, GroupError> {
     find_group(call, &Access::new(call, &call.view()), Action::Read, name)
 }
 
-/// Fails if the caller lost its right to the group while it waited. It stays a member until its
-/// session times out, as its heartbeats fail, too.
+/// Fails if the caller lost its permission for the group while the request waited. Checks nothing if `result` is
+/// already an error. The caller stays a member until its session times out, because its heartbeats fail, too.
 fn check_still_authorized(call: &KafkaCall, group: &str, result: Option<GroupError>) -> Result<(), GroupError> {
     match result {
         Some(_) => Ok(()),
@@ -293,7 +293,8 @@ pub(crate) async fn sync_group(call: &KafkaCall, request: SyncGroupRequest) -> S
         .with_assignment(response.assignment)
 }
 
-/// Java's consumer throws an exception at COORDINATOR_LOAD_IN_PROGRESS here. So it must join again, as in Kafka.
+/// Maps an error of SyncGroup. Java's consumer throws an exception if SyncGroup returns COORDINATOR_LOAD_IN_PROGRESS,
+/// so, as in Kafka, the member gets an error that makes it join again.
 fn sync_error(refusal: GroupError) -> ResponseError {
     match refusal {
         GroupError::CoordinatorLoading => ResponseError::RebalanceInProgress,

@@ -20,18 +20,18 @@ use std::collections::HashSet;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-/// KIP-734, from version 7.
+/// The special timestamp that asks for the record with the largest timestamp (KIP-734, from version 7).
 const MAX_TIMESTAMP: i64 = -3;
 /// KIP-405, from version 8: the first local offset. There is no tiered storage, so it is the log start.
 const EARLIEST_LOCAL: i64 = -4;
 /// KIP-1005, from version 9: the last offset in tiered storage.
 const LATEST_TIERED: i64 = -5;
 
-/// Offset, timestamp, leader epoch; -1 if there is none.
+/// The offset, timestamp and leader epoch that a lookup found. Each is -1 if there is none.
 type FoundOffset = (i64, i64, i32);
 const NOTHING: FoundOffset = (-1, -1, NO_EPOCH);
 
-/// The result for each partition of a request, in its order.
+/// The result for each partition of a request, in the order of the request.
 type Results<P> = Vec<(TopicName, Vec<(P, Result<OffsetQueryResult, ResponseError>)>)>;
 
 /// Queries the partitions of a request. `query` returns the index of a partition, the leader epoch that the client
@@ -77,7 +77,7 @@ async fn query_partitions<P>(
 }
 
 pub(crate) async fn list_offsets(call: &KafkaCall, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    // A repeated partition is refused once.
+    // A repeated partition appears once in the response, with INVALID_REQUEST.
     let duplicates = duplicates(&request.topics);
     let is_repeated = |name: &TopicName, partition: &ListOffsetsPartition| {
         !duplicates.is_empty() && duplicates.contains(&(name.0.clone(), partition.partition_index))
@@ -123,7 +123,7 @@ fn duplicates(topics: &[ListOffsetsTopic]) -> HashSet<(kafka_protocol::protocol:
         .collect()
 }
 
-/// The first version that has this special timestamp.
+/// The first version of ListOffsets that supports this timestamp. Negative timestamps have special meanings.
 fn first_version(timestamp: i64) -> i16 {
     match timestamp {
         0.. | LATEST | EARLIEST => 0,
@@ -201,8 +201,8 @@ pub(crate) async fn offset_for_leader_epoch(
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-/// The largest epoch up to the requested one, and its end offset. The current epoch ends at the log end. A future epoch
-/// has none (-1, -1). An epoch older than all known ones ends at the log start.
+/// The largest epoch up to the requested epoch, and its end offset. The current epoch ends at the log end. A future
+/// epoch gives (-1, -1). An epoch older than all known epochs ends at the log start.
 fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -> (i32, i64) {
     let offsets = &result.offsets;
     let epoch = requested.leader_epoch;

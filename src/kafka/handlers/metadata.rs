@@ -84,8 +84,9 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
     Ok(response)
 }
 
-/// Takes a read barrier if the response says that a topic does not exist, which admin clients take as final. Returns
-/// whether that is still in doubt. A list of all topics can't express doubt, so it fails.
+/// Takes a read barrier if the response would say or imply that a topic does not exist, which admin clients take as
+/// final. Returns true if the barrier failed, so that the absence is still in doubt. A list of all topics can't express
+/// doubt, so such a request fails instead.
 async fn confirm_absences(call: &KafkaCall, request: &MetadataRequest) -> Result<bool, RequestError> {
     let Some(named) = request
         .topics
@@ -119,13 +120,14 @@ fn response_bytes(access: &Access<'_>, requested: Option<&[MetadataRequestTopic]
     }
 }
 
-/// Each requested topic once. An id takes precedence over a name.
+/// Removes repeated topics from a request. An id takes precedence over a name.
 fn distinct(requested: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     let key = |topic: &MetadataRequestTopic| (topic.name.clone().filter(|_| topic.topic_id.is_nil()), topic.topic_id);
     requested.into_iter().unique_by(key).collect()
 }
 
-/// Versions 10 and 11 have topic id fields but can't use them (KAFKA-12701).
+/// The response that refuses a whole request, if the request gives topic ids before version 12. Versions 10 and 11 have
+/// topic id fields but can't use them (KAFKA-12701).
 fn refused_whole(call: &KafkaCall, request: &MetadataRequest) -> Option<MetadataResponse> {
     let requested = request.topics.as_ref()?;
     if call.version >= 12 || requested.iter().all(|t| t.name.is_some() && t.topic_id.is_nil()) {
@@ -141,7 +143,7 @@ struct Topics<'a> {
     access: &'a Access<'a>,
     leaders: LeaderLookup<'a>,
     not_created: NotCreated,
-    /// A missing topic may have been declared elsewhere.
+    /// Whether this member's catalog may be outdated, so that a missing topic may in fact exist.
     is_in_doubt: bool,
     operations: bool,
 }
@@ -182,7 +184,8 @@ impl Topics<'_> {
         }
     }
 
-    /// `name`: as requested. A client that asks for `orders` expects `orders`, not `shop.orders.orders`.
+    /// Describes a topic under `name`, the name in the request. A client that asks for `orders` expects `orders`, not
+    /// `shop.orders.orders`.
     fn describe(&mut self, topic: &Topic, name: Option<TopicName>) -> MetadataResponseTopic {
         let partitions = topic.partitions.iter().zip(0..).map(|(range, index)| {
             let ids = |brokers: Vec<i32>| brokers.into_iter().map(BrokerId).collect();

@@ -5,7 +5,7 @@
 //!   later:    durable and applied -> offsets, in request order
 //! ```
 //!
-//! An error affects a single partition. The others are stored.
+//! An error affects a single partition. The batches of the other partitions are still stored.
 
 mod admit;
 mod results;
@@ -33,7 +33,7 @@ use storage::ids::{PartitionId, RangeId};
 use tokio::time::{Instant, timeout_at};
 use validate::validate;
 
-/// Minimum wait for the result, as durability takes a sync, whatever `timeout_ms` says.
+/// Minimum wait for the result, whatever `timeout_ms` says, because each write needs a disk sync.
 const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// A partition of the request, and the indexes of its entry in the response.
@@ -75,7 +75,7 @@ pub(crate) async fn submit(
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let deadline = Instant::now() + wait;
-    // `None` if there was no room for the batches in time.
+    // `None` if the batches could not be submitted before the deadline, for lack of capacity.
     let pending = if batches.is_empty() {
         None
     } else {
@@ -100,7 +100,8 @@ pub(crate) async fn submit(
     Ok(completion.boxed())
 }
 
-/// How long the response may have to wait for a fence, once the batches are given up.
+/// How long the response may have to wait after a timeout, until remote leaders are certain to refuse the forwarded
+/// batches (the fence). Zero if this member leads all partitions.
 fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     let ranges = &call.broker().ranges;
     let mut targets = batches.iter().map(|batch| &batch.target);
@@ -111,8 +112,9 @@ fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     }
 }
 
-/// How long to wait for the result. Java's producer continues at another member after `timeout_ms`, without a response.
-/// A forwarded batch must be fenced by then. The result gets at least half of the time, however long the lease is.
+/// How long to wait for the result of a produce. After `timeout_ms` without a response, Java's producer continues at
+/// another member. A forwarded batch must be fenced by then, so `fence` is subtracted. The result still gets at least
+/// half of the time, however long the lease is.
 fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
     let timeout = Duration::from_millis(timeout_ms.max(0) as u64);
     (timeout - fence.min(timeout / 2)).max(MIN_WAIT)

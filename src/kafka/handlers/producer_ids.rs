@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 /// Issues a new id with epoch 0, even if the producer sends its current id (KIP-360, version 3). In Kafka, too, only
-/// transactional producers keep theirs. Transactions are refused.
+/// transactional producers keep their ids. Transactions are refused.
 pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let failed = |error: ResponseError| {
         InitProducerIdResponse::default()
@@ -16,7 +16,7 @@ pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRe
             .with_producer_epoch(-1)
     };
     match request.transactional_id {
-        // Kafka answers an empty id with INVALID_REQUEST.
+        // Kafka returns INVALID_REQUEST for an empty transactional id.
         Some(id) if id.is_empty() => return failed(ResponseError::InvalidRequest),
         Some(_) => return failed(ResponseError::TransactionalIdAuthorizationFailed),
         None => {}
@@ -24,7 +24,7 @@ pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRe
     if (request.producer_id.0 == -1) != (request.producer_epoch == -1) {
         return failed(ResponseError::InvalidRequest);
     }
-    // As in Kafka, the caller needs the permission to write to any topic.
+    // As in Kafka, the caller needs the permission to write to at least one topic.
     let state = call.view();
     let access = Access::new(call, &state);
     if !access.may_somewhere(Action::Write) {

@@ -1,6 +1,6 @@
 //! DescribeQuorum (55, KIP-595 and KIP-836): the catalog's range, shown as Kafka's metadata quorum.
 //!
-//! An offset is a version of the catalog, as each member last reported it.
+//! The offset that is shown for a member is the catalog version that the member last reported.
 
 use crate::access::Access;
 use crate::call::KafkaCall;
@@ -45,7 +45,7 @@ pub(crate) async fn describe_quorum(call: &KafkaCall, request: DescribeQuorumReq
     response.with_topics(vec![topic]).with_nodes(nodes)
 }
 
-/// `None` if the catalog has no leader.
+/// Describes the voters and observers of the catalog's range. `None` if the catalog has no leader.
 fn describe(call: &KafkaCall, state: &CatalogState) -> Option<PartitionData> {
     let table = call.broker().routes().table();
     let leader = table.range(SYSTEM_RANGE)?;

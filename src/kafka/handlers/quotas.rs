@@ -28,12 +28,14 @@ const KEYS: [(QuotaKind, &str); 2] = [
 
 /// Approximate memory of an entity in a response.
 const ENTITY_BYTES: usize = 1024;
-/// How a component of a filter matches the name of an entity.
+/// The match type of a quota filter that selects entities with the given name.
 const EXACT: i8 = 0;
+/// The match type of a quota filter that selects the default entity.
 const DEFAULT: i8 = 1;
+/// The match type of a quota filter that selects entities with any name.
 const ANY: i8 = 2;
 
-/// The parts of an entity, with their types.
+/// The client id and the user of a quota entity, if it has them, each with Kafka's entity type.
 fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName)> {
     let parts = [(CLIENT, &entity.client), (USER, &entity.user)].into_iter();
     parts.filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
@@ -49,7 +51,7 @@ pub(crate) async fn describe_client_quotas(
     if checked.is_ok() {
         call.reservation.reserve(state.quotas().count() * ENTITY_BYTES).await?;
     }
-    // Kafka's clients know no entity type for a database.
+    // Leave out the quotas of a scope, because Kafka's clients know no entity type for a database.
     let found = state
         .quotas()
         .filter(|(entity, _)| entity.scope.is_none() && matches(&request, entity));
@@ -57,7 +59,7 @@ pub(crate) async fn describe_client_quotas(
     let (code, message) = AdminError::fields(checked);
     Ok(DescribeClientQuotasResponse::default()
         .with_error_code(code)
-        // Kafka's is empty without an error, not null.
+        // As in Kafka, the message is empty instead of null if there is no error.
         .with_error_message(Some(message.unwrap_or_default()))
         .with_entries(entries))
 }
@@ -81,7 +83,8 @@ fn check_filter(request: &DescribeClientQuotasRequest) -> Result<(), AdminError>
     Ok(())
 }
 
-/// With `strict`, the entity must have no parts beyond those of the filter.
+/// Whether a quota entity matches the request's filter. With `strict`, the entity must have no parts beyond those of
+/// the filter.
 fn matches(request: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
     let has = |component: &ComponentData| {
         let part = parts(entity).find(|(kind, _)| *kind == component.entity_type.as_str());

@@ -57,8 +57,8 @@ pub(crate) async fn authenticate(
     }
 }
 
-/// Checks a token without a request header (after a handshake of version 0). The response to PLAIN is empty.
-/// After an error, the connection closes without one.
+/// Checks a token without a request header (after a handshake of version 0). On success, the response is an empty
+/// frame. After an error, the connection closes without a response.
 pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaResponse, RequestError> {
     check(call, token)
         .await?
@@ -67,14 +67,14 @@ pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaRespons
     Ok(KafkaResponse::Whole(BytesMut::zeroed(4)))
 }
 
-/// Checks a token. Returns the lifetime of the authentication in milliseconds, or the message of the refusal. That also
-/// covers temporary errors, after which the client should retry.
+/// Checks a token. Returns the lifetime of the authentication in milliseconds, or the message of the refusal. A refusal
+/// may also report a transient error, after which the client should retry.
 ///
 /// Clients take a refusal as final. So if this member may not know the password yet, the connection closes instead.
 async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
     let authentication = &call.peer.authentication;
-    // Wrong passwords are answered with a delay. Authentications that were not checked are not: they have waited
-    // already, or there are too many of them.
+    // Delay the response to a wrong password. Do not delay it if the password was not checked: such a request has
+    // waited already, or too many authentications are waiting.
     let mut guessed = true;
     let outcome = match plain::parse(&token) {
         Err(why) => Err(why.to_owned()),

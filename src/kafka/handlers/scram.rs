@@ -1,5 +1,5 @@
-//! DescribeUserScramCredentials (50): KIP-554. No user has such credentials. `kafka-configs` asks for them whenever it
-//! describes the quotas of users.
+//! DescribeUserScramCredentials (50): KIP-554. No user has SCRAM credentials, but `kafka-configs` requests them
+//! whenever it describes the quotas of users.
 
 use crate::access::Access;
 use crate::call::KafkaCall;

@@ -25,7 +25,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
 
-/// The group of a request, which the caller may read, in one view of the catalog.
+/// The share group of a request and the caller's permissions, in one view of the catalog. The caller may read the
+/// group.
 struct ShareAccess<'s> {
     access: Access<'s>,
     address: GroupAddress,
@@ -38,8 +39,8 @@ impl<'s> ShareAccess<'s> {
         Ok(Self { access, address })
     }
 
-    /// The group's queue in a partition that the caller may read. Its coordinator declares it before any member is
-    /// assigned to it.
+    /// Finds the group's queue in a partition that the caller may read. The group's coordinator declares the queue
+    /// before it assigns the partition to any member.
     fn find(&self, (id, index): SharePartition) -> Result<(&'s Topic, QueuePartition), ResponseError> {
         let topic = self.access.topic_by_id(Action::Read, id)?;
         let index = partitions::index(topic, index)?;
@@ -85,8 +86,9 @@ fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
         .ok_or(ResponseError::InvalidRequest)
 }
 
-/// The id and the epoch of the leader in a response. No hint is needed, because any member forwards. Clients read them
-/// only after this error.
+/// The value for the leader id and the leader epoch in a partition's response: -1 (unknown) after
+/// NOT_LEADER_OR_FOLLOWER, otherwise 0. Clients read these fields only after that error. They need no hint, because any
+/// member forwards.
 fn no_leader(error: i16) -> i32 {
     if error == ResponseError::NotLeaderOrFollower.code() {
         -1

@@ -5,23 +5,24 @@ use crate::schema::{Field, Shape};
 use crate::table::Api;
 use bytes::BufMut;
 
-/// What a generated request has in its fields.
+/// The values with which the fields of a generated request are filled.
 #[derive(Clone, Copy)]
 pub struct Filling<'t> {
-    /// Each string and each blob.
+    /// The value of each string and each blob.
     pub text: &'t str,
-    /// A string outside of lists, by its number, that has another value. `None` is null.
+    /// One string that gets another value than `text`: its index among the strings outside of lists, and its value
+    /// (`None` for null).
     pub exception: Option<(usize, Option<&'t str>)>,
-    /// Each boolean and each code of one byte.
+    /// The value of each boolean and each one-byte code.
     pub code: u8,
-    /// Each larger number outside of lists. Those in lists are 0.
+    /// The value of each larger number outside of lists. Numbers in lists are 0.
     pub number: i64,
-    /// The most entries of the list that is full. It gets fewer if the request would be refused.
+    /// Maximum number of entries in the list that is filled. The list gets fewer if the guard would refuse the request.
     pub repeats: usize,
 }
 
-/// The frames of a request, without their lengths. In the first, all lists are null. In each further one, another list
-/// is full of repeats, and the rest have one entry.
+/// Generates frames of one request type, without their length prefixes. In the first frame, all lists are null. Each
+/// further frame fills one of the lists with a repeated entry, and gives the other lists one entry.
 pub fn largest_frames(api: &'static Api, version: i16, filling: Filling<'_>) -> impl Iterator<Item = Vec<u8>> {
     let body = move |full, repeats| {
         let mut writer = BodyWriter {
@@ -50,17 +51,18 @@ pub fn largest_frames(api: &'static Api, version: i16, filling: Filling<'_>) -> 
     })
 }
 
-/// The most bytes of the list that is full.
+/// Maximum size in bytes of the list that is filled with repeated entries.
 const MAX_LIST_BYTES: usize = 24 << 20;
 
 struct BodyWriter<'t> {
     api: &'static Api,
     version: i16,
     filling: Filling<'t>,
-    /// The number of the list that is full. `None`: all are null.
+    /// The index of the list to fill with repeated entries. `None`: all lists are null.
     full: Option<usize>,
-    /// The lists so far, and the strings outside of them.
+    /// The number of lists written so far.
     lists: usize,
+    /// The number of strings outside of lists written so far.
     texts: usize,
     /// The number of lists around the current field.
     depth: usize,

@@ -80,7 +80,8 @@ async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_permission_meanwhil
         let response = delete_topics(&anonymous_call(&server, ApiKey::DeleteTopics), request).await;
         response.responses[0].error_code
     };
-    // On one thread, the handlers check the permissions after the user is proposed and before it is applied.
+    // The test runs on one thread, so the handlers check the permissions after the first user is proposed, but before
+    // that change is applied.
     let (defined, grown, altered, deleted) = tokio::join!(biased; catalog.propose(first_user), grow, alter, delete);
     defined.unwrap();
     assert_eq!(

@@ -4,7 +4,8 @@ use super::keys::*;
 use super::values::ratio;
 use cluster::catalog::{CleanupChange, CleanupPolicy, TopicChange, TopicSpec};
 
-/// Sets the field of a key, if it has one. `value` is normalised. A negative number means no limit.
+/// Sets the field that belongs to a key, if the key has one. `value` must be normalised. A negative number means no
+/// limit.
 pub(super) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) {
     let number = value.and_then(|value| value.parse::<u64>().ok());
     let cleanup = &mut settings.cleanup;

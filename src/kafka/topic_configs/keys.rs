@@ -1,9 +1,9 @@
-//! The configuration keys of Kafka 4.4, with its bounds.
+//! The configuration keys of Kafka 4.4, with Kafka's bounds for their values.
 
 use super::values::Values::{self, Boolean, GzipLevel, Int, Long, OneOf, Policies, Ratio, Replicas};
 use cluster::catalog::GroupSetting::{self, *};
 
-/// A key and its built-in value.
+/// A configuration key with its valid values and its built-in default.
 pub(crate) struct ConfigKey {
     pub name: &'static str,
     pub values: Values,
@@ -116,7 +116,7 @@ pub(crate) const BROKER_KEYS: &[ConfigKey] = &[
     key("transaction.max.timeout.ms", Int(0, INT_MAX), "900000", None, "Unused: transactions are refused."),
 ];
 
-/// The group keys, sorted by name. Shorter times are allowed than in Kafka.
+/// The group keys, sorted by name. Their intervals and timeouts may be shorter than Kafka allows.
 #[rustfmt::skip]
 pub(crate) const GROUP_KEYS: &[(GroupSetting, ConfigKey)] = &[
     (AssignmentInterval, key("consumer.assignment.interval.ms", Int(0, 15_000), "0", None, "Minimum time between two computations of the assignment. By default, large groups wait a little.")),

@@ -106,7 +106,7 @@ fn each_key_sets_and_resets_only_its_own_field() {
                 (other == name).then_some(text)
             );
         }
-        // The field and the text.
+        // The key has two changes: one sets the topic's field, and one stores the client's text.
         let [new, default] = [&settings, &TopicSpec::default()].map(|of| changes(of, |key| key == name));
         assert_eq!(
             new.iter().zip(&default).filter(|(new, default)| new != default).count(),
@@ -174,7 +174,7 @@ fn replicas_in_sync_are_taken_up_to_what_writes_wait_for() {
             super::check(&settings, &state, namespace.replication).map_err(|error| error.message)
         };
         assert_eq!(check(most), Ok(()), "{count} {replication:?} {acknowledge:?}");
-        // A number above the replicas counts as all of them.
+        // A value above the number of replicas counts as all replicas.
         let is_all = usize::from(most) == state.replicas(replication);
         let is_refused = check(most + 1).is_err_and(|why| why.contains(&format!("so set {most} or less")));
         assert_eq!(is_refused, !is_all, "{count} {replication:?}");
@@ -206,7 +206,7 @@ fn invalid_settings_are_refused() {
         (MAX_AHEAD, "-1"),
         (MIN_IN_SYNC, "0"),
         (MIN_IN_SYNC, "all"),
-        // JSON has no such number, so the catalog could not store it.
+        // JSON has no NaN, so the catalog could not store this value.
         (DIRTY_RATIO, "NaN"),
         (REMOTE_STORAGE, "true"),
         ("nope", "1"),

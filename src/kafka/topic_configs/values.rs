@@ -14,17 +14,17 @@ pub(crate) enum Values {
     Int(i32, i32),
     /// -1, or 1 to 9.
     GzipLevel,
-    /// At least this number.
+    /// A 64-bit integer that is at least this number.
     Long(i64),
-    /// 0 to 1.
+    /// A decimal number from 0 to 1.
     Ratio,
     /// A list of `compact` and `delete`.
     Policies,
     /// `*`, or a list of `partition:broker`.
     Replicas,
-    /// See [`OffsetReset`].
+    /// Where a share group begins to read: `earliest`, `latest` or a duration. See [`OffsetReset`].
     OffsetReset,
-    /// The name of a topic, or nothing.
+    /// The name of a topic, or the empty string.
     Topic,
     /// A list of `NAME://host:port`. Clients can't set it.
     Listeners,
@@ -48,7 +48,7 @@ impl Values {
         matches!(self, Self::Policies | Self::Replicas)
     }
 
-    /// The value as Kafka reports it; `None` if it is invalid.
+    /// Converts a value to the form that Kafka reports; `None` if the value is invalid.
     pub(super) fn normalise(self, text: &str) -> Option<String> {
         let text = Some(text.trim()).filter(|text| text.len() <= MAX_VALUE)?;
         let number = |is_valid: &dyn Fn(i64) -> bool| text.parse().ok().filter(|n| is_valid(*n)).map(|n| n.to_string());

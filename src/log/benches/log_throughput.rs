@@ -1,10 +1,11 @@
-//! What partition logs reach: appends, reads, checkpoints and opening, beside plain writes and reads of the same bytes.
+//! Measures the throughput of partition logs: appends, reads, checkpoints and opening. Plain writes and reads of the
+//! same bytes are the baseline.
 //!
 //! ```text
 //! cargo bench -p partition-log --bench log_throughput -- [directory] [MiB] [bytes per batch] [partitions]
 //! ```
 //!
-//! CPU is the whole process's, in seconds per GB.
+//! The CPU time is that of the whole process, in seconds per GB.
 
 use bytes::Bytes;
 use partition_log::Offset;
@@ -45,7 +46,7 @@ fn clear(dir: &Path) {
 }
 
 fn cpu() -> f64 {
-    // SAFETY: plain data, filled by the call.
+    // SAFETY: `rusage` is plain data, for which zeros are valid, and the call fills it.
     let usage = unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
         libc::getrusage(libc::RUSAGE_SELF, &mut usage);
@@ -55,11 +56,12 @@ fn cpu() -> f64 {
     seconds(usage.ru_utime) + seconds(usage.ru_stime)
 }
 
-/// Has the system give out the memory that the page cache will take, so that no run pays for the first touch of it (on
-/// virtual machines several times the cost of a write).
+/// Writes and deletes a file, so that the system has already mapped the memory that the page cache will take. Otherwise
+/// a run would pay for the first touch of that memory, which on virtual machines costs several times as much as a
+/// write.
 fn warm(dir: &Path, total: usize) {
     clear(dir);
-    Disk.create_dir(dir).expect("folder");
+    Disk.create_dir(dir).expect("directory");
     let path = dir.join("warm");
     let file = Disk.create(&path).expect("file");
     let part = vec![7; MIB];
@@ -69,7 +71,7 @@ fn warm(dir: &Path, total: usize) {
     Disk.remove(&path).expect("remove");
 }
 
-/// Runs and prints MB/s and CPU s/GB.
+/// Calls `run`, and prints its throughput in MB/s and its CPU time in s/GB.
 fn measure<T>(what: &str, bytes: usize, run: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let cpu_began = cpu();
@@ -81,7 +83,8 @@ fn measure<T>(what: &str, bytes: usize, run: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The least that has to be done: 1 MiB per write, written back as it goes, synced at checkpoints.
+/// The baseline without partition logs: plain writes of 1 MiB with continuous write-back and a sync at each checkpoint,
+/// then plain reads.
 fn raw(dir: &Path, total: usize, size: usize) {
     warm(dir, total);
     let file = Disk.create(&dir.join("raw")).expect("file");
@@ -188,7 +191,7 @@ fn logs(dir: &Path, total: usize, size: usize, partitions: usize) {
     }
 }
 
-/// One batch to be stamped again and again.
+/// A template batch that is appended repeatedly, each time with a new offset.
 struct Batch {
     head: [u8; 61],
     body: Bytes,

@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 use record::{BatchBuilder, NewRecord, RecordReader, split_batches};
 use std::collections::BTreeMap;
 
-/// Offset, key, and size of the value. Without a value, a tombstone.
+/// A record's offset, key and value size. A record without a value is a tombstone.
 type Row = (Offset, u8, Option<usize>);
 
 const HORIZON: i64 = 1_000_000;
@@ -65,7 +65,7 @@ fn append_random(store: &Store, batches: usize, random: &mut StdRng) -> Vec<Row>
     (0..batches).flat_map(|_| batch()).collect()
 }
 
-/// Makes everything so far ready for compaction.
+/// Closes the segments and takes a checkpoint, so that all records so far can be compacted.
 fn close(store: &mut Store) {
     store.log(0).roll_if(0, None, Some(1));
     store.checkpoint();
@@ -374,7 +374,7 @@ fn a_repair_from_a_less_compacted_replica_does_not_bring_a_deleted_key_back_for_
         now_ms: HORIZON,
         ..rules
     };
-    // This pass does not see the tombstone, which an earlier one has marked as compacted.
+    // This pass does not see the tombstone, because an earlier pass has marked its segment as compacted.
     compact(
         &compacted,
         &Compaction {

@@ -77,7 +77,7 @@ fn damaged_batches_are_reported_and_never_served() {
     }
 }
 
-/// Regression: a read that verified the batches before them marked them as verified, too.
+/// Regression: a read that verified earlier batches also marked the newly written batches as verified.
 #[test]
 fn batches_of_this_process_are_verified_when_read_back_from_the_disk() {
     let memory = MemoryFs::new(8);
@@ -110,7 +110,7 @@ fn a_damaged_index_costs_no_data() {
     let (written, at) = stored(&memory, 40);
     for name in names(&memory, ".index") {
         let len = memory.open(&path(&name)).unwrap().len().unwrap();
-        // In the file header, the first entry and the last entry.
+        // Damage the index in its file header, its first entry and its last entry.
         for byte in [3, FILE_HEADER + 9, len - ENTRY_LEN as u64 + 9] {
             memory.flip_bit(&path(&name), byte * 8).unwrap();
         }
@@ -198,7 +198,7 @@ fn missing_durable_bytes_are_reported_and_their_offsets_are_not_used_again() {
 /// Regression: a log whose files were lost opened as if its records had been deleted.
 #[test]
 fn records_of_missing_files_are_reported_until_their_deletion_is_replayed() {
-    // All files are missing, then only those of the first segment.
+    // In the first case all files are missing. In the second, only the files of the first segment are missing.
     for first in [80, 26] {
         let memory = MemoryFs::new(7);
         let (written, at) = stored(&memory, 40);

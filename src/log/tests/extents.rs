@@ -127,7 +127,7 @@ fn a_damaged_list_frees_nothing() {
     let (memory, mut store) = Store::in_memory(4, 16 << 20);
     let written = fill(&mut store);
     release(&store);
-    // The topic in the row of the second extent, which belongs to partition 1.
+    // Damage the topic id in the list's row for the second extent, which belongs to partition 1.
     memory.flip_bit(&store.files(EXTENTS, ".list")[0], 64 * 8).unwrap();
     store.logs.drop_partition(id(0));
     eventually("later files are swept", || {
@@ -177,7 +177,7 @@ fn a_cold_extent_is_served_from_memory_once_it_was_warmed() {
     }
 }
 
-/// A store whose extents are on the disk only, and the result of a read of partition 0 that avoids the disk.
+/// Returns a store whose extents are not in the page cache, and a function that reads partition 0 without disk access.
 fn with_cold_extents() -> (storage::fs::MemoryFs, Store, impl Fn(&Store) -> Option<(Offset, bool)>) {
     let (memory, mut store) = Store::in_memory(6, 16 << 20);
     fill(&mut store);
@@ -233,7 +233,7 @@ fn a_prefetch_loads_the_next_extents_of_its_partition_only() {
     prefetch(&store, 0, 0, 5 * SIZE);
     assert_eq!(read(&store), Some((Offset(5), true)));
     prefetch(&store, 0, 5, usize::MAX);
-    // This read uses up the prefetch, so it asks for the next one.
+    // This read consumes the prefetched batches, so it requests the next prefetch.
     assert_eq!(read(&store), Some((Offset(30), true)));
 }
 
@@ -276,7 +276,7 @@ fn a_list_that_a_crash_left_empty_keeps_no_file() {
     assert!(store.crash(&memory).files(EXTENTS, ".list").is_empty());
 }
 
-/// Ways in which a list loses rows without a wrong checksum.
+/// Faults that remove rows from a list of extents, but leave every checksum valid.
 const LIST_FAULTS: [fn(&storage::fs::MemoryFs, &Path); 3] = [
     |memory, list| memory.open(list).unwrap().write_all_at(&[0; 64], 64).unwrap(),
     |memory, list| memory.open(list).unwrap().set_len(64).unwrap(),
@@ -355,7 +355,7 @@ fn damaged_lists_are_rebuilt_from_the_references() {
             .for_each(|list| memory.flip_bit(list, 40 * 8).unwrap());
         let store = store.crash(&memory);
         assert!(store.logs.rebuild_extent_lists().unwrap() > 0);
-        eventually("all lists are sound", || store.wal.extents().verify_lists().is_empty());
+        eventually("all lists are intact", || store.wal.extents().verify_lists().is_empty());
         let store = store.crash(&memory);
         release(&store);
         assert!(all(&store, 0) == written && all(&store, 1) == written);

@@ -74,7 +74,7 @@ fn appends_wait_for_capacity_and_go_on_when_space_returns() {
         move || written.into_iter().for_each(|batch| log.append(batch))
     });
     wait_for(&logs, |health| *health == LogHealth::Full);
-    // 4,000 bytes, and the batch that exceeds the limit.
+    // At most 4,000 bytes are unwritten, plus the one batch that exceeds the limit.
     assert!(log.log_end() <= Offset(8), "{} batches unwritten", log.log_end());
     memory.set_capacity(u64::MAX);
     appender.join().unwrap();
@@ -95,7 +95,7 @@ async fn a_waiting_append_leaves_the_worker_to_others() {
         let log = log.clone();
         async move { line(200).into_iter().for_each(|batch| log.append(batch)) }
     });
-    // Runs on the only worker, while the append waits on it.
+    // This task runs on the runtime's only worker thread, although the append is blocked on that thread.
     let mut health = logs.health();
     let other = tokio::spawn(async move {
         health.wait_for(|health| *health == LogHealth::Full).await.unwrap();
@@ -148,7 +148,7 @@ fn a_failed_write_ends_writing_but_not_reading() {
 
 #[test]
 fn a_failed_sync_is_never_tried_again() {
-    // The sync of the segment, of the index, of the directory.
+    // Fail each sync in turn: of the segment, of the index, and of the directory.
     for sync in 0..3 {
         let (memory, fs) = memory(5 + sync);
         let logs = open(&fs, &config(DIR), &[]);

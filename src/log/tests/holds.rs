@@ -6,7 +6,7 @@ use storage::fs::MemoryFs;
 
 const END: Offset = Offset(12);
 
-/// Appends a batch with an epoch and a time of its own. Every other batch is an extent.
+/// Appends a batch with a unique leader epoch and append time. Every second batch is an extent.
 fn append(store: &Store, offset: i64) {
     let size = if offset % 2 == 0 { 4 * LARGE } else { 10 };
     store.append(

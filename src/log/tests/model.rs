@@ -227,7 +227,7 @@ fn check(log: &PartitionLog, model: &Model) {
         );
     }
     assert!(log.read(model.log_end, 1000).unwrap().pieces.is_empty());
-    // A consumer that reads from the start, with several fetch sizes.
+    // Read like a consumer from the start of the log, with several fetch sizes.
     for max in [1, 700, 5_000, 1 << 20] {
         let mut at = model.log_start;
         let mut wanted = model.batches.iter();

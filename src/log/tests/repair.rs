@@ -288,7 +288,7 @@ fn a_wrong_epoch_in_a_salvaged_directory_does_not_spread() {
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 1], at).unwrap();
     };
-    // The records of the first batch here, and its epoch there.
+    // Damage the records of the first batch in one replica, and that batch's leader epoch in the other replica.
     flip(&repaired, 64 + 100);
     flip(&broken, 64 + 12);
     broken.logs.close();

@@ -65,7 +65,7 @@ fn a_partition_that_never_held_a_record_has_no_file_and_little_memory() {
     let ids: Vec<PartitionId> = (0..1000).map(id).collect();
     let at = checkpoint(&logs, &ids).unwrap();
     assert!(fs.list(Path::new("/logs")).unwrap().is_empty());
-    // The log, its reference counts, and its entry in the map at the map's lowest load.
+    // The memory of an idle partition: the log, its reference counts, and its map entry at the map's lowest load.
     let entry = size_of::<(PartitionId, Arc<PartitionLog>)>() + 1;
     assert!(size_of::<PartitionLog>() + 16 + entry * 16 / 7 < 420);
     drop(logs);
@@ -98,7 +98,8 @@ fn checkpoints_of_many_partitions_are_durable() {
     }
 }
 
-/// Regression: the clock was ahead for two segments. They blocked retention until that time had come.
+/// Regression: two segments were written while the clock was ahead, and blocked retention until their append time had
+/// come.
 #[test]
 fn a_clock_that_was_ahead_does_not_stop_retention() {
     const AHEAD: i64 = 1_000_000;

@@ -10,7 +10,7 @@ use storage::machine::Payload;
 use storage::wal::{Body, Entry, GroupLog, LogId, Wal, WalConfig};
 
 pub const WAL_SEGMENT: u64 = 256 << 10;
-/// Smaller batches are copied.
+/// Batches of at least this many bytes become extents. Smaller batches are copied into segments.
 pub const LARGE: usize = 500;
 
 pub struct Store {
@@ -107,7 +107,8 @@ impl Store {
         }
     }
 
-    /// Releases all segments of the write-ahead log so far, and makes it reuse those that it may.
+    /// Releases all current segments of the write-ahead log, and makes that log reuse the segments that it no longer
+    /// needs.
     pub fn release(&self) {
         for _ in 0..4 {
             self.group().purge(self.group().state().last.unwrap());
@@ -115,7 +116,7 @@ impl Store {
         }
     }
 
-    /// The files in a directory whose names end so.
+    /// The files in `directory` whose names end with `suffix`.
     pub fn files(&self, directory: &str, suffix: &str) -> Vec<PathBuf> {
         let directory = self.dir.join(directory);
         let names = self.fs.list(&directory).unwrap().into_iter().map(|entry| entry.name);

@@ -1,4 +1,4 @@
-//! No copy of derived data turns a lost value into a valid one.
+//! Copying a batch never turns its lost append time into a valid time.
 
 use super::compaction::rules;
 use super::store::Store;
@@ -8,7 +8,7 @@ use record::{BatchBuilder, NewRecord};
 
 const END: Offset = Offset(4);
 
-/// Appends a large record with a key of its own. Its append time is its offset.
+/// Appends a large record with a unique key. The record's append time equals its offset.
 fn append(store: &Store) {
     let base = store.log(0).log_end().0;
     let key = base.to_be_bytes();
@@ -22,7 +22,7 @@ fn append(store: &Store) {
     store.append(0, &[&key, &builder.build().unwrap()[8..]].concat().into(), base);
 }
 
-/// One closed segment up to [`END`], whose index keeps this many entries.
+/// A store with one closed segment up to [`END`], whose index is truncated to `entries` entries.
 fn with_index_entries(entries: u64) -> Store {
     let (memory, mut store) = Store::in_memory(1, 1 << 20);
     (0..END.0).for_each(|_| append(&store));
@@ -47,7 +47,7 @@ fn chunk(store: &Store) -> Bytes {
     store.log(0).read_chunk(Offset(0), END, 1 << 20).unwrap()
 }
 
-/// Asserts that the first `known` batches have their append times, and the others none.
+/// Asserts that the first `known` batches have their append times, and that the times of all later batches are unknown.
 #[track_caller]
 fn assert_times(store: &Store, known: u64) {
     let log = store.log(0);

@@ -1,5 +1,5 @@
 //! `tessaridb check`: verifies the data directory of a stopped node. It runs the node's own recovery on a
-//! replica-on-write view, so nothing is changed.
+//! copy-on-write view, so nothing is changed.
 
 use crate::config::Config;
 use crate::node::data_dir::adoption;
@@ -49,7 +49,7 @@ pub(in crate::node) async fn is_damaged(data_dir: &DataDir, settings: &StoreSett
 
 async fn open_view(data_dir: &DataDir, settings: &StoreSettings) -> anyhow::Result<Storage> {
     let opened = open_files(Arc::new(Overlay::new(data_dir.files.clone())), &data_dir.dir, settings).await;
-    // The view writes nothing, so the disk has failed a read.
+    // The view never writes to the disk, so a disk error is a failed read, which counts as damage.
     opened.map_err(|error| {
         if is_disk_error(&error) {
             error.context(Damaged)
@@ -59,7 +59,7 @@ async fn open_view(data_dir: &DataDir, settings: &StoreSettings) -> anyhow::Resu
     })
 }
 
-/// Opens the files of a node that does not run.
+/// Opens the files of a stopped node.
 pub(in crate::node) async fn open_files(
     files: Arc<dyn FileSystem>,
     dir: &Path,
@@ -69,7 +69,8 @@ pub(in crate::node) async fn open_files(
     Storage::open(files, dir, node, settings, None).await
 }
 
-/// The catalog with all of the node's log applied. Also repeats the deletions of records since the last checkpoints.
+/// Returns the catalog after applying all of the node's log. Also replays the deletions of records since the last
+/// checkpoints.
 pub(in crate::node) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::Result<CatalogState> {
     let mut catalog = CatalogMachine::open(meta.clone())?;
     host.apply_all(SYSTEM_RANGE, &mut catalog)?;
@@ -77,7 +78,7 @@ pub(in crate::node) fn stored_catalog(Storage { host, meta, logs }: &Storage) ->
     Ok(catalog.state().clone())
 }
 
-/// The faults that do not prevent a start.
+/// Lists the damage that does not prevent a start: damaged lists of extents, and damaged partition logs.
 fn stored_faults(storage: &Storage) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
     let damaged_lists = storage.host.extents().verify_lists();

@@ -1,5 +1,5 @@
-//! `tessaridb give-up`: removes damaged batches from the last copy of a partition. Their offsets become a gap, as after
-//! a compaction.
+//! `tessaridb give-up`: removes damaged batches from the last replica of a partition. Their offsets become a gap, as
+//! after a compaction.
 
 use crate::config::{Config, GiveUp};
 use crate::node::commands::check::{open_files, stored_catalog};
@@ -18,7 +18,7 @@ use storage::ids::PartitionId;
 ///
 /// # Errors
 /// The node could not start from its data directory, the partition is not stored in it, or a segment with these offsets
-/// has damaged batches outside of them. Nothing is changed then.
+/// has damaged batches outside of these offsets. Nothing is changed then.
 pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
@@ -36,10 +36,10 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     })
 }
 
-/// Returns the lines of the report.
+/// Gives up the damaged batches in `storage`, and looks for them in the backup. Returns the lines of the report.
 async fn give_up_in(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
-    // Damage keeps a dropped topic from being saved.
+    // Also search the dropped topics that are kept for the backup, because damage prevents the backup from saving them.
     let kept = catalog.kept_topics().map(|kept| &kept.topic);
     let topic = catalog
         .topics()
@@ -78,7 +78,7 @@ fn describe_saved(saved: &SavedOffsets, topic: &str) -> impl Iterator<Item = Str
     })
 }
 
-/// Returns the offsets that it has given up.
+/// Rewrites the damaged segments in `named` without their damaged batches. Returns the offsets that were given up.
 fn rewrite(
     log: &Arc<PartitionLog>,
     named: Range<Offset>,

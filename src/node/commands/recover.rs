@@ -8,10 +8,10 @@
 //! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
 //! continued alone, there would be two stores.
 //!
-//! The operator may be wrong, and the data directory may be a replica beside a running store. So forced ranges never
-//! meet the lost members:
+//! The operator may be wrong, and the data directory may be a copy taken from a store that still runs. So the recovered
+//! ranges must never communicate with the members that were declared lost:
 //!
-//! * If the catalog continues alone, the store begins a new incarnation, which members of the old one refuse.
+//! * If the catalog continues alone, the store begins a new incarnation, which members of the old incarnation refuse.
 //! * Otherwise the catalog's majority must ban the lost members first. The next start does that: see [`pending`].
 
 mod pending;
@@ -38,7 +38,7 @@ use storage::planted::{self, Bug};
 use storage::wal;
 use uuid::Uuid;
 
-/// Carries out the request and returns a report with one line per range.
+/// Runs the forced recovery, and returns a report with one line per range.
 ///
 /// # Errors
 /// The data directory is in use, has no node, or can't be read or written; a member is unknown; this node is listed as
@@ -47,7 +47,8 @@ pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
         if what.accept_files {
-            // The anchors are reset before anything can be checked, so try it on a view first.
+            // `--accept-files` resets the anchors before any check can run, so first try the recovery on a
+            // copy-on-write view.
             recover_in(
                 Arc::new(Overlay::new(data_dir.files.clone())),
                 what,
@@ -59,7 +60,7 @@ pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     })
 }
 
-/// Like [`recover`], for a data directory on any file system. The caller holds its lock.
+/// Like [`recover`], for a data directory on any file system. The caller must hold the directory's lock.
 pub async fn recover_in(
     files: Arc<dyn FileSystem>,
     what: &UnsafeRecover,
@@ -127,10 +128,11 @@ impl Recovery<'_> {
         Ok(lost)
     }
 
-    /// The lost end of the log may have had votes. Terms are leader epochs, so none may be used twice.
+    /// Raises the term of each range, because the lost end of the write-ahead log may have contained votes. Terms are
+    /// leader epochs, so no term may be used twice.
     ///
     /// # Errors
-    /// A range has another voter. This node must not return to it with writes forgotten.
+    /// A range has another voter. This node may have lost writes, so it must not rejoin that voter.
     async fn raise_terms(&self) -> anyhow::Result<()> {
         for range in self.host.ranges_in_log() {
             let marker = self.marker(range)?;
@@ -167,7 +169,7 @@ impl Recovery<'_> {
         if let Some(stranger) = lost.iter().find(|id| !votes(*id) && state.member(**id).is_none()) {
             bail!("this node knows no member with node id {stranger}");
         }
-        // The catalog of the incarnation to join has been recovered already.
+        // If this node joins another incarnation, that incarnation's catalog has already been recovered.
         ranges.retain(|range| range.range != SYSTEM_RANGE || request.incarnation.is_none());
         let alone = alone(self.node, &ranges, lost).map_err(|(range, others)| {
             let others: Vec<String> = others.into_iter().map(|other| self.name(other)).collect();
@@ -257,7 +259,8 @@ impl Recovery<'_> {
             return Ok(String::new());
         }
         let id = Uuid::new_v4();
-        // First, so that an interrupted recovery can't reach the old incarnation either.
+        // Record the new incarnation first, so that the node can't reach the old incarnation even if the recovery is
+        // interrupted.
         adoption::record(self.files, self.dir, id)?;
         pending::set(self.meta, &BTreeSet::new())?;
         force_data_ranges(self.host, self.meta, state, ranges).await?;
@@ -340,14 +343,15 @@ fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<Range
     row.ancestors.last().is_some_and(|parent| parents.contains(parent)) && state.awaits_split(row)
 }
 
-/// The ranges that must continue with this node alone. An error if one of them has other surviving voters, with these.
+/// The ranges that must continue with this node alone. If such a range has other surviving voters, the error names the
+/// range and these voters.
 fn alone(
     node: NodeId,
     ranges: &[SurvivingReplica],
     lost: &BTreeSet<NodeId>,
 ) -> Result<BTreeSet<RangeId>, (RangeId, BTreeSet<NodeId>)> {
     let without = ranges.iter().filter(|range| !range.has_quorum_without(lost));
-    // A range that moved to other members is left to its voters, if one survives.
+    // A range that was reassigned to other members is left to its voters, if any of them survives.
     let is_voter = |range: &&SurvivingReplica| range.voters.iter().any(|voters| voters.contains(&node));
     without
         .filter(|range| is_voter(range) || range.survivors(lost).is_empty())

@@ -17,7 +17,7 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
     };
     let password = config::password(user, can_ask())?;
     if let Some(at) = &script.at {
-        // If the node wants a password that is not known, the shell asks for it.
+        // If the node requires a password and none was given, the shell prompts for it.
         let user = user.map(|name| (name, password.as_deref().map(String::as_str)));
         let node = Remote::new(at, script.tls_authority.as_deref(), user)?;
         return Ok(run(ScriptTarget::Remote(Arc::new(node))));
@@ -41,7 +41,7 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
         surface: Surface::Shell,
         remote: None,
     };
-    // Access to the data directory implies access to all data, so no password is needed. If a user is given, its
+    // Access to the data directory implies access to all data, so no password is needed. If a user is given, the user's
     // password and permissions still apply, so that they can be tested.
     let subject = match &user {
         None => Subject::LocalShell,

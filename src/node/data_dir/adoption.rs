@@ -1,8 +1,8 @@
 //! The `cluster` file: it stores the incarnation of the store that a node's data directory belongs to. Also empties a
 //! data directory for an adoption.
 //!
-//! A member must know its store before it has the catalog: peers answer only members of their store, and after a crash
-//! the catalog comes from them.
+//! A member must know its store before it has the catalog: peers respond only to members of their store, and after a
+//! crash the member gets the catalog from its peers.
 //!
 //! The file is one line of text: magic, state (`joining` until the data directory is empty, then `joined`), the
 //! store's id, and the CRC-32C of the text before it.
@@ -23,7 +23,7 @@ const MAGIC: &str = "tessaridb-cluster";
 pub(in crate::node) const CLUSTER: &str = "cluster";
 const JOINING: &str = "joining";
 const JOINED: &str = "joined";
-/// The data directories with records.
+/// The subdirectories that contain records.
 const DATA: [&str; 2] = ["wal", "topics"];
 
 fn line(step: &str, store: Uuid) -> String {
@@ -31,8 +31,8 @@ fn line(step: &str, store: Uuid) -> String {
 }
 
 /// The store with other members that this data directory belongs to; `None` for a single-node store. Completes an
-/// interrupted adoption. A damaged file counts as a missing one: the catalog knows the store, too, and [`record_store`]
-/// writes it again.
+/// interrupted adoption. A damaged `cluster` file counts as missing: the catalog also has the store's id, and
+/// [`record_store`] writes the file again.
 pub(in crate::node) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
     match read(files, dir) {
         Ok(Some((JOINING, store))) => adopt(files, dir, store).map(|()| Some(store)),
@@ -45,12 +45,12 @@ pub(in crate::node) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Re
     }
 }
 
-/// Fails if the file is damaged.
+/// Fails if the `cluster` file is damaged.
 pub(in crate::node) fn verify(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     read(files, dir).map(drop)
 }
 
-/// The state and the store in the file. `None` if it is missing.
+/// Reads the state and the store's id from the `cluster` file. `None` if the file is missing.
 fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, Uuid)>> {
     let path = dir.join(CLUSTER);
     let text = match fs::read(files, &path, 256) {
@@ -91,21 +91,21 @@ pub(in crate::node) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) ->
     Ok(record(files, dir, store)?)
 }
 
-/// Deletes the records of a damaged data directory. Needs no free space, and makes room for [`adopt`]. Until that, the
-/// data directory stays damaged and keeps its ids.
+/// Deletes the records of a damaged data directory. Needs no free space, and frees the space that [`adopt`] needs.
+/// Until `adopt` runs, the data directory still counts as damaged, and keeps its ids.
 pub(in crate::node) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     fs::remove_if_exists(files, &dir.join("wal.anchor"))?;
     files.sync_dir(dir)?;
     DATA.iter().try_for_each(|directory| empty(files, &dir.join(directory)))
 }
 
-/// Writes down that the data directory belongs to `store`.
+/// Records in the `cluster` file that the data directory belongs to `store`.
 pub(in crate::node) fn record(files: &dyn FileSystem, dir: &Path, store: Uuid) -> io::Result<()> {
     fs::replace(files, &dir.join(CLUSTER), line(JOINED, store).as_bytes())
 }
 
-/// Removes the content of a data directory, durably. The data directory stays, because it may be a mount point or a
-/// link to another disk.
+/// Removes the content of a directory, durably. The directory itself stays, because it may be a mount point or a link
+/// to another disk.
 fn empty(files: &dyn FileSystem, directory: &Path) -> io::Result<()> {
     let entries = match files.list(directory) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),

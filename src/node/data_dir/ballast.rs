@@ -1,8 +1,9 @@
 //! Disk space that the node keeps for the checkpoint after a deletion.
 //!
-//! Deleted records leave the write-ahead log with the next checkpoint, and that needs a little space. Clients can't take
-//! it, but another program can. So the node holds a file without a name, and closes it when records are deleted on a
-//! disk that has no space left. If it closed the file earlier, the other program would take that space, too.
+//! The write-ahead log frees the space of deleted records only after the next checkpoint, which itself needs a little
+//! space. Clients can't use up that space, but another program can. So the node holds an unnamed file, the ballast, and
+//! closes it when records are deleted on a disk that has no space left. If the node closed the file earlier, the other
+//! program would take that space, too.
 
 use partition_log::Logs;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -17,15 +18,15 @@ use storage::wal::Wal;
 use tokio::time::sleep_until;
 
 const BALLAST_BYTES: u64 = 16 << 20;
-/// The ballast is made only while this many bytes are free.
+/// The ballast file is created only while at least this many bytes are free.
 const AMPLE_BYTES: u64 = 4 * BALLAST_BYTES;
-/// Pause between two looks at the disk.
+/// The pause between two checks of the free space.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Keeps the ballast on the disk of `dir`, until it is dropped.
+/// Keeps a ballast file on the disk of `dir`, and releases it when needed. Runs until the future is dropped.
 pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
     let mut ballast = None;
-    // The deletions that had enough space.
+    // The number of deletions when the disk last had ample space. Only a later deletion releases the ballast.
     let mut served = 0;
     loop {
         let free = wal.space().unallocated;
@@ -33,7 +34,7 @@ pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
             served = logs.deletions();
             if ballast.is_none() {
                 let dir = dir.clone();
-                // Some file systems can't allocate ahead. The node then does without.
+                // Some file systems can't preallocate space. The node then runs without a ballast file.
                 ballast = blocking(move || allocate(&dir).ok()).await.unwrap_or_default();
             }
         } else if free < BALLAST_BYTES && logs.deletions() > served && ballast.take().is_some() {

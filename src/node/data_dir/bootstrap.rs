@@ -4,9 +4,9 @@
 //! ```text
 //!   members of another store treat this node as their own         --> wait for that store
 //!   --cluster-members: one of them has declarations, or damage    --> wait for its store
-//!                      one of them does not answer                --> ask again
-//!                      all are as empty                           --> create a store, as they do
-//!   without the flag:  no such call for a while                   --> create a store
+//!                      one of them does not respond               --> ask again
+//!                      all of them are empty, too                 --> create a store, as they do
+//!   without the flag:  no member calls this node for a while      --> create a store
 //! ```
 
 use crate::node::data_dir::adoption;
@@ -21,8 +21,8 @@ use tokio::time::sleep;
 
 /// Interval between rounds of requests to the other members.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node without `--cluster-members` waits for calls from members. They retry a broken connection within 300
-/// ms, and abandon an attempt after 2 s.
+/// How long a node without `--cluster-members` waits for calls from members of a store. Members retry a broken
+/// connection within 300 ms, and abandon an attempt after 2 s.
 const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
 /// Returns once the node may open its data directory: empty for a new store, or prepared for the store that adopts the
@@ -75,7 +75,8 @@ pub(in crate::node) async fn settle(
     Ok(())
 }
 
-/// Returns once all members have answered and none has declarations.
+/// Returns once all `members` have responded, and all have an empty data directory. Reports in `reason` why it still
+/// waits.
 async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
     loop {
         let responses = members
@@ -158,7 +159,7 @@ mod tests {
             let message = obstacle(&[a, b, ("c:1", response)]).unwrap();
             assert!(message.contains(why), "{message}");
         }
-        // A response with a store is more important than a missing answer.
+        // A response that names a store takes priority over a missing response.
         let message = obstacle(&[("a:1", silent()), ("b:1", greeting(Some(7), true))]).unwrap();
         assert!(message.contains("b:1 is a member"), "{message}");
     }

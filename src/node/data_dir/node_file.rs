@@ -19,17 +19,17 @@ const MAGIC: &str = "tessaridb-node";
 /// At most this many bytes of the file are read.
 const MAX_BYTES: u64 = 4096;
 
-/// The content of the file.
+/// The content of the `node` file.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::node) struct NodeFile {
-    /// The node's id, and the one that `--node-id` may name in its place.
+    /// The node's id, and the second id that `--node-id` may name instead.
     pub ids: [NodeId; 2],
     version: u32,
 }
 
 impl NodeFile {
-    /// The file of an empty directory. It has the first version in any build: the node may join a store whose version
-    /// is held, and then return to the previous build.
+    /// The `node` file of an empty data directory. Every build writes the first store version here: the node may join a
+    /// store whose version is held, and then be rolled back to the previous build.
     pub fn new(ids: [NodeId; 2]) -> Self {
         Self {
             ids,
@@ -59,7 +59,7 @@ impl NodeFile {
         fs::read(files, &dir.join(NODE), MAX_BYTES).is_ok_and(|found| found == self.line().as_bytes())
     }
 
-    /// The same file with another version.
+    /// Returns this content with the store version `version`.
     pub fn with_version(self, version: u32) -> Self {
         Self { version, ..self }
     }
@@ -98,7 +98,8 @@ impl NodeFile {
     }
 }
 
-/// Refuses a directory that this build can't read. Opens nothing for writing, which [`FileSystem::open`] would do.
+/// Fails if this build can't read the data directory. Uses `std::fs`, because [`FileSystem::open`] would open the file
+/// for writing.
 pub(super) fn check_version(dir: &Path) -> anyhow::Result<()> {
     let path = dir.join(NODE);
     let mut content = Vec::new();
@@ -109,7 +110,8 @@ pub(super) fn check_version(dir: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Gives an emptied directory the first version again. If the file can't be read, the start that follows reports that.
+/// Resets an emptied data directory to the first store version. An unreadable `node` file is ignored here, because the
+/// following start reports it.
 pub(super) fn reset_version(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     match NodeFile::read(files, dir) {
         Ok(file) if file.version != FIRST_STORE_VERSION => NodeFile::new(file.ids).write(files, dir),

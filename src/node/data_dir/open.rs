@@ -1,4 +1,4 @@
-//! Opens the files of a node, and tells damage from other errors.
+//! Opens the files of a node, and distinguishes damage from other errors.
 
 use crate::node::data_dir::{META, metadata_store};
 use crate::node::{StoreSettings, ranges};
@@ -18,19 +18,18 @@ use storage::wal::OpenError;
 
 /// The write-ahead log, the checkpoint and the partition logs. No range runs yet.
 pub struct Storage {
-    /// The write-ahead log.
+    /// The host of the ranges, which owns the write-ahead log.
     pub host: RangeHost,
-    /// The checkpoint.
+    /// The metadata store, which holds the checkpoint.
     pub meta: Arc<MetaStore>,
-    /// The partition logs.
     pub logs: Arc<Logs>,
 }
 
 impl Storage {
-    /// Verifies the write-ahead log and the checkpoint. Only then it cuts the partition logs back to the checkpoint.
+    /// Verifies the write-ahead log and the checkpoint, and only then truncates the partition logs to the checkpoint.
     ///
     /// # Errors
-    /// [`Damaged`], or those of the disk. Nothing is left open.
+    /// [`Damaged`], or an I/O error. No file is left open.
     pub async fn open(
         files: Arc<dyn FileSystem>,
         dir: &Path,
@@ -82,7 +81,7 @@ impl Storage {
 /// Runs a step of a node's start that waits for the other members.
 ///
 /// # Errors
-/// Those of `step`. Or the node has stopped writing, because a sync failed: the step would then wait for ever.
+/// `step` failed. Or the node has stopped writing because a sync failed, so that the step would wait for ever.
 pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::select! {
         biased;
@@ -91,20 +90,20 @@ pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyho
     }
 }
 
-/// Fails if a file has taken the place of a data directory.
+/// Fails if one of the data directory's subdirectories has been replaced by a file.
 fn check_directories(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
-    for data_dir in ["wal", "wal/extents", "topics"].map(|name| dir.join(name)) {
-        // A path below it tells that without a listing, and follows links.
-        let below = files.open(&data_dir.join("absent"));
+    for subdirectory in ["wal", "wal/extents", "topics"].map(|name| dir.join(name)) {
+        // Opening a path inside the subdirectory detects a file without listing anything, and follows symbolic links.
+        let below = files.open(&subdirectory.join("absent"));
         if below.is_err_and(|error| error.kind() == io::ErrorKind::NotADirectory) {
-            return Err(damage(format!("{} is not a directory", data_dir.display())));
+            return Err(damage(format!("{} is not a directory", subdirectory.display())));
         }
     }
     Ok(())
 }
 
-/// Fails if the checkpoint is older than the start of the write-ahead log. What is cut back to it could not be
-/// replayed.
+/// Fails if the checkpoint is older than the start of the write-ahead log. Records that are truncated to such a
+/// checkpoint could not be replayed.
 fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyhow::Result<()> {
     for range in host.ranges_in_log() {
         let marker = match range {
@@ -124,17 +123,17 @@ fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyh
 #[error("this node's data directory is damaged")]
 pub struct Damaged;
 
-/// An error that [`mark_damage`] takes for damage.
+/// Creates an error that [`mark_damage`] classifies as damage.
 pub(in crate::node) fn damage(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// Whether the disk or its file system has reported that it can't read or write something.
+/// Whether the disk or its file system has reported a failed read or write (`EIO` or `EBADMSG`).
 pub(in crate::node) fn is_disk_error(error: &anyhow::Error) -> bool {
     io_causes(error).any(|cause| matches!(cause.raw_os_error(), Some(libc::EIO | libc::EBADMSG)))
 }
 
-/// Whether a start has failed at the disk, so that it is unknown whether the files are intact.
+/// Whether a start has failed with a disk error or a full disk, so that it is unknown whether the files are intact.
 pub(in crate::node) fn may_hide_damage(error: &anyhow::Error) -> bool {
     is_disk_error(error) || io_causes(error).any(storage::fs::is_full)
 }
@@ -146,7 +145,7 @@ fn io_causes(error: &anyhow::Error) -> impl Iterator<Item = &io::Error> {
     })
 }
 
-/// Marks an error of opening a data directory as [`Damaged`], unless its cause lies outside of the files.
+/// Adds [`Damaged`] to an error of opening a data directory, if the error was caused by the content of the files.
 pub(in crate::node) fn mark_damage(error: anyhow::Error) -> anyhow::Error {
     let is_damage = |cause: &(dyn std::error::Error + 'static)| {
         let kind = cause.downcast_ref().map(io::Error::kind);

@@ -1,13 +1,13 @@
 //! A member that can't open its data directory returns as a new node, like one that lost its disk.
 //!
 //! ```text
-//!   damage --> answer peers under a new id --> the others ban the old id --> they adopt the new one --> empty the data directory
-//!              the data directory stays as it is        only if the data directory is theirs, and may be given up
+//!   damage --> serve peers under a new id --> members ban the old id --> they adopt the new id --> empty directory
+//!              the directory stays unchanged  only if the directory belongs to their store, and may be given up
 //! ```
 //!
-//! It may have forgotten records and votes, so it never again acts under its old id. If the data directory may have the
-//! last copy of anything, the others do not adopt the node, and the data directory stays as it is. Meanwhile they may
-//! read its intact batches to repair their own.
+//! The member may have lost records and votes, so it never again acts under its old id. If the data directory may have
+//! the last replica of any range, the other members do not adopt the node, and the data directory stays unchanged.
+//! Meanwhile the other members may read its intact batches to repair their own replicas.
 
 use crate::node::StoreSettings;
 use crate::node::data_dir::adoption::{self, CLUSTER};
@@ -31,7 +31,7 @@ use uuid::Uuid;
 /// Returns once the store has adopted the node, and its data directory is empty. Writes nothing before that.
 ///
 /// # Errors
-/// `damage`, unless the data directory shows that it belongs to a store with other members.
+/// Returns the error `damage` if the data directory does not show that it belongs to a store with other members.
 pub(in crate::node) async fn rejoin(
     data_dir: &DataDir,
     settings: &StoreSettings,
@@ -62,7 +62,7 @@ pub(in crate::node) async fn rejoin(
     })?;
     let store = wait_for_store(waiting.membership.wanted()).await;
     tracing::warn!(%store, node = %id, "emptying the damaged data directory to join the store again");
-    // Open files would keep their space.
+    // Close the logs first, because deleting a file that is still open frees no space.
     blocking(move || drop(logs)).await?;
     let DataDir { files, dir, .. } = data_dir;
     adoption::delete_records(&**files, dir)?;
@@ -72,8 +72,8 @@ pub(in crate::node) async fn rejoin(
     Ok(())
 }
 
-/// The ids in a damaged data directory. Each is in a file of its own and in the checkpoint. `None` if nothing shows
-/// that the store has other members.
+/// The store id and the node id in a damaged data directory. Each id is stored twice: in a small file and in the
+/// checkpoint. `None` if nothing shows that the store has other members.
 fn former_ids(DataDir { files, dir, .. }: &DataDir) -> anyhow::Result<Option<FormerIds>> {
     let view = Arc::new(Overlay::new(files.clone()));
     let meta = MetaStore::open(view, &dir.join(META)).ok().map(Arc::new);
@@ -91,7 +91,7 @@ fn former_ids(DataDir { files, dir, .. }: &DataDir) -> anyhow::Result<Option<For
 fn open_damaged(data_dir: &DataDir, settings: &StoreSettings) -> io::Result<Arc<Logs>> {
     let files = Arc::new(Overlay::new(data_dir.files.clone()));
     let mut log_config = settings.log.clone();
-    // Without the write-ahead log, only the large batches are missing.
+    // If the write-ahead log can't be opened, only the large batches are unreadable.
     log_config.extents = salvage_extents(files.clone(), &data_dir.dir.join("wal"))
         .ok()
         .map(Arc::new);

@@ -1,8 +1,8 @@
-//! The scrubber for the files that only a start reads: the write-ahead log, the checkpoint, and the small files beside
-//! them. Without it, their damage would stay unknown until several members have some.
+//! The scrubber for the files that are read only at a start: the write-ahead log, the checkpoint, and the small files
+//! beside them. Without this scrubber, damage in these files could stay unnoticed until several members are affected.
 //!
-//! Small files and the checkpoint are written again from memory, and the log takes a damaged segment out of use. Only
-//! if that fails, a member restarts, and `rejoin` does the rest.
+//! The small files and the checkpoint are rewritten from memory, and the write-ahead log stops using a damaged segment.
+//! Only if that fails does a member restart, and recover through `rejoin`.
 
 use crate::node::data_dir::adoption::CLUSTER;
 use crate::node::data_dir::node_file::NodeFile;
@@ -23,12 +23,12 @@ use storage::wal::Wal;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Most bytes of a small file.
+/// Maximum bytes that are read from one of the small files.
 const SMALL_FILE_BYTES: u64 = 4096;
 /// How long the ranges may take to purge their entries in a damaged segment.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why the node could not start from its files as they are now, if anything is known.
+/// The known damage that would prevent the node from starting from its current files, if any.
 pub type DataDirDamage = watch::Receiver<Option<String>>;
 
 pub(in crate::node) struct DataDirScrubber {
@@ -43,7 +43,7 @@ pub(in crate::node) struct DataDirScrubber {
 }
 
 impl DataDirScrubber {
-    /// Scrubs until it is dropped, and reports to `damage`.
+    /// Scrubs in rounds until the future is dropped. Reports damage that can't be repaired to `damage`.
     pub async fn run(self, damage: watch::Sender<Option<String>>) {
         let scrubber = Arc::new(self);
         let mut cluster_file = scrubber.restore_small_files(None).await;
@@ -67,7 +67,7 @@ impl DataDirScrubber {
         }
     }
 
-    /// Fails for damage that could not be repaired.
+    /// Verifies and repairs the checkpoint and the write-ahead log. Fails if damage could not be repaired.
     async fn verify(self: &Arc<Self>) -> anyhow::Result<()> {
         let scrubber = self.clone();
         let checkpoint = blocking(move || scrubber.verify_checkpoint()).await?;
@@ -113,7 +113,8 @@ impl DataDirScrubber {
         Ok(small_files.await??)
     }
 
-    /// Takes and returns the known content of `cluster`. That file may appear while the node runs, but never changes.
+    /// Rewrites the `node` and `cluster` files if they are damaged. `known` is the content of `cluster` from the
+    /// previous call's result. That file may appear while the node runs, but never changes.
     async fn restore_small_files(self: &Arc<Self>, known: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let scrubber = self.clone();
         let restored = blocking(move || {

@@ -1,9 +1,9 @@
-//! Checks that a data directory which opens may also take part in its store. They run before any range starts.
+//! Checks that an intact data directory may still take part in its store. The checks run before any range starts.
 //!
 //! | the data directory | evidence | result |
 //! |---|---|---|
-//! | is a member's, and the cluster flags are missing | its catalog | the start fails |
-//! | is that of a dropped or lost node | another member | the start fails |
+//! | belongs to a member, and the cluster flags are missing | its catalog | the start fails |
+//! | belongs to a dropped or lost node | another member | the start fails |
 //! | has missed a rise of the store version, and this build is too old | another member | the start fails |
 //! | is an old copy | another member has seen a longer write-ahead log | it counts as damaged |
 
@@ -28,10 +28,10 @@ use uuid::Uuid;
 /// Pause before the members are asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What each address has answered to Hello.
+/// The result of the `Hello` call to each address.
 type Greetings = Vec<(String, Result<Greeting, PeerError>)>;
 
-/// Runs the checks, and gives `peering` the store and the addresses that the data directory has.
+/// Runs the checks. Also passes the store's id and the members' addresses from the local catalog to `peering`.
 pub(in crate::node) async fn run(
     storage: &Storage,
     node: NodeId,
@@ -68,10 +68,11 @@ pub(in crate::node) async fn run(
     Ok(())
 }
 
-/// Asks all members. One that does not answer proves nothing, and delays the start by three seconds at most.
+/// Sends `Hello` to all members. A member that does not respond is ignored, and delays the start by at most three
+/// seconds.
 ///
-/// A node that `needs_others` for a majority asks again, until another node answers or calls. Otherwise a start without
-/// a network would skip the check.
+/// If the node needs other voters for a majority (`needs_others`), it repeats the calls until another node responds or
+/// calls. Otherwise a start without a network would skip the check.
 async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyReason) -> io::Result<Greetings> {
     let Peering {
         port, peers, identity, ..
@@ -127,7 +128,8 @@ fn check_greetings(peering: &Peering, greetings: Greetings, log_end: u64) -> any
     Ok(())
 }
 
-/// Stops a build that is too old before its ranges run. It would ignore new fields in the requests of other members.
+/// Fails if a member of this store has a store version that this build does not support. Such a build must not run its
+/// ranges, because it would ignore new fields in the requests of other members.
 fn check_store_version(store: Option<Uuid>, greetings: &Greetings) -> Result<(), NewerVersion> {
     for (at, response) in greetings {
         if let Ok(greeting) = response

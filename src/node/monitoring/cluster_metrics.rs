@@ -23,7 +23,7 @@ pub fn update(metrics: &ClusterMetrics, broker: &Broker, host: &RangeHost) {
     metrics.elections_won.inner().store(elections_won, Relaxed);
 }
 
-/// Updates everything but the lag. Returns the ranges that this member leads.
+/// Updates the metrics that follow from the catalog and the routes. Returns the ranges that this member leads.
 fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Vec<RangeId> {
     let members = routes.members();
     let diverged = members.diverged.iter().filter(|(node, _)| *node == routes.node());

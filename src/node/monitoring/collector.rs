@@ -1,4 +1,4 @@
-//! Registers the metrics of the modules below the protocol servers, with their present values.
+//! Registers the metrics of the modules below the protocol servers, with their current values.
 
 use crate::node::Node;
 use crate::node::monitoring::cluster_metrics;
@@ -69,7 +69,7 @@ impl Node {
         })
     }
 
-    /// Registers the metrics by topic and group; with `by_partition`, each partition gets its own. Needs a tokio
+    /// Registers the metrics by topic and group. With `by_partition`, each partition gets its own series. Needs a tokio
     /// runtime.
     pub(in crate::node) fn named_collector(&self, by_partition: bool) -> Collector {
         let broker = self.broker.clone();
@@ -79,7 +79,7 @@ impl Node {
         Box::new(move |to| {
             topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);
             let mut metrics = lag.latest();
-            // Clones of the measurement share their series.
+            // Start a new family, because clones of the measurement share their series and the counts would add up.
             metrics.groups = Default::default();
             for (group_type, state) in groups.states() {
                 let labels = vec![("type", group_type.name().into()), ("state", state.name().into())];
@@ -90,7 +90,7 @@ impl Node {
     }
 }
 
-/// Most series of one metric by topic or group. Each takes memory in Prometheus.
+/// Maximum number of series of one metric by topic or group. Each series takes memory in Prometheus.
 pub(in crate::node) fn max_series(by_partition: bool) -> usize {
     if by_partition { 10_000 } else { 1_000 }
 }

@@ -4,7 +4,7 @@
 //!   /metrics --> LagMonitor::latest     returns the last measurement
 //!                       ^
 //!                 measure, every 15 s while /metrics is read:
-//!                   ends of the partitions, from their leaders - committed offsets, which this member has
+//!                   lag = log end (from the partition's leader) - committed offset (on this member)
 //! ```
 
 use crate::node::monitoring::collector::max_series;
@@ -26,12 +26,12 @@ use tokio::time::Instant;
 
 /// Interval between two measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
-/// Measuring pauses if the metrics were not read for this long. Prometheus reads them every two minutes at least.
+/// Measuring pauses if the metrics were not read for this long. Prometheus reads them at least every two minutes.
 const READ_TIMEOUT: Duration = Duration::from_secs(180);
-/// Most offsets that a measurement looks at.
+/// Maximum number of committed offsets that one measurement covers.
 const MAX_OFFSETS: usize = 50_000;
 
-/// Measures the lag of groups in the background. Dropping it ends that.
+/// Measures the lag of groups in a background task, which stops when the monitor is dropped.
 pub struct LagMonitor {
     latest: Arc<Mutex<GroupMetrics>>,
     /// When the metrics were last read.
@@ -39,14 +39,15 @@ pub struct LagMonitor {
     _task: JoinSet<()>,
 }
 
-/// The offsets of a group in all partitions of the topics in which it has committed. `None`: no commit, so all is lag.
+/// A group's committed offsets in all partitions of the topics in which it has committed. `None` means that the
+/// partition has no commit, so all its records count as lag.
 struct CommittedOffsets {
     group: Arc<str>,
     offsets: Vec<(PartitionId, Option<Offset>)>,
 }
 
 impl LagMonitor {
-    /// Needs a tokio runtime. Costs nothing until the metrics are read.
+    /// Starts the background task, which is idle until the metrics are read. Needs a tokio runtime.
     pub fn start(broker: Arc<Broker>, by_partition: bool) -> Self {
         let latest = Arc::<Mutex<GroupMetrics>>::default();
         let read = watch::Sender::new(None);
@@ -89,9 +90,9 @@ async fn run(
 }
 
 /// Measures the lag of all groups that this node coordinates. A topic is left out while the leader of one of its
-/// partitions does not answer.
+/// partitions does not respond.
 async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
-    // There may be many groups.
+    // Collect the offsets on a blocking thread, because there may be many groups.
     let committed = storage::threads::blocking({
         let broker = broker.clone();
         move || committed(&broker, by_partition)
@@ -118,14 +119,15 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
             if let Some(index) = partition {
                 names.push(("partition", index.to_string().into()));
             }
-            // Another database may have a group of the same name.
+            // Add to the gauge instead of setting it, because another database may have a group of the same name.
             metrics.group_lag_records.get_or_create(&names).inc_by(lag);
         }
     }
     metrics
 }
 
-/// The groups that this node coordinates, by name, and the number of those that exceed a limit.
+/// The committed offsets of the groups that this node coordinates. Also returns how many groups were left out because
+/// of the limits on series and offsets.
 fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
     let mut groups = Vec::new();
     let mut left_out = 0;
@@ -163,7 +165,8 @@ fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usi
     (groups, left_out)
 }
 
-/// The ends of the groups' partitions, as far as their leaders answer. Each leader gets one request.
+/// The log ends of the groups' partitions. Partitions whose leader does not respond are left out. Each leader gets one
+/// request.
 async fn ends(
     broker: &Arc<Broker>,
     catalog: &CatalogState,
@@ -191,7 +194,7 @@ mod tests {
     use broker::{CommittedOffset, ReaderChange};
     use metrics::Names;
 
-    /// The series of the metrics: names and lag.
+    /// Each series of the lag metric, as its labels and its value.
     async fn lags(broker: &Arc<Broker>, by_partition: bool) -> Vec<String> {
         let metrics = measure(broker, by_partition).await;
         let text = metrics::print(&[Box::new(move |to| metrics.register(to))]);
@@ -207,7 +210,7 @@ mod tests {
     async fn the_coordinator_of_a_group_knows_its_lag_in_all_partitions_with_or_without_a_commit() {
         let cluster = SpreadCluster::new().await;
         let topic = cluster.topic("paid").await;
-        // Each member leads one of them.
+        // Each member leads one of these partitions.
         let indexes = [1, 2, 3].map(|id| cluster.partition_of(&topic, id));
         for index in indexes {
             cluster.append(&topic, index, &[5; 4]).await;

@@ -20,10 +20,11 @@ use storage::tasks;
 use tls::Expiry;
 use tokio::time::Instant;
 
-/// Recent appends are those of at least this time.
+/// The recent average of the append duration covers at least this period.
 const AVERAGING_TIME: Duration = Duration::from_secs(10);
 
-/// Members of a store ask it once or twice a second.
+/// Measures this node's traffic, disk, memory and health. In a store with several members, it is queried once or twice
+/// a second.
 pub struct LoadMeter {
     started: Instant,
     host: RangeHost,
@@ -36,13 +37,13 @@ pub struct LoadMeter {
     scrub: Arc<ScrubProgress>,
     data_dir_damage: DataDirDamage,
     kafka_flags: Option<String>,
-    /// Each certificate, with the peers that it is shown to: clients or members.
+    /// The expiry of each certificate, labelled with the peers that see the certificate: clients or members.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     ports: Mutex<Vec<TrafficMeter>>,
     recent: Mutex<RecentAppends>,
 }
 
-/// The number of appends and their duration in microseconds, at two earlier times.
+/// Two earlier samples, each with its time, the number of appends so far, and their total duration in microseconds.
 struct RecentAppends {
     older: (Instant, u64, u64),
     newer: (Instant, u64, u64),
@@ -56,7 +57,8 @@ impl RecentAppends {
         }
     }
 
-    /// The average duration of an append since the older time; 0 without appends.
+    /// The average duration of an append since the older sample, in microseconds; 0 without appends. Takes a new sample
+    /// if one is due.
     fn average(&mut self, now: Instant, appends: u64, micros: u64) -> u64 {
         if now - self.newer.0 >= AVERAGING_TIME {
             self.older = self.newer;
@@ -70,7 +72,7 @@ impl RecentAppends {
 }
 
 impl LoadMeter {
-    /// Needs a tokio runtime.
+    /// Creates the meter, and starts the task that samples append durations. Needs a tokio runtime.
     pub fn start(
         host: RangeHost,
         logs: &Arc<Logs>,
@@ -96,7 +98,8 @@ impl LoadMeter {
             recent: Mutex::new(RecentAppends::new(started)),
         });
         let weak = Arc::downgrade(&meter);
-        // A node without other members may be asked once a day. Its response is about the last seconds, too.
+        // Sample regularly, so that the average covers the last seconds even if a single node is queried only once a
+        // day.
         tasks::spawn("load-meter", async move {
             while let Some(meter) = weak.upgrade() {
                 meter.append_times();
@@ -126,7 +129,7 @@ impl LoadMeter {
         Arc::new(move || meter.measure())
     }
 
-    /// The number of appends, their duration in microseconds, and the recent average.
+    /// The number of appends, their total duration, and the recent average duration. Durations are in microseconds.
     fn append_times(&self) -> (u64, u64, u64) {
         let mut recent = self.recent.lock();
         let appends = self.appends.appends.load(Relaxed);
@@ -174,9 +177,9 @@ impl LoadMeter {
     }
 }
 
-/// The memory of this process, where Linux tells it.
+/// The resident memory of this process in bytes. `None` if `/proc/self/status` is not available.
 fn resident_bytes() -> Option<u64> {
-    // The file reports no size. An empty buffer would grow over seven reads.
+    // Preallocate the buffer: the file reports no size, so an empty buffer would grow over seven reads.
     let mut status = String::with_capacity(4096);
     File::open("/proc/self/status").ok()?.read_to_string(&mut status).ok()?;
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -200,7 +203,7 @@ mod tests {
             tokio::sync::watch::channel(None).1,
             None,
         );
-        // As if another member had forwarded them.
+        // Count records as if another member had forwarded them.
         store.broker.metrics().appended_records.inc_by(7);
         store.broker.metrics().appended_bytes.inc_by(700);
         let load = meter.measure();
@@ -214,7 +217,7 @@ mod tests {
         let mut recent = RecentAppends::new(started);
         assert_eq!(recent.average(after(1), 0, 0), 0);
         assert_eq!(recent.average(after(5), 10, 1000), 100);
-        // The next average begins here.
+        // This sample is the start of the next average.
         assert_eq!(recent.average(after(12), 10, 1000), 100);
         assert_eq!(recent.average(after(25), 11, 2000), 1000);
         assert_eq!(recent.average(after(40), 11, 2000), 0);

@@ -1,13 +1,15 @@
-//! The metrics of queues. The coordinator of a topic's database reports them, so that each has one series in the store.
+//! The metrics of queues. Only the coordinator of a topic's database reports them, so that each queue has one series in
+//! the whole store.
 
 use crate::node::monitoring::collector::max_series;
 use broker::Broker;
 use metrics::{GroupMetrics, escape};
 
-/// Most partitions that a measurement looks at.
+/// Maximum number of partitions that one measurement covers.
 const MAX_PARTITIONS: usize = 50_000;
 
-/// Adds the queues to `metrics`. One is left out while the leader of one of its partitions does not answer.
+/// Adds the metrics of the queues to `metrics`. A queue is left out while the leader of one of its partitions does not
+/// respond.
 pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
     let catalog = broker.catalog().view();
     let routes = broker.routes().table();
@@ -37,7 +39,7 @@ pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
             ("topic", topic.full_name().into()),
             ("type", queue.type_name().into()),
         ];
-        // The Redis groups of one name on several partitions add up.
+        // Redis groups with the same name on several partitions share a series, so add their values.
         metrics
             .queue_waiting_records
             .get_or_create(&names)

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use storage::ids::PartitionId;
 
-/// The present metrics of the topics, or with `by_partition` of their partitions. If there are too many, the oldest
-/// topics have metrics. All members choose the same, so the sum over the members is complete.
+/// The current metrics of the topics, or of their partitions if `by_partition` is set. If there are too many series,
+/// only the oldest topics get metrics. All members choose the same topics, so the sum over the members is complete.
 pub fn read(catalog: &CatalogState, logs: &Logs, by_partition: bool) -> TopicMetrics {
     let metrics = TopicMetrics::default();
     let mut series = 0;
@@ -37,8 +37,8 @@ pub fn read(catalog: &CatalogState, logs: &Logs, by_partition: bool) -> TopicMet
     metrics
 }
 
-/// Adds series with the sums over some partitions. A topic without any traffic has them, too. Otherwise Prometheus
-/// would miss the first records.
+/// Adds one series to each metric, with the sum over `partitions`. A topic without traffic gets its series, too, or
+/// Prometheus would miss the topic's first records.
 fn add(metrics: &TopicMetrics, names: Names, logs: &Logs, topic: &Topic, partitions: Range<u32>) {
     let ids = partitions.map(|index| PartitionId { topic: topic.id, index });
     let traffic = logs.traffic(ids.clone());
@@ -187,7 +187,7 @@ mod tests {
             define(&mut catalog, &format!("t{n}"), 1);
         }
         assert_eq!(left_out(&catalog), [0, 998]);
-        // By name it would be the first.
+        // This topic is the newest, although it sorts first by name.
         define(&mut catalog, "a", 1);
         let metrics = read(&catalog, &store.logs, false);
         let names: Names = vec![("topic", "shop.orders.a".into())];

@@ -8,7 +8,8 @@
 //!   catalog   FinishSplit    clients are sent to the child
 //! ```
 //!
-//! The partitions are not served from the second step to the last. Any leader of the parent can repeat the steps.
+//! The child's partitions are not served from `SplitOff` until `FinishSplit`. Any leader of the parent can repeat the
+//! steps.
 
 use super::local_ranges;
 use broker::Broker;
@@ -20,12 +21,13 @@ use storage::ids::RangeId;
 use storage::meta::MetaError;
 use tokio::time::{sleep, timeout};
 
-/// A split that takes longer is begun again.
+/// The time limit of one attempt to split a range. After it, the steps are repeated.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a failure.
+/// The pause before a failed split or term raise is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Runs until the catalog stops. Also raises the terms that the catalog asks for.
+/// Runs the splits of the ranges that this node leads, and raises their terms if the catalog requires that. Returns
+/// when the catalog stops.
 pub(super) async fn run(host: &RangeHost, broker: &Broker) {
     let mut catalog = broker.catalog().changed();
     let mut routes = broker.routes().changed();
@@ -74,7 +76,7 @@ async fn try_split(host: &RangeHost, broker: &Broker, parent: &RangeRow, split: 
     }
 }
 
-/// Whether a range may start now. Copies of two ranges on one node must never own the same partition.
+/// Whether a range may start now. Replicas of two ranges on one node must never own the same partition.
 ///
 /// # Errors
 /// The metadata store can't be read.
@@ -88,12 +90,14 @@ pub(super) fn may_start(
     if has_log || broker.hosting.stored_ranges()?.contains(&row.id) {
         return Ok(true);
     }
-    // A new replica must know the last split of its range, if the child is here. An outdated catalog does not tell it.
+    // If a child of this range is already on this node, a new replica must know about that split. So wait while the
+    // catalog is too old to show it, or the split is still running.
     let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
     if local_ranges(host, broker)?.iter().any(is_unknown) {
         return Ok(false);
     }
-    // The replica of an ancestor may still have the partitions. The oldest first, because it may create the next one.
+    // The replica of an ancestor may still own the partitions. Check the oldest ancestor first, because its split may
+    // create the next ancestor.
     let children = row.ancestors.iter().skip(1).chain([&row.id]);
     for (parent, child) in row.ancestors.iter().zip(children) {
         if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_passed(*parent, *child) {

@@ -1,7 +1,7 @@
 //! CREATE and INSERT, and appends by other ports ([`MessageWriter::prepare`]).
 //!
 //! The messages of a statement are appended with one command per partition, so their positions are consecutive. They
-//! form one batch, or several if one would exceed the topic's limit.
+//! form one batch, or several batches if a single batch would exceed the topic's limit.
 
 use super::super::error::ErrorKind;
 use super::super::json::{Document, TYPES_HEADER};
@@ -20,12 +20,13 @@ use std::sync::Arc;
 use storage::clock::own_ms;
 use storage::ids::PartitionId;
 
-/// Bytes of text from which on a message is encoded on a blocking thread, to not delay other tasks.
+/// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
 
-/// Minimum of the batch size limit. A small topic limit applies to each message, but a batch also has a header.
+/// The lower bound of the limit on a batch's size. A smaller topic limit applies only to each message, because a batch
+/// also has a header.
 const MIN_BATCH_LIMIT: usize = 64 << 10;
-/// Maximum of the batch size limit. Consumers based on librdkafka can't get past a batch of 100 MB.
+/// The upper bound of the limit on a batch's size. Consumers based on librdkafka can't get past a batch of 100 MB.
 const MAX_BATCH_LIMIT: usize = 16 << 20;
 /// Maximum overhead of a record besides its key, value and types: lengths, numbers, and the name of the types header.
 const RECORD_OVERHEAD: usize = 64;
@@ -34,7 +35,7 @@ const RECORD_OVERHEAD: usize = 64;
 pub struct MessageWriter {
     pub(super) broker: Arc<Broker>,
     pub(super) placement: Placement,
-    /// The limit for topics without their own.
+    /// The maximum size of a message, for topics that set no limit.
     max_message_bytes: u32,
 }
 
@@ -52,12 +53,12 @@ impl MessageWriter {
     pub(super) async fn append(&self, topic: &Topic, mut values: Vec<Object>) -> Result<Outcome, ErrorKind> {
         check_writable(&self.broker)?;
         let limit = self.max_message_bytes(topic);
-        // Batches and their partitions. Those of one partition are in message order.
+        // The batches to append, each with its partition. The batches of one partition are in message order.
         let mut builders: Vec<(u32, BatchBuilder)> = Vec::new();
-        // Index of each partition's last batch.
+        // For each partition, the index of its last batch in `builders`.
         let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-        // Batch and index within it, for each message.
-        let mut places = Vec::with_capacity(values.len());
+        // For each message, the index of its batch and its index within that batch.
+        let mut locations = Vec::with_capacity(values.len());
         for value in &mut values {
             prune(value);
             let document = document(topic, limit, value, &[])?;
@@ -73,15 +74,15 @@ impl MessageWriter {
                 }
             };
             let builder = &mut builders[at].1;
-            places.push((at, i64::from(builder.count())));
+            locations.push((at, i64::from(builder.count())));
             push(builder, key, &document)?;
         }
 
         let build = |(index, builder)| batch(topic, index, builder);
         let batches: Vec<_> = builders.into_iter().map(build).collect::<Result<_, _>>()?;
         let appended = self.store(&batches).await?;
-        let records = places.into_iter().zip(values).map(|((at, place), value)| {
-            let offset = appended[at].base_offset + place;
+        let records = locations.into_iter().zip(values).map(|((at, index_in_batch), value)| {
+            let offset = appended[at].base_offset + index_in_batch;
             let time = appended[at].log_append_time;
             let partition = (topic.partitions.len() > 1).then_some(batches[at].partition.index);
             ResultRecord::message(topic, partition, offset, time, Value::Object(value))
@@ -89,13 +90,13 @@ impl MessageWriter {
         Ok(Outcome::messages(records.collect()))
     }
 
-    /// Stores the batches of a statement. Returns where each was appended, or fails if one was not.
+    /// Stores the batches of a statement. Returns where each batch was appended, or fails if any batch was not stored.
     pub(super) async fn store(&self, batches: &[AppendBatch]) -> Result<Vec<Appended>, ErrorKind> {
-        let responses = with_commit_timeout(self.append_with_retry(batches)).await?;
+        let results = with_commit_timeout(self.append_with_retry(batches)).await?;
         let partitions: Vec<u32> = batches.iter().map(|batch| batch.partition.index).collect();
-        match failure(&partitions, &responses) {
+        match failure(&partitions, &results) {
             Some(failure) => Err(failure),
-            None => Ok(responses.into_iter().flatten().collect()),
+            None => Ok(results.into_iter().flatten().collect()),
         }
     }
 
@@ -139,53 +140,46 @@ impl MessageWriter {
         }
     }
 
-    /// Appends batches, and retries those that were refused for lack of a leader. Batches of one partition
-    /// are refused together, so they keep their order.
+    /// Appends batches, and retries the batches that were refused for lack of a leader. Batches of one partition are
+    /// refused together, so they keep their order.
     async fn append_with_retry(&self, batches: &[AppendBatch]) -> Vec<Result<Appended, AppendError>> {
         let mut retry = LeaderRetry::new(&self.broker);
-        let mut responses = self.broker.appender.append(batches.to_vec()).await.await;
+        let mut results = self.broker.appender.append(batches.to_vec()).await.await;
         loop {
-            let refused = |at: &usize| {
-                matches!(
-                    responses[*at],
-                    Err(AppendError::Propose(ProposeError::NotLeader { .. }))
-                )
-            };
-            let left: Vec<usize> = (0..responses.len()).filter(refused).collect();
-            let Some(Err(error)) = left.first().map(|at| &responses[*at]) else {
-                return responses;
+            let refused =
+                |at: &usize| matches!(results[*at], Err(AppendError::Propose(ProposeError::NotLeader { .. })));
+            let left: Vec<usize> = (0..results.len()).filter(refused).collect();
+            let Some(Err(error)) = left.first().map(|at| &results[*at]) else {
+                return results;
             };
             if !retry.wait_for_retry(&error.clone().into()).await {
-                return responses;
+                return results;
             }
             let again = left.iter().filter_map(|at| batches.get(*at).cloned()).collect();
-            for (at, response) in left.iter().zip(self.broker.appender.append(again).await.await) {
-                responses[*at] = response;
+            for (at, result) in left.iter().zip(self.broker.appender.append(again).await.await) {
+                results[*at] = result;
             }
         }
     }
 }
 
-/// True if the batch has room for another message.
+/// Whether another message fits into the batch.
 fn has_capacity(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, limit: usize) -> bool {
     let types = document.types.as_ref().map_or(0, Vec::len);
     let record = key.map_or(0, <[u8]>::len) + document.json.len() + types + RECORD_OVERHEAD;
     builder.uncompressed_len() + record <= limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)
 }
 
-/// The error of the statement, unless all batches were stored. `partitions` are those of the batches.
-fn failure(partitions: &[u32], responses: &[Result<Appended, AppendError>]) -> Option<ErrorKind> {
-    let errors = || responses.iter().filter_map(|response| response.as_ref().err());
-    // If the outcome of one batch is unknown, so is that of the statement.
+/// The error of the statement, or `None` if all batches were stored. `partitions` has the partition of each batch.
+fn failure(partitions: &[u32], results: &[Result<Appended, AppendError>]) -> Option<ErrorKind> {
+    let errors = || results.iter().filter_map(|result| result.as_ref().err());
+    // If the outcome of any batch is unknown, the outcome of the whole statement is unknown.
     let unknown = errors().find(|error| matches!(error, AppendError::Propose(ProposeError::Unknown(_))));
     let error = unknown.or_else(|| errors().next())?;
-    if responses.iter().all(Result::is_err) {
+    if results.iter().all(Result::is_err) {
         return Some(error.clone().into());
     }
-    let failed = partitions
-        .iter()
-        .zip(responses)
-        .filter(|(_, response)| response.is_err());
+    let failed = partitions.iter().zip(results).filter(|(_, result)| result.is_err());
     let failed: BTreeSet<u32> = failed.map(|(partition, _)| *partition).collect();
     let all: BTreeSet<u32> = partitions.iter().copied().collect();
     Some(ErrorKind::OutcomeUnknown(format!(
@@ -195,7 +189,7 @@ fn failure(partitions: &[u32], responses: &[Result<Appended, AppendError>]) -> O
     )))
 }
 
-/// The stored form of a message, unless it exceeds `limit` bytes.
+/// Encodes a message in its stored form. Fails if the message exceeds `limit` bytes.
 fn document(topic: &Topic, limit: usize, value: &Object, byte_names: &[String]) -> Result<Document, ErrorKind> {
     Document::encode(value, byte_names, limit).ok_or_else(|| too_large(topic, limit))
 }
@@ -218,7 +212,7 @@ fn text_bytes(value: &Object) -> usize {
     value.iter().map(text).sum()
 }
 
-/// A new batch with the current time.
+/// A builder for a batch of TessariQL documents, with the current time as its timestamp.
 fn document_batch() -> BatchBuilder {
     BatchBuilder::new()
         .attributes(BatchHeader::DOCUMENTS)
@@ -238,7 +232,7 @@ fn push(builder: &mut BatchBuilder, key: Option<&[u8]>, document: &Document) -> 
         .map_err(|error| ErrorKind::InvalidValue(error.to_string()))
 }
 
-/// A batch whose records get the time of their append.
+/// Builds a batch for the partition `index`. Its records get their append time as their timestamp.
 pub(super) fn batch(topic: &Topic, index: u32, builder: BatchBuilder) -> Result<AppendBatch, ErrorKind> {
     let internal = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("the batch was not built: {error}"));
     let range = topic.partitions.get(index as usize).copied();

@@ -1,4 +1,5 @@
-//! The statements about the backup. All need an owner of the store: the bucket has every tenant's records.
+//! The statements about the backup. Only an owner of the store may run them, because the bucket has every tenant's
+//! records.
 
 mod consumers;
 
@@ -19,9 +20,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// The shortest `EVERY`.
+/// The shortest interval that the `EVERY` clause accepts, in milliseconds.
 const MIN_EVERY_MS: u64 = 100;
-/// How long a restore that is done waits for a restore point with its topics.
+/// How long a finished restore waits for a new restore point that includes the restored topics.
 const SAVE_WAIT: Duration = Duration::from_secs(3);
 
 type Fields = Vec<(&'static str, Value)>;
@@ -113,7 +114,7 @@ impl ScriptRun<'_> {
             .await
     }
 
-    /// Gives up if the client disconnects or the node stops.
+    /// Awaits `work`, but fails with `Unavailable` if the client disconnects or the node stops first.
     async fn while_wanted<T>(&self, work: impl Future<Output = T>) -> Result<T, ErrorKind> {
         let work = self.caller.disconnected.run_until_cancelled(work);
         let result = self.engine.stopping.run_until_cancelled(work).await.flatten();
@@ -163,7 +164,8 @@ impl ScriptRun<'_> {
         }
     }
 
-    /// Waits for the end of a restore, at most [`MAX_WAIT`]. Then it goes on in the background.
+    /// Waits up to [`MAX_WAIT`] for a restore to end, and describes its state. An unfinished restore continues in the
+    /// background.
     async fn wait_for_restore(&self, backup: &Backup, id: Uuid) -> Result<Fields, ErrorKind> {
         let broker = &self.engine.broker;
         let find = |catalog: &CatalogState| catalog.restores().find(|restore| restore.spec.id == id).cloned();
@@ -179,14 +181,15 @@ impl ScriptRun<'_> {
             RestoreState::Failed(why) => return Err(ErrorKind::Backup(format!("the restore has failed: {why}"))),
             RestoreState::Running => progress = backup.status().await.unwrap_or_default().restore,
             RestoreState::Done => {
-                // As after any declaration, the other members should know the topics.
+                // Wait until the other members know the restored topics, as after any declaration.
                 let _ = timeout(
                     MAX_WAIT,
                     broker.declarations.declare(CatalogCommand::ReadBarrier).boxed(),
                 )
                 .await;
                 if catalog.backup_schedule().is_some() {
-                    // Until the next round, RESTORE STORE would lack the topics. Health reports a round that fails.
+                    // Save now, because RESTORE STORE would lack these topics until the next round. INFO FOR HEALTH
+                    // reports a failed round.
                     let _ = timeout(SAVE_WAIT, backup.save(IfDiverged::Refuse).boxed()).await;
                 }
             }
@@ -195,7 +198,8 @@ impl ScriptRun<'_> {
     }
 }
 
-/// Completes the names in a statement. Their databases need not exist. A short new name stays in the topic's database.
+/// Expands the topic names of a restore to full names. Their databases need not exist. A new name without a database
+/// stays in the topic's database.
 fn resolve_names(
     statement: &mut RestoreStatement,
     permissions: &StatementPermissions<'_>,
@@ -203,14 +207,14 @@ fn resolve_names(
     let Some(topic) = &mut statement.topic else {
         return Ok(None);
     };
-    let group_scope = match topic.database.clone() {
-        Some(group_scope) => group_scope,
+    let source_database = match topic.database.clone() {
+        Some(source_database) => source_database,
         None => permissions
             .database_of(topic)
             .map(|(namespace, database)| (namespace.name.clone(), database.name.clone()))?,
     };
     let complete = |name: &mut TopicName| {
-        let (namespace, database) = name.database.get_or_insert_with(|| group_scope.clone()).clone();
+        let (namespace, database) = name.database.get_or_insert_with(|| source_database.clone()).clone();
         [namespace, database, name.name.clone()]
     };
     let from = complete(topic);
@@ -277,7 +281,7 @@ pub(super) fn lag(status: &Status) -> Value {
     Value::Duration(Duration::from_secs(status.lag_ms / 1000))
 }
 
-/// `progress`: of the oldest restore that runs.
+/// The fields that describe a restore. `progress` is the progress of the oldest running restore.
 fn describe_restore(restore: &Restore, catalog: &CatalogState, progress: &RestoreProgress) -> Fields {
     let is_first = catalog
         .running_bucket_restores()

@@ -1,4 +1,4 @@
-//! Keeps the results of statements from resting on an outdated catalog.
+//! Runs statements behind a read barrier where needed, so that their results do not depend on an outdated catalog.
 
 use super::ScriptRun;
 use super::leader_retry::retry_without_leader;
@@ -17,11 +17,13 @@ use std::sync::Arc;
 /// How current this member's catalog must be for a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Consistency {
-    /// The statement runs on the local view: it describes this member, or a partition's leader decides it.
+    /// The statement runs on the local view of the catalog, because it describes this member, or a partition's leader
+    /// decides its result.
     Local,
     /// The statement runs behind a read barrier.
     Confirmed,
-    /// The same, but operators need it without a majority. If the barrier fails, the result says so.
+    /// The statement tries a read barrier, but also runs if the barrier fails, because operators need it without a
+    /// majority. The result is then marked as unconfirmed.
     Diagnostic,
 }
 
@@ -50,8 +52,8 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
     }
 }
 
-/// Whether the local view has all that a read names, and allows it. A consumer that is no message group here may be one
-/// elsewhere.
+/// Whether the local catalog has the topic, partition and group of a read, and permits the read. False for a consumer
+/// that is not a message group in this catalog, because a newer catalog may declare it as one.
 fn may_read(
     permissions: &StatementPermissions<'_>,
     topic: &TopicName,
@@ -107,7 +109,7 @@ fn is_final(error: &ErrorKind) -> bool {
     matches!(error.code(), Code::Invalid | Code::Forbidden | Code::Conflict)
 }
 
-/// Marks an object, or each row of a list.
+/// Adds the field `unconfirmed` to an object, or to each row of a list.
 fn mark_unconfirmed(value: &mut Value) {
     match value {
         Value::Object(fields) => drop(fields.insert("unconfirmed".to_owned(), Value::Bool(true))),
@@ -116,7 +118,8 @@ fn mark_unconfirmed(value: &mut Value) {
     }
 }
 
-/// Lets the refusal of an append stand only if the topic still has the partitions and limits of `topic`.
+/// Checks an append that was refused as invalid against the current catalog. If `topic` was outdated, the error becomes
+/// `Retry`.
 pub(super) async fn confirm_refusal(
     broker: &Broker,
     topic: &Arc<Topic>,

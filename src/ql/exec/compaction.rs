@@ -14,7 +14,7 @@ use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The key to store with a message: its BY field on a compacted topic, and none on other topics.
+/// The key to store with a message: the value of its BY field on a compacted topic, and `None` on other topics.
 pub(super) fn message_key(topic: &Topic, message: &Object) -> Result<Option<Vec<u8>>, ErrorKind> {
     if !topic.cleanup.policy.compacts() {
         return Ok(None);
@@ -44,9 +44,9 @@ pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
     }
 }
 
-/// The catalog's changes for a clause of ALTER TOPIC. In TessariQL, COMPACT and RETAIN are independent. The cleanup
-/// policy combines both. COMPACT removes a retention that equals `default_ms`: the topic has probably not asked for it,
-/// and it would delete the newest record of a key.
+/// The catalog's changes for a clause of ALTER TOPIC. In TessariQL, COMPACT and RETAIN are independent, but the cleanup
+/// policy combines both. COMPACT removes a retention that equals `default_ms`: that retention is probably just the
+/// default, and would delete the newest record of a key.
 pub(super) fn topic_changes(topic: &Topic, change: TopicChange, default_ms: Option<u64>) -> Vec<TopicChange> {
     let (mut ms, mut bytes) = retention(topic);
     let mut compacts = topic.cleanup.policy.compacts();
@@ -60,8 +60,8 @@ pub(super) fn topic_changes(topic: &Topic, change: TopicChange, default_ms: Opti
     if is_usual && compacts && ms == default_ms {
         ms = None;
     }
-    // A Kafka client may have set limits that have no effect, and that INFO does not show. They must not start to
-    // delete messages now, so both limits are set.
+    // A Kafka client may have set retention limits that have no effect under the old policy, and that INFO does not
+    // show. Overwrite both limits, so that the new policy does not activate them.
     let policy = CleanupPolicy::new(compacts, ms.or(bytes).is_some());
     vec![
         TopicChange::RetainMs(ms),

@@ -30,7 +30,7 @@ pub(super) struct DeclarationGroup {
     pub(super) pending: CatalogState,
     /// The catalog at BEGIN.
     before: Arc<CatalogState>,
-    /// Audit lines to write once they are applied.
+    /// The lines for the audit log, which are written once the declarations are applied.
     pub(super) audit_lines: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ impl DeclarationGroup {
 
     /// Adds a declaration after validating it.
     pub(super) fn add(&mut self, mut command: CatalogCommand, audit_line: String) -> Result<(), ErrorKind> {
-        // A topic gets its id when the group is applied.
+        // A new topic gets its final id only at COMMIT, so no command can refer to it before.
         if let CatalogCommand::AlterTopic { topic, .. } | CatalogCommand::DropTopic { topic } = &command
             && self.before.topic_by_id(*topic).is_none()
         {
@@ -55,7 +55,8 @@ impl DeclarationGroup {
                 "a topic declared since BEGIN cannot be altered or dropped before COMMIT",
             ));
         }
-        // So does a user, but users can be referred to by name: the name can't be taken in between.
+        // A new user also gets its id only at COMMIT. Refer to such a user by name, which no other user can take within
+        // the batch.
         if let CatalogCommand::AlterUser { user, .. }
         | CatalogCommand::DropUser { user }
         | CatalogCommand::Grant { user, .. }
@@ -72,9 +73,9 @@ impl DeclarationGroup {
 }
 
 impl StatementPermissions<'_> {
-    /// The command of a declaration.
+    /// Checks the caller's permissions for a declaration, and converts the declaration to a catalog command.
     pub(super) fn declare(&self, declaration: Declaration) -> Result<CatalogCommand, ErrorKind> {
-        // The selected namespace, to declare a database in it.
+        // Returns the selected namespace, if the caller may declare databases in it.
         let namespace = |database: &str| {
             let namespace = self.selected_namespace()?;
             self.may(Action::Declare, AccessTarget::Namespace(namespace), database)?;
@@ -160,8 +161,8 @@ impl StatementPermissions<'_> {
         })
     }
 
-    /// Refuses the name of a new topic that no Kafka client could reach. It is probably a full name in one pair of
-    /// backticks.
+    /// Refuses a new topic's name if no Kafka client could reach the topic. Such a name is probably a full name that
+    /// was put in one pair of backticks.
     pub(super) fn check_reachable(&self, name: &str) -> Result<(), ErrorKind> {
         if self.names.plain_database().is_none() && !is_part(name) {
             return Err(ErrorKind::InvalidValue(format!(
@@ -172,7 +173,8 @@ impl StatementPermissions<'_> {
         Ok(())
     }
 
-    /// The command of a change of members, users or grants. Passwords are hashed: only the hash is stored.
+    /// Checks the caller's permissions for a change of members, users or grants, and converts the change to a catalog
+    /// command. The command contains only the hash of a password.
     pub(super) async fn administer(
         &self,
         change: Administration,
@@ -289,7 +291,7 @@ impl StatementPermissions<'_> {
         Ok(CatalogCommand::Member(command))
     }
 
-    /// Hashes a password for a change. This is expensive, so it first checks that this member takes changes.
+    /// Hashes a password. Hashing is expensive, so this first checks that the member is writable.
     async fn hash(&self, broker: &Broker, auth: &Auth, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
         check_writable(broker)?;
         Ok(auth

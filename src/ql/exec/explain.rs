@@ -1,4 +1,4 @@
-//! Adds to an error what helps to solve it: the missing members, or the name that was probably meant.
+//! Adds hints to an error: the members that are missing for a majority, or the name that was probably meant.
 
 use super::super::error::{Error, ErrorKind, Span};
 use super::super::nearest::{MAX_CANDIDATES, nearest};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ScriptRun<'_> {
-    /// The error of the statement at `span`.
+    /// Builds the error of the statement at `span`, with a suggested name or the missing members if they apply.
     pub(super) async fn explained(&self, kind: ErrorKind, span: Span) -> Error {
         let suggestion = self.suggestion(&kind).await;
         let members = self.engine.broker.routes().members();
@@ -30,7 +30,7 @@ impl ScriptRun<'_> {
         }
     }
 
-    /// For a name that does not exist, the nearest one that the caller may see.
+    /// For an error about a name that does not exist, the most similar name that the caller may see.
     async fn suggestion(&self, kind: &ErrorKind) -> Option<String> {
         let view = self.engine.broker.catalog().view();
         let permissions = StatementPermissions {
@@ -39,7 +39,7 @@ impl ScriptRun<'_> {
         };
         let (name, names) = match kind {
             ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &permissions)),
-            // Users with grants get this for missing topics, too.
+            // Users without a role get `NotGranted` for a missing topic, too.
             ErrorKind::NotGranted { table, .. } => (table.as_str(), names(ObjectKind::Topic, &permissions)),
             ErrorKind::NoSuchGroup(name) => {
                 let groups = timeout(GROUPS_TIMEOUT, self.engine.groups.group_names(&permissions)).await;
@@ -60,7 +60,8 @@ impl ScriptRun<'_> {
     }
 }
 
-/// The names that the caller may see. Topics have two: the full one, and their own in the selected database.
+/// The names of all objects of a kind that the caller may see. A topic is listed by its full name, and also by its
+/// short name if it is in the selected database.
 fn names(kind: ObjectKind, permissions: &StatementPermissions<'_>) -> Vec<String> {
     let state = permissions.state;
     match kind {

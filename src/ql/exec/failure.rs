@@ -75,7 +75,7 @@ impl From<AppendError> for ErrorKind {
             AppendError::Propose(error) => error.into(),
             AppendError::Gone | AppendError::NotEnoughReplicas => Self::Retry(error.to_string()),
             AppendError::StorageQuota => Self::NoCapacity(error.to_string()),
-            // Only idempotent producers get these errors, and a script is none.
+            // Only idempotent producers get these errors, and scripts do not append idempotently.
             AppendError::OutOfOrderSequence { .. }
             | AppendError::InvalidProducerEpoch { .. }
             | AppendError::DuplicateSequence => Self::Internal(error.to_string()),

@@ -22,7 +22,7 @@ pub(super) fn note(command: &CatalogCommand, state: &CatalogState) -> Option<Str
 }
 
 fn already_allowed(user: &User, grants: &[Grant]) -> Option<String> {
-    // A viewer gains by `read` on a group: it may then move the group.
+    // A `read` grant on a group is not redundant for a viewer: it lets the viewer change the group's committed offsets.
     let gains = |grant: &Grant| {
         (user.role, grant.resource.kind, grant.operation) == (Role::Viewer, ResourceKind::Group, Operation::Read)
     };
@@ -33,7 +33,8 @@ fn kept_by_role(user: &User, revoked: &[Grant]) -> Option<String> {
     allowed_by_role(user, "still", revoked.iter())
 }
 
-/// Names the operations that the user's role allows. All `grants` have the same resource.
+/// A sentence that lists the operations in `grants` that the user's role allows anyway. All `grants` have the same
+/// resource.
 fn allowed_by_role<'g>(user: &User, adverb: &str, grants: impl Iterator<Item = &'g Grant>) -> Option<String> {
     let allowed: Vec<&Grant> = grants.filter(|grant| role_allows(user, grant)).collect();
     let condition = match (user.role, allowed.first()?.resource.kind) {
@@ -65,7 +66,7 @@ fn closing(grants: &[Grant]) -> Option<String> {
     ))
 }
 
-/// Names the first remaining grant that allows all or a part of what is revoked.
+/// A sentence that names the first remaining grant that still allows some of the revoked operations.
 fn kept_by_grant(user: &User, revoked: &[Grant]) -> Option<String> {
     let is_revoked = |own: &Grant| {
         revoked
@@ -91,7 +92,7 @@ fn clause(grant: Grant) -> String {
     format!("{} ON {}", grant.operation, target(grant.resource))
 }
 
-/// What a user may do: first by its role, then by each grant.
+/// Lists a user's permissions: first the permissions of its role, then each grant.
 pub(super) fn effective_permissions(user: &User, state: &CatalogState) -> Value {
     const READS: &str = "read all topics";
     const EDITS: &str = "write, declare, alter and drop topics";
@@ -109,11 +110,11 @@ pub(super) fn effective_permissions(user: &User, state: &CatalogState) -> Value 
         _ => None,
     };
     let prefix = state.name_prefix(user.scope);
-    let place = prefix.strip_suffix('.').unwrap_or("the store");
+    let scope_name = prefix.strip_suffix('.').unwrap_or("the store");
     let lines = by_role
         .iter()
         .copied()
         .chain(by_scope)
-        .map(|what| format!("{what} in {place}"));
+        .map(|what| format!("{what} in {scope_name}"));
     Value::Array(lines.chain(user.grants.iter().map(clause)).map(Value::String).collect())
 }

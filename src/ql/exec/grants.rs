@@ -1,4 +1,5 @@
-//! Converts between the grants of statements and those of the catalog, which name topics in full.
+//! Converts between the grants in statements and the grants in the catalog. The catalog names topics by their full
+//! names.
 
 use super::permissions::StatementPermissions;
 use crate::ast::{self, GrantTarget, TopicName};
@@ -10,7 +11,7 @@ use cluster::catalog::{Grant, Resource, ResourceKind, User};
 use std::collections::BTreeMap;
 
 impl StatementPermissions<'_> {
-    /// The grants of a GRANT or a REVOKE.
+    /// The catalog's grants for a GRANT or a REVOKE, one for each operation.
     pub(super) fn grants(&self, statement: &ast::Grant) -> Result<Vec<Grant>, ErrorKind> {
         let resource = self.resource(statement)?;
         Ok(statement
@@ -20,7 +21,8 @@ impl StatementPermissions<'_> {
             .collect())
     }
 
-    /// What a GRANT or a REVOKE is on. The database of a topic must exist, unless the user has a grant there already.
+    /// The resource that a GRANT or a REVOKE names. A topic's database must exist, unless the user already has a grant
+    /// on that topic name.
     pub(super) fn resource(&self, statement: &ast::Grant) -> Result<Resource, ErrorKind> {
         let full_name = |topic: &TopicName| {
             let is_granted = |user: &User| user.grants.iter().any(|grant| grant.resource.name == topic.plain());
@@ -33,7 +35,7 @@ impl StatementPermissions<'_> {
             self.may(Action::Administer, AccessTarget::Database(database), &topic.plain())?;
             Ok::<_, ErrorKind>(format!("{}.{}.{}", namespace.name, database.name, topic.name))
         };
-        // As in an ACL: without plain names, only a full name has dots.
+        // A prefix with a dot is the start of a full name, as in an ACL, unless the node uses plain names.
         let is_full = |prefix: &TopicName| prefix.database.is_none() && !self.names.is_short(&prefix.name);
         Ok(match &statement.on {
             GrantTarget::Topic(topic) => Resource::named(ResourceKind::Topic, full_name(topic)?),
@@ -49,7 +51,7 @@ impl StatementPermissions<'_> {
     }
 }
 
-/// What ends when a grant is revoked: `all` stands for each operation.
+/// The grants that a REVOKE of `grant` removes. The operation `all` expands to every operation on the resource.
 pub(super) fn revoked_with(grant: Grant) -> Vec<Grant> {
     if grant.operation != Operation::All {
         return vec![grant];
@@ -60,7 +62,7 @@ pub(super) fn revoked_with(grant: Grant) -> Vec<Grant> {
         .collect()
 }
 
-/// How a statement names a resource, whatever is selected.
+/// The `ON` clause that names a resource in full, independent of the selected namespace and database.
 pub(super) fn target(Resource { kind, is_prefix, name }: Resource) -> GrantTarget {
     let topic = match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [namespace, database, name] if !namespace.is_empty() && !database.is_empty() => Some(TopicName {
@@ -79,7 +81,7 @@ pub(super) fn target(Resource { kind, is_prefix, name }: Resource) -> GrantTarge
     }
 }
 
-/// The operations that a user is granted on resources of a kind, by what follows `ON`.
+/// The operations that a user is granted on resources of one kind, as an object whose keys are the `ON` clauses.
 pub(super) fn describe_grants(user: &User, kind: ResourceKind) -> Value {
     let mut operations: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for grant in user.grants.iter().filter(|grant| grant.resource.kind == kind) {

@@ -1,4 +1,4 @@
-//! INFO FOR GROUP and GROUPS: members, positions and lag of Kafka consumer groups.
+//! INFO FOR GROUP and GROUPS: members, committed offsets and lag of Kafka consumer groups.
 
 use super::super::error::ErrorKind;
 use super::super::nearest::MAX_CANDIDATES;
@@ -25,30 +25,30 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::{NamespaceId, TopicId};
 
-/// The least size of a group in the response of INFO FOR GROUPS, without its topics.
+/// The minimum bytes of a group in the response of INFO FOR GROUPS, without its topics.
 const MIN_GROUP_BYTES: usize = 64;
-/// Once their groups have this many partitions, they are measured together.
+/// The lag of groups is measured in batches. A batch is complete once its groups have this many partitions.
 const MEASURED_PARTITIONS: usize = 20_000;
-/// Approximate memory of a partition while it is measured.
+/// Approximate bytes of memory for one partition while its lag is measured.
 const BACKLOG_BYTES: usize = 256;
 
-/// A group in a list.
+/// One row of INFO FOR GROUPS.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupRow {
-    /// Without `kafka:`.
+    /// The group's name, without the prefix `kafka:`.
     pub(super) name: String,
     pub(super) namespace: Option<String>,
     pub(super) state: String,
     /// `classic` or `consumer`.
     pub(super) group_type: String,
     pub(super) members: u32,
-    /// `tessaridb connect` made one of its commits.
+    /// Whether `tessaridb connect` made one of the group's commits.
     pub(super) is_connector: bool,
-    /// Full names.
+    /// The names of the group's topics, as the caller's Kafka clients name them.
     pub(super) topics: Vec<String>,
-    /// Number of messages to read, in the partitions whose leaders answer.
+    /// The number of unread messages, in the partitions whose leaders respond.
     pub(super) lag: i64,
-    /// Append time of the oldest of them, in milliseconds since the epoch.
+    /// Append time of the oldest unread message, in milliseconds since the epoch.
     pub(super) behind_since: Option<i64>,
 }
 
@@ -57,13 +57,13 @@ struct Backlog<'s> {
     topic: &'s Arc<Topic>,
     partition: u32,
     position: Option<Offset>,
-    /// `None`: the partition's leader does not answer.
+    /// The number of unread messages. `None` if the partition's leader does not respond.
     lag: Option<i64>,
     /// Append time of the oldest unread message.
     behind_since: Option<i64>,
 }
 
-/// The group of a statement: its name, or that of its reader.
+/// Removes the prefix `kafka:` from a group's name in a statement, if the name has it.
 pub(super) fn group_name(name: &str) -> &str {
     group_of_reader(name).unwrap_or(name)
 }
@@ -79,7 +79,7 @@ pub(super) fn resolve<'n>(
     found.map_err(|why| ErrorKind::InvalidValue(format!("can't find the group {name}: {why}")))
 }
 
-/// The reverse of [`resolve`].
+/// The name by which the caller refers to the group `id` in `group_scope`. This is the reverse of [`resolve`].
 pub(super) fn listed_name(group_scope: Scope, id: &str, permissions: &StatementPermissions<'_>) -> String {
     permissions
         .names
@@ -90,7 +90,7 @@ pub(super) fn list_error(why: GroupError) -> ErrorKind {
     ErrorKind::NoLeader(format!("can't list the consumer groups: {why}"))
 }
 
-/// Finds and describes the consumer groups that a caller may know. Cheap to clone.
+/// Finds and describes the consumer groups that a caller may see. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct GroupDirectory {
     broker: Arc<Broker>,
@@ -110,7 +110,7 @@ impl GroupDirectory {
         }
     }
 
-    /// Describes a group.
+    /// Runs INFO FOR GROUP: the group's members, and its committed offsets and lag in each partition.
     pub(super) async fn info_group(
         &self,
         name: &str,
@@ -156,7 +156,7 @@ impl GroupDirectory {
         ]))
     }
 
-    /// Lists the groups of the selected namespace, or of all.
+    /// Runs INFO FOR GROUPS: lists the groups of the selected namespace, or all groups if no namespace is selected.
     pub(super) async fn info_groups(&self, permissions: &StatementPermissions<'_>) -> Result<Value, ErrorKind> {
         let rows = retry_without_leader(&self.broker, || self.group_rows(permissions)).await?;
         let rows = rows.into_iter().map(|row| {
@@ -176,7 +176,7 @@ impl GroupDirectory {
         Ok(Value::Array(rows.collect()))
     }
 
-    /// The groups that the caller may know, in the selected namespace or in all.
+    /// The groups that the caller may see, in the selected namespace or else in all namespaces.
     pub(super) async fn group_rows(&self, permissions: &StatementPermissions<'_>) -> Result<Vec<GroupRow>, ErrorKind> {
         let selected = selected_namespace(permissions);
         let mut rows = Vec::new();
@@ -221,7 +221,7 @@ impl GroupDirectory {
         Ok(rows)
     }
 
-    /// The names of the groups that the caller may know, as far as their coordinators answer.
+    /// The names of the groups that the caller may see. The list is incomplete if a coordinator does not respond.
     pub(super) async fn group_names(&self, permissions: &StatementPermissions<'_>) -> Vec<String> {
         let mut names = Vec::new();
         let Ok(mut pages) = self.coordinator.pages(permissions.access.scope(), None) else {
@@ -236,7 +236,7 @@ impl GroupDirectory {
         names
     }
 
-    /// The group of this name, if the caller may know it.
+    /// Finds the group with this name. Fails if it does not exist, or the caller may not see it.
     pub(super) async fn find_group(
         &self,
         name: &str,
@@ -257,8 +257,8 @@ impl GroupDirectory {
         Err(ErrorKind::NoSuchGroup(name.to_owned()))
     }
 
-    /// Refuses to move the position of a group with members, as Kafka does: they would continue
-    /// from their own position and then commit it.
+    /// Refuses to change the committed offsets of a group with members, as Kafka does. The members would continue from
+    /// their own fetch positions, and then commit these.
     pub(super) async fn check_movable(&self, reader: &str, group_scope: Scope) -> Result<(), ErrorKind> {
         let Some(group) = group_of_reader(reader) else {
             return Ok(());
@@ -269,7 +269,7 @@ impl GroupDirectory {
         }
     }
 
-    /// Asks the group's coordinator; `None` if the group does not exist.
+    /// Requests the group's description from its coordinator. `None` if the group does not exist.
     async fn describe(&self, group: &str, group_scope: Scope) -> Result<Option<GroupDescription>, ErrorKind> {
         let address = GroupAddress::new(group, group_scope);
         retry_without_leader(&self.broker, || async {
@@ -283,7 +283,7 @@ impl GroupDirectory {
         .await
     }
 
-    /// Fills in what is unread, with one query to each leader.
+    /// Fills in the lag and the oldest unread append time of each backlog, with one query to each leader.
     async fn measure(&self, backlogs: Vec<&mut Backlog<'_>>) {
         let query = |part: &&mut Backlog<'_>| {
             let next = part.position.unwrap_or(Offset(0));
@@ -305,13 +305,13 @@ impl GroupDirectory {
     }
 }
 
-/// The next groups, with their memory reserved.
+/// Fetches the next page of consumer groups, and reserves its memory.
 async fn next_page(
     pages: &mut GroupPages<'_>,
     permissions: &StatementPermissions<'_>,
 ) -> Result<Option<Vec<GroupSummary>>, ErrorKind> {
     let mut page = pages.next().await.map_err(list_error)?;
-    // Share groups have no positions. INFO FOR QUEUES shows them.
+    // Leave out share groups, which have no committed offsets. INFO FOR QUEUES shows them.
     if let Some(groups) = &mut page {
         groups.retain(|group| group.group_type != GroupType::Share.name());
     }
@@ -347,19 +347,20 @@ fn concerns(group: &GroupSummary, namespace: NamespaceId, permissions: &Statemen
             .any(|topic| topic.namespace == namespace)
 }
 
-/// All partitions of the group's topics: messages in partitions without a commit count as lag, too.
+/// An unmeasured backlog for every partition of the group's topics. Partitions without a commit are included, because
+/// their messages count as lag.
 fn backlogs<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Vec<Backlog<'s>> {
-    let positions = group
+    let committed_offsets = group
         .committed_offsets
         .iter()
         .map(|at| ((at.topic, at.index), Offset(at.offset)));
-    let positions: BTreeMap<(u64, u32), Offset> = positions.collect();
+    let committed_offsets: BTreeMap<(u64, u32), Offset> = committed_offsets.collect();
     let seen = topics_of(group, permissions).into_iter();
     let partitions = seen.flat_map(|topic| (0..topic.partitions.len() as u32).map(move |index| (topic, index)));
     let backlog = |(topic, partition): (&'s Arc<Topic>, u32)| Backlog {
         topic,
         partition,
-        position: positions.get(&(topic.id.0, partition)).copied(),
+        position: committed_offsets.get(&(topic.id.0, partition)).copied(),
         lag: None,
         behind_since: None,
     };
@@ -409,9 +410,9 @@ fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> b
     is_listed(group, permissions) && may_know(group, permissions)
 }
 
-/// True if the caller may describe all existing topics that the members read. Otherwise the group is hidden, as over
-/// Kafka. Another member may have other flags, so a name that is invalid here needs the permission to see the whole
-/// group scope.
+/// Whether the caller may describe all existing topics that the group's members subscribe to. Otherwise the group is
+/// hidden, as in the Kafka protocol. A topic name that is invalid on this node may be valid on a node with other flags,
+/// so it requires the permission to see the whole group scope.
 fn may_know(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
     let group_scope = AccessTarget::of_scope(permissions.state, group_scope_of(group)).unwrap_or(AccessTarget::Store);
     let names = member_names(group, permissions);
@@ -430,7 +431,7 @@ pub(super) fn member_names<'s>(group: &GroupSummary, permissions: &StatementPerm
     permissions.names.for_scope(permissions.state, group_scope_of(group))
 }
 
-/// Approximate memory of [`member`] and of its argument.
+/// Approximate memory of a member's description, plus the value that [`member`] builds from it.
 fn member_bytes(member: &DescribedMember) -> usize {
     let assigned = consumer_protocol::assigned(&member.assignment).unwrap_or_default();
     let partitions: usize = assigned.iter().map(|(_, partitions)| partitions.len()).sum();

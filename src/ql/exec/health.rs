@@ -24,26 +24,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::RangeId;
 
-/// Appends that take longer on average are slow.
+/// A member is reported as slow if its appends take longer than this on average.
 const SLOW_APPEND_TIME: Duration = Duration::from_millis(500);
-/// The disk is nearly full if less than this many times its headroom is free.
+/// A disk is reported as nearly full if its free space is less than its headroom times this factor.
 const LOW_DISK_FACTOR: u64 = 10;
 /// A certificate needs attention this long before it expires.
 const EXPIRY_WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// A group is far behind if its oldest unread message is older.
+/// A group is reported as far behind if its oldest unread message is older than this.
 const MAX_BACKLOG_AGE: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of groups in the response.
 const MAX_GROUPS: usize = 10;
-/// Maximum time to look at the groups.
+/// Maximum time to collect the state of groups or queues.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CRITICAL: &str = "critical";
 const WARNING: &str = "warning";
 
-/// Something that needs attention.
+/// One problem that INFO FOR HEALTH reports.
 struct Problem {
     severity: &'static str,
-    /// `member two`, `group billing`, `queue mailers`, `range 7`, `partitions`, `backup` or `store`.
+    /// What the problem is about: `member two`, `group billing`, `queue mailers`, `range 7`, `partitions`, `backup` or
+    /// `store`.
     subject: String,
     what: String,
     advice: &'static str,
@@ -60,7 +61,7 @@ impl Problem {
     }
 }
 
-/// Callers learn only about members, topics and groups that they may see.
+/// Runs INFO FOR HEALTH. The result covers only the members, topics and groups that the caller may see.
 pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissions<'_>) -> Value {
     let Engine {
         broker,
@@ -108,10 +109,10 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
             let advice = "Start the missing members, or repair the network between them.";
             problems.push(Problem::new(CRITICAL, "store", what, advice));
         }
-        // The store is well even if a consumer is not.
+        // Problems of groups are added after `state` is set, because a lagging consumer does not degrade the store.
         None => problems.extend(group_problems(broker, groups, permissions).await),
     }
-    // "critical" is before "warning".
+    // Critical problems come first, because "critical" sorts before "warning".
     problems.sort_by_key(|problem| problem.severity);
     let problems = problems.into_iter().map(|problem| {
         Value::object([
@@ -168,7 +169,8 @@ fn counted(count: usize, noun: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
 }
 
-/// Groups whose positions are unknown at the moment are left out.
+/// Reports stopped connectors, and groups that are far behind. Groups whose committed offsets are unavailable at the
+/// moment are left out.
 async fn group_problems(
     broker: &Broker,
     groups: &GroupDirectory,
@@ -232,7 +234,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
             let advice = "Start it. If it is running, check its address, and the certificates between members.";
             report(WARNING, what, advice);
         }
-        // Without a majority, no leader knows what the member lacks. The store's problem says what to do.
+        // Without a majority, no leader knows what the member lacks. The missing majority is reported as a problem of
+        // the store.
         Some(MemberState::CatchingUp(_)) if no_majority => {}
         Some(MemberState::CatchingUp(bytes)) => {
             let what = match *bytes {
@@ -241,7 +244,7 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
             };
             report(WARNING, what, "Do not stop another member until it has finished.");
         }
-        // An operator drains a member on purpose.
+        // Draining is not a problem, because an operator has requested it.
         Some(MemberState::Voting | MemberState::Following | MemberState::Draining) | None => {}
     }
     if let Some(load) = load {
@@ -250,7 +253,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     problems
 }
 
-/// The members whose Kafka port has other flags than most. Clients would get answers that depend on the member.
+/// Reports the members whose Kafka flags differ from the flags of most members. Clients would get different responses
+/// from different members.
 fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     let flags: Vec<(&str, &str)> = members
         .iter()
@@ -272,7 +276,7 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     flags.iter().filter(|(_, own)| *own != usual).map(problem).collect()
 }
 
-/// What this node has noticed about the members.
+/// Reports the members whose state has diverged, or that respond at an address other than the declared one.
 fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let diverged = members.diverged.iter().map(|(node, range)| {
         let name = state.member_name(*node);

@@ -1,7 +1,7 @@
-//! With plain names, scripts begin in their database, also on a new store that does not have it yet.
+//! With plain names, scripts begin in the database of those names, even on a new store that has not declared it yet.
 //!
-//! A start does not declare that database: a node with declarations can't join another store. So statements see it as
-//! empty, and the first declaration that needs it declares it.
+//! A starting node does not declare that database, because a node with declarations can't join another store. Instead,
+//! statements see the database as empty, and the first declaration that needs it also declares it.
 
 use super::super::ast::{Info, Statement};
 use auth::topic_names::TopicNames;
@@ -9,14 +9,15 @@ use cluster::catalog::{CatalogCommand, CatalogState};
 
 /// The database of plain names, while it is not declared.
 pub(super) struct ImpliedDatabase {
-    /// The catalog with it.
+    /// The catalog as it would be if the database were declared.
     pub(super) state: CatalogState,
     actual: CatalogState,
     commands: Vec<CatalogCommand>,
 }
 
 impl ImpliedDatabase {
-    /// `None` if the database exists, or if the statement must see the store as it is.
+    /// The implied database for a statement. `None` if the database exists, or if the statement must see the store as
+    /// it is.
     pub(super) fn of(statement: &Statement, actual: &CatalogState, names: &TopicNames) -> Option<Self> {
         let (namespace, database) = names.plain_database()?;
         let commands = actual.commands_to_define(namespace, database);
@@ -36,8 +37,8 @@ impl ImpliedDatabase {
         })
     }
 
-    /// The command, behind the declaration of the database if it needs that. A user with a right inside the missing
-    /// database has it from a scope above, and so may declare it.
+    /// Returns `command`, preceded by the declaration of the database if the command needs it. A user with a permission
+    /// inside the missing database has that permission from a wider scope, and so may declare the database.
     pub(super) fn complete(mut self, command: CatalogCommand) -> CatalogCommand {
         if self.actual.apply(command.clone()).is_ok() || self.state.apply(command.clone()).is_err() {
             return command;

@@ -28,9 +28,10 @@ pub(super) fn duration(ms: Option<u64>) -> Value {
     ms.map(|ms| Value::Duration(Duration::from_millis(ms))).into()
 }
 
-/// About how many objects the response takes from the catalog. Groups and readers are reserved when they are found.
+/// Estimates how many objects the response takes from the catalog, to reserve memory. Memory for groups and readers is
+/// reserved later, when they are found.
 fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usize {
-    // Partitions are counted in lists of topics, not shown.
+    // A list of topics only counts the partitions and does not show them, so they take less memory than an object.
     const PARTITIONS_PER_OBJECT: usize = 4;
     let state = permissions.state;
     let topics = || {
@@ -63,7 +64,7 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
     }
 }
 
-/// What the caller may know about an object.
+/// Runs an INFO FOR statement. The result has only what the caller may see.
 pub(super) async fn info(
     engine: &Engine,
     info: Info,

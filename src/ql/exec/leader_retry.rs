@@ -17,16 +17,16 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 /// Delay between two tries, unless a new leader is announced.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Timeout for the commit of a command that was handed to a leader: the same as in Kafka clients.
+/// Timeout for the commit of a command that was handed to a leader. Kafka clients use the same timeout.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits for the result of a command that was handed to a leader. The command can't be withdrawn.
 ///
 /// # Errors
 /// The outcome is unknown after 30 s: without a majority there may never be a result.
-pub async fn with_commit_timeout<T>(response: impl Future<Output = T>) -> Result<T, ErrorKind> {
+pub async fn with_commit_timeout<T>(result: impl Future<Output = T>) -> Result<T, ErrorKind> {
     let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members responded in {COMMIT_TIMEOUT:?}"));
-    timeout(COMMIT_TIMEOUT, response).await.map_err(|_| why())
+    timeout(COMMIT_TIMEOUT, result).await.map_err(|_| why())
 }
 
 /// Repeats an operation that failed for lack of a leader, until the time is up.

@@ -13,16 +13,16 @@ use storage::ids::NodeId;
 /// A member as declared and as observed.
 pub(super) struct ObservedMember {
     pub(super) member: Arc<Member>,
-    /// `None`: this node has no peers.
+    /// The member's state as this node observes it. `None` if this node has no peers.
     pub(super) observed: Option<Overview>,
-    /// `None`: the member is silent, or a node that is not started.
+    /// The member's latest load. `None` if the member is silent, or its node is not started.
     pub(super) load: Option<MemberLoad>,
 }
 
-/// Knows the state and the load of the members.
+/// Provides the state and the load of the members.
 pub(super) struct MemberDirectory {
     pub(super) node: NodeId,
-    /// `None`: this node has no peers.
+    /// `None` if this node has no peers.
     pub(super) membership: Option<Membership>,
     pub(super) load: Option<LoadSource>,
 }
@@ -32,10 +32,11 @@ impl MemberDirectory {
         let overview = self.membership.as_ref().map(|members| members.overview(view));
         let mut overview = overview.into_iter().flatten();
         let observe = |member: &Arc<Member>| {
-            // Both are in the order of the catalog.
+            // `overview` and `view.members()` are both in the order of the catalog.
             let observed = overview.next();
             let load = if member.node == Some(self.node) {
-                // The last report may be old: a lone member sends none.
+                // Measure this node's load directly. Its last report may be old, because a lone member sends no
+                // reports.
                 self.load.as_ref().map(|load| load())
             } else {
                 observed.as_ref().and_then(|observed| observed.load.clone())
@@ -69,7 +70,7 @@ impl MemberDirectory {
     }
 }
 
-/// The settings of reassignments, and the progress of those under way. A store of one member has none.
+/// The settings of reassignments, and the progress of running reassignments. `NONE` for a store with one member.
 fn reassignments(view: &CatalogState, members: &MemberStatus) -> Value {
     if view.members().nth(1).is_none() {
         return Value::None;
@@ -108,7 +109,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     let is_row = member.name.is_some() && member.phase == MemberPhase::Joined;
     let kafka = match &member.kafka {
         KafkaAddress::Hidden => Value::None,
-        // Not hidden, but the member has no address for Kafka clients.
+        // The member is not hidden, but has no address for Kafka clients.
         KafkaAddress::Reported if is_row && member.reported.kafka.is_none() => Value::Null,
         KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address(None).map(host_and_port).into(),
     };
@@ -140,9 +141,9 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     ])
 }
 
-/// Totals since the member's start, and what it has.
+/// A member's load as a value: totals since its start, and its current disk, memory and scrub state.
 fn load_of(load: &MemberLoad) -> Value {
-    // Without records, a round is over as soon as it begins.
+    // A member without records finishes a scrub round at once, so it shows 100 % after its first round.
     let scrub_percent = (100 * load.scrub_done_bytes).checked_div(load.scrub_total_bytes);
     let scrub_percent = scrub_percent.unwrap_or_else(|| 100 * load.scrub_rounds.min(1));
     Value::object([

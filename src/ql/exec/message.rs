@@ -68,7 +68,7 @@ fn document(record: &RecordView<'_>, header: &BatchHeader) -> Option<Value> {
     is_document.then(|| Document::decode(record.value.unwrap_or_default(), types.and_then(|one| one.value)))?
 }
 
-/// A value as a Kafka client would write it in a key; `None` for no key.
+/// The bytes of a value as a record's key, as a Kafka client would write them. `None` if the value means no key.
 pub(super) fn key_bytes(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::Bytes(bytes) => Some(bytes.to_vec()),
@@ -78,10 +78,10 @@ pub(super) fn key_bytes(value: &Value) -> Option<Vec<u8>> {
 
 /// The conditions of WHERE for the messages of a topic.
 pub(super) struct MessageFilter {
-    /// `Some(None)`: messages without a key.
+    /// The key that a message must have, if there is such a condition. `Some(None)` matches messages without a key.
     key: Option<Option<Vec<u8>>>,
     contains: Option<String>,
-    /// The field that is the key of messages from TessariQL.
+    /// The topic's BY field, which is the key of messages that TessariQL wrote.
     by: Option<String>,
 }
 

@@ -14,18 +14,17 @@ use std::fmt::{self, Display, Formatter};
 pub enum Outcome {
     /// No result.
     Done,
-    /// Messages.
+    /// The messages that the statement has read, acquired or appended.
     Records {
-        /// In order.
         records: Vec<ResultRecord>,
-        /// For a read: the position in each partition where the next one continues, as AFTER takes them.
+        /// For a read, the position in each partition after which the next read continues. AFTER accepts this list.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         next: Vec<MessagePosition>,
-        /// Notes for the reader.
+        /// Warnings about the read, such as messages that retention removed before they were read.
         #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "with_messages")]
         notes: Vec<Note>,
     },
-    /// A value.
+    /// A single value, such as the result of INFO FOR.
     #[serde(serialize_with = "as_field")]
     Value(Value),
 }
@@ -43,7 +42,7 @@ fn as_field<S: Serializer>(value: &Value, serializer: S) -> Result<S::Ok, S::Err
     serializer.collect_map([("value", value)])
 }
 
-/// Adds the text of each note.
+/// Serializes notes, each with an added field `message` that has its text.
 fn with_messages<S: Serializer>(notes: &[Note], serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(serde::Serialize)]
     struct WithMessage<'a> {
@@ -57,19 +56,20 @@ fn with_messages<S: Serializer>(notes: &[Note], serializer: S) -> Result<S::Ok, 
     }))
 }
 
-/// One message.
+/// One message in the result of a statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ResultRecord {
-    /// Its topic.
+    /// The name of the message's topic.
     pub table: String,
-    /// Its position; partition and position (`0:5`) if the topic has several partitions and the statement names none.
+    /// The message's position. If the topic has several partitions and the statement names none, the partition comes
+    /// first, as in `0:5`.
     pub key: String,
-    /// Its fields: `appended`, `position` and `value`, and `partition` if the key contains one.
+    /// The message's fields: `appended`, `position` and `value`, and `partition` if `key` includes the partition.
     pub fields: Object,
 }
 
 impl ResultRecord {
-    /// A message as returned to the client. `partition`: the one to name, if the topic has several.
+    /// A message as returned to the client. `partition` is set if the result must name the message's partition.
     pub(super) fn message(topic: &Topic, partition: Option<u32>, at: Offset, appended_ms: i64, value: Value) -> Self {
         let position = MessagePosition::of(at);
         let mut fields = Object::from([
@@ -90,39 +90,36 @@ impl ResultRecord {
 const ONLY_NEWEST: &str = ", so only the newest messages were searched; without LAST, it begins with the oldest";
 const HOW_TO_CONTINUE: &str = "; AFTER with the positions of `next` continues it";
 
-/// A note for a reader.
+/// A warning that is returned with the messages of a read.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Note {
     /// Retention removed messages before the reader read them. Reported once.
     #[display("lapsed: retention removed {passed_over} messages of partition {partition} before {consumer} read them")]
     Lapsed {
-        /// The reader.
         consumer: String,
-        /// The partition.
         partition: u32,
         /// Number of messages removed.
         passed_over: u64,
     },
-    /// The reader's position was beyond the last message, which would have skipped new ones. It was reset to the end.
+    /// The reader's committed offset was beyond the last message, so the reader would have skipped new messages. The
+    /// offset was reset to the end.
     #[display(
         "beyond the end: {consumer} was at position {position} of partition {partition}, whose last message is {last}; \
          the position is now {last}"
     )]
     BeyondEnd {
-        /// The reader.
         consumer: String,
-        /// The partition.
         partition: u32,
-        /// The former position.
+        /// The reader's committed offset before the reset, as a message position.
         position: MessagePosition,
         /// The position of the last message.
         last: MessagePosition,
     },
-    /// The conditions of WHERE were not checked for all messages.
+    /// The search reached its limit before the conditions of WHERE were checked for all messages.
     #[display("unfinished: a search ends after 64 MiB or 2 s{}", if *newest { ONLY_NEWEST } else { HOW_TO_CONTINUE })]
     Unfinished {
-        /// The newest messages were searched.
+        /// Whether the search began with the newest messages (LAST).
         #[serde(skip)]
         newest: bool,
     },

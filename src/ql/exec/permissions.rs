@@ -1,5 +1,5 @@
-//! Finds the objects that a statement names, and checks the caller's permissions on them. There is no other way to find
-//! them.
+//! Finds the objects that a statement names, and checks the caller's permissions on them. Statements find objects only
+//! through this module, so they can't skip the check.
 //!
 //! The error for an object that the caller may not see does not reveal if it exists: `NotGranted` for users without
 //! a role, `OutsideScope` outside the user's scope. Only callers that would see the object get `Unknown`.
@@ -22,14 +22,15 @@ pub(super) struct StatementPermissions<'v> {
     /// The catalog with the declarations since BEGIN applied.
     pub(super) state: &'v CatalogState,
     pub(super) session: &'v ScriptSession,
-    /// With plain names, their database stands in for a missing selection. Lists still cover the whole store.
+    /// How Kafka clients name topics. With plain names, their database applies if the script has selected none. Lists
+    /// still cover the whole store.
     pub(super) names: &'v TopicNames,
-    /// The memory of the script's response.
+    /// The reservation that holds the memory of the script's response.
     pub(super) memory: &'v Arc<ResponseReservation>,
 }
 
 impl<'v> StatementPermissions<'v> {
-    /// Checks an action. `what` names its object in the error.
+    /// Checks that the caller may perform `action` on `on`. `what` names the object in the error.
     pub(super) fn may(&self, action: Action, on: AccessTarget<'_>, what: &str) -> Result<(), ErrorKind> {
         if self.access.may(action, on) {
             Ok(())
@@ -53,7 +54,8 @@ impl<'v> StatementPermissions<'v> {
         }
     }
 
-    /// The error for a denied action on any other object.
+    /// The error for a denied action on an object that the caller may not see. It does not reveal whether the object
+    /// exists.
     pub(super) fn refusal(&self, action: Action, what: &str) -> ErrorKind {
         match self.access.user() {
             None => ErrorKind::Internal("a caller without restrictions was refused".to_owned()),
@@ -95,7 +97,7 @@ impl<'v> StatementPermissions<'v> {
         Ok(database)
     }
 
-    /// The topic, if the caller may do this with it.
+    /// Finds a topic, and checks that the caller may perform `action` on it.
     pub(super) fn topic(&self, topic: &TopicName, action: Action) -> Result<&'v Arc<Topic>, ErrorKind> {
         let (namespace, database) = self.database_of(topic)?;
         let name = topic.plain();
@@ -104,13 +106,13 @@ impl<'v> StatementPermissions<'v> {
         found.ok_or_else(|| unknown(ObjectKind::Topic, &name))
     }
 
-    /// Whether the caller may do this with the group of this id in `group_scope`.
+    /// Whether the caller may perform `action` on the group with the id `group` in `group_scope`.
     pub(super) fn may_group(&self, action: Action, group_scope: Scope, group: &str) -> bool {
         self.access.may_group(action, group_scope, group, self.names)
     }
 
-    /// Checks that the caller may move a group's positions in a topic that it reads. `name` stands for the group in the
-    /// error.
+    /// Checks that the caller may change a group's committed offsets in a topic that the caller reads. `name` is the
+    /// group's name in the error.
     pub(super) fn may_move(&self, group_scope: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
         if !self.may_group(Action::Move, group_scope, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));
@@ -139,7 +141,7 @@ impl<'v> StatementPermissions<'v> {
         self.names.for_scope(self.state, self.access.scope())
     }
 
-    /// The namespace and database in a topic's name, or the selected ones.
+    /// The namespace and database that a topic's name includes, or else the selected namespace and database.
     pub(super) fn database_of(&self, topic: &TopicName) -> Result<(&'v Namespace, &'v Database), ErrorKind> {
         let has_plain_names = self.names.plain_database().is_some();
         let Some((namespace, database)) = &topic.database else {
@@ -194,7 +196,7 @@ impl<'v> StatementPermissions<'v> {
         Ok((namespace, self.database(namespace, name)?))
     }
 
-    /// Whether the topic is in the selected namespace and database, as far as they are selected.
+    /// Whether the topic is in the selected namespace and database. A level that is not selected matches every topic.
     pub(super) fn is_selected(&self, topic: &Topic) -> bool {
         let is = |selected: &Option<String>, name: &String| selected.as_ref().is_none_or(|selected| selected == name);
         is(&self.session.namespace, &topic.namespace_name) && is(&self.session.database, &topic.database_name)
@@ -238,14 +240,14 @@ impl<'v> StatementPermissions<'v> {
         Ok(())
     }
 
-    /// The user, if the caller may change it. A user it may not administer is reported as missing.
+    /// Finds a user that the caller may administer. Any other user is reported as missing.
     pub(super) fn user(&self, name: &str) -> Result<&'v User, ErrorKind> {
         self.administers_users(name)?;
         let user = self.state.user(name).filter(|user| self.administers(user));
         user.map(|user| &**user).ok_or_else(|| unknown(ObjectKind::User, name))
     }
 
-    /// The user, if it is the caller itself or the caller may change it.
+    /// Finds a user that is the caller, or that the caller may administer.
     pub(super) fn own_user(&self, name: &str) -> Result<&'v User, ErrorKind> {
         match self.state.user(name) {
             Some(user) if self.access.name() == Some(name) => Ok(user),

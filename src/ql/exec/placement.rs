@@ -4,10 +4,10 @@ use super::super::value::{Object, Value};
 use cluster::catalog::Topic;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Chooses partitions by the hash of the key, or in turn for messages without one.
+/// Chooses partitions by the hash of the key, or round-robin for messages without a key.
 #[derive(Default)]
 pub(super) struct Placement {
-    /// The next turns. Topics whose ids have the same remainder share one.
+    /// The round-robin counters. Topics whose ids are equal modulo 32 share a counter.
     turns: [AtomicU32; 32],
 }
 
@@ -30,8 +30,8 @@ impl Placement {
             Some(key) => partition_of(key, partitions),
             None if partitions == 1 => 0,
             None => {
-                let turn = &self.turns[topic.id.0 as usize % self.turns.len()];
-                turn.fetch_add(1, Ordering::Relaxed) % partitions
+                let counter = &self.turns[topic.id.0 as usize % self.turns.len()];
+                counter.fetch_add(1, Ordering::Relaxed) % partitions
             }
         }
     }
@@ -45,7 +45,7 @@ fn partition_of(key: &[u8], partitions: u32) -> u32 {
 /// 32-bit MurmurHash2 with the seed of the Java client.
 fn murmur2(bytes: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
-    // The length wraps as in the Java client. There are no keys of 4 GiB.
+    // The length wraps as in the Java client. This is harmless, because no key has 4 GiB.
     let mut h = 0x9747_b28c ^ bytes.len() as u32;
     let (words, rest) = bytes.as_chunks::<4>();
     for word in words {

@@ -30,7 +30,7 @@ impl MessageWriter {
         check_writable(&self.broker)?;
         let compacts = topic.cleanup.policy.compacts();
         let key = if compacts && topic.by.is_some() {
-            // A tombstone must have the same key as the message of a CREATE.
+            // Encode the key as CREATE does, so that a tombstone matches the message that it deletes.
             key_bytes(&record.key)
         } else {
             bytes(&record.key)

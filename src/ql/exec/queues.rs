@@ -26,7 +26,7 @@ pub(super) enum QueuePlan {
     Acknowledge(QueuePartition, Acknowledgements),
 }
 
-/// Refuses the names under which TessariQL knows Kafka's groups.
+/// Refuses a name with the prefix `kafka:`, which TessariQL reserves for Kafka consumer groups.
 pub fn check_group_name(name: &str) -> Result<(), ErrorKind> {
     if group_of_reader(name).is_some() {
         return Err(ErrorKind::InvalidValue(
@@ -92,7 +92,7 @@ pub(super) async fn plan(
     }
 }
 
-/// The partitions of a message group: one, or all.
+/// The partitions of a message group that a statement addresses: only `partition` if it is given, otherwise all.
 fn targets(
     state: &CatalogState,
     topic: &Topic,
@@ -106,7 +106,7 @@ fn targets(
     Ok(all.filter(|target| wanted.contains(&target.index)).collect())
 }
 
-/// The rules that a statement names.
+/// Converts the clauses of DEFINE GROUP or ALTER GROUP to queue rules. Omitted clauses stay unset.
 fn rules(
     clauses: &QueueClauses,
     topic: &Topic,
@@ -123,7 +123,8 @@ fn rules(
     })
 }
 
-/// The group continues from the position of the reader with its name, if there is one.
+/// Builds the command for DEFINE GROUP. If a reader with the group's name exists, the group continues from that
+/// reader's committed offsets.
 async fn define(
     broker: &Broker,
     group: &str,
@@ -134,7 +135,7 @@ async fn define(
     check_group_name(group)?;
     let mut rules = rules(definition, topic, permissions)?;
     rules.max_unfinished.get_or_insert(1);
-    // Until COMMIT, another topic may take the id of a new one.
+    // A topic that was declared since BEGIN has no final id yet: another topic may take that id before COMMIT.
     if broker.catalog().view().topic_by_uuid(topic.uuid).is_none() {
         return Err(ErrorKind::InvalidGroup(
             "declare the group after the COMMIT of its topic",
@@ -166,11 +167,12 @@ async fn define(
     Ok(define)
 }
 
-/// Whether XGROUP CREATE has brought a dropped group back. Redis workers do that when they miss their group, usually at
-/// the end of the stream. DEFINE GROUP must replace such a group, or the jobs before its start would be skipped.
+/// Whether XGROUP CREATE has recreated a dropped group. Redis workers run that command when their group is missing,
+/// usually starting at the end of the stream. DEFINE GROUP must replace such a group, or the jobs before its start
+/// would be skipped.
 fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> bool {
     let mut queues = state.message_queues(topic.id, group).peekable();
-    // DEFINE GROUP and ALTER GROUP always set a rule.
+    // DEFINE GROUP and ALTER GROUP always set a rule, so only a group from XGROUP CREATE has the default rules.
     state.was_message_group(topic.id, group)
         && queues.peek().is_some()
         && queues.all(|queue| state.queue_rules(queue) == QueueRules::default())
@@ -203,7 +205,7 @@ fn dead_letter_topic(
     })
 }
 
-/// Returns the number of messages that were changed.
+/// Applies an ACK or a NACK. Returns the number of messages that were changed.
 pub(super) async fn acknowledge(
     broker: &Broker,
     target: QueuePartition,
@@ -213,7 +215,8 @@ pub(super) async fn acknowledge(
     retry_without_leader(broker, apply).await
 }
 
-/// Moves a group in one partition after another.
+/// Resets a message group's start, one partition after another. A failure after the first partition is reported as an
+/// unknown outcome.
 pub(super) async fn reset(broker: &Broker, targets: Vec<QueuePartition>, reset: Reset) -> Result<(), ErrorKind> {
     for (done, target) in targets.into_iter().enumerate() {
         let apply = || async { Ok(broker.queues.reset(vec![(target, reset)]).await.remove(0)?) };

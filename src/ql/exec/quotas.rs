@@ -1,7 +1,8 @@
 //! Quotas: how they apply to scripts, and INFO FOR QUOTAS.
 //!
-//! A script waits for earlier reads before it runs, and for its own writes before it answers. So it holds neither its
-//! messages nor its result meanwhile. Scripts that neither write nor read messages never wait.
+//! Before a script runs, it waits out the throttle of its user's earlier reads. Before it responds, it waits out the
+//! throttle of its own writes. So a script holds neither read results nor unwritten messages while it waits. Scripts
+//! that neither write nor read messages never wait.
 
 use super::super::ast::{LocatedStatement, Statement};
 use super::super::error::ErrorKind;
@@ -13,7 +14,8 @@ use broker::StorageUse;
 use cluster::catalog::{CatalogState, QuotaKind};
 use std::time::Duration;
 
-/// Waits for the earlier reads of a script's user, and counts what it writes. Returns how long its response must wait.
+/// Waits out the throttle of the user's earlier reads, and charges the script's writes to the user's quota. Returns how
+/// long the response must be delayed.
 pub(super) async fn admit(
     engine: &Engine,
     caller: &Caller,
@@ -36,7 +38,7 @@ pub(super) async fn admit(
     Ok(Duration::ZERO)
 }
 
-/// Waits, unless the client disconnects or the node stops.
+/// Sleeps for `delay`. Returns early if the client disconnects or the node stops.
 pub(super) async fn wait(engine: &Engine, caller: &Caller, delay: Duration) {
     if !delay.is_zero() {
         let waited = caller.disconnected.run_until_cancelled(tokio::time::sleep(delay));
@@ -44,7 +46,7 @@ pub(super) async fn wait(engine: &Engine, caller: &Caller, delay: Duration) {
     }
 }
 
-/// About the size of the messages that a statement writes.
+/// The approximate bytes of the messages that a statement writes.
 fn written_bytes(statement: &Statement) -> usize {
     fn of_fields(fields: &Object) -> usize {
         1 + fields.iter().map(|(name, value)| name.len() + of(value)).sum::<usize>()
@@ -65,7 +67,8 @@ fn written_bytes(statement: &Statement) -> usize {
     }
 }
 
-/// Counts the bytes that a READ has returned. The user's next script waits for them.
+/// Charges the bytes that a READ has returned to the user's quota. Any throttle delays the user's next script that
+/// reads.
 pub(super) fn charge_read(engine: &Engine, subject: &Subject, bytes: usize) {
     let client = QuotaClient { subject, id: None };
     engine.auth.quotas.charge(client, QuotaKind::Read, bytes);

@@ -1,6 +1,7 @@
-//! READ FROM: reads messages in order and advances the positions of named readers.
+//! READ FROM: reads messages in order and advances the committed offsets of named readers.
 //!
-//! Several partitions are merged by the append time of their batches. Each keeps its own order.
+//! The messages of several partitions are merged by the append time of their batches. Each partition keeps its own
+//! order.
 
 use super::super::ast::{Read, ReadStart};
 use super::super::error::ErrorKind;
@@ -27,7 +28,7 @@ use storage::clock::own_ms;
 use storage::ids::{DatabaseId, PartitionId};
 
 pub(super) const DEFAULT_LIMIT: u64 = 100;
-/// How often a reader retries when another one of the same name moves the position.
+/// How often a read is retried when another client with the same reader name changes the committed offsets meanwhile.
 const MAX_MOVE_RETRIES: usize = 16;
 
 /// The result of a read, and the budget that it leaves.
@@ -44,7 +45,8 @@ struct TopicRead<'r> {
 }
 
 impl Read {
-    /// Whether the statement sets a reader's position, or takes messages away from the members of a Kafka group.
+    /// Whether the statement sets a reader's committed offsets explicitly, or takes messages away from the members of a
+    /// Kafka group.
     pub(super) fn moves_reader(&self) -> bool {
         let sets_position = self.start.is_some() || self.last.is_some();
         self.consumer
@@ -124,20 +126,20 @@ impl MessageReader {
         }
         self.groups.check_movable(&reader, group_scope).await?;
         for _ in 0..MAX_MOVE_RETRIES {
-            if let Some(response) = self
+            if let Some(result) = self
                 .advance(work, start.as_deref(), group_scope.storage_id(), &reader)
                 .await?
             {
-                return Ok(response);
+                return Ok(result);
             }
         }
         Err(ErrorKind::Retry(format!(
-            "other readers named {consumer} keep moving its position"
+            "other readers named {consumer} keep moving its committed offsets"
         )))
     }
 
-    /// Reads from `start`, or else from the reader's position, and advances it. `None`: another reader of the same name
-    /// moved it meanwhile.
+    /// Reads from `start`, or else from the reader's committed offsets, and advances these offsets. Returns `None` if
+    /// another client with the same reader name changed them meanwhile.
     async fn advance(
         &self,
         work: &TopicRead<'_>,
@@ -171,7 +173,7 @@ impl MessageReader {
                 );
                 return Err(ErrorKind::InvalidPosition(message));
             }
-            // A reader without a position begins with the oldest message, so it has missed none.
+            // A reader without a committed offset begins with the oldest message, so it has missed no message.
             if start.is_none() && was.is_some() {
                 if is_beyond {
                     notes.push(Note::BeyondEnd {
@@ -190,11 +192,11 @@ impl MessageReader {
                 }
             }
             let id = PartitionId::new(work.topic.id.0, partition);
-            let position = committed_offset_at(scan.next(part), commit_ms);
+            let committed = committed_offset_at(scan.next(part), commit_ms);
             if start.is_some() {
-                changes.push(ReaderChange::Set(id, position));
+                changes.push(ReaderChange::Set(id, committed));
             } else if scan.next(part) != part.start {
-                changes.push(ReaderChange::SetIf(id, was, position));
+                changes.push(ReaderChange::SetIf(id, was, committed));
             }
         }
         changes.extend(

@@ -1,6 +1,7 @@
 //! Finds the readers of a topic and their group scopes.
 //!
-//! A named reader belongs to the topic's database. A Kafka group (`kafka:..`) has the group scope that its name means.
+//! A named reader belongs to the topic's database. For a Kafka group (`kafka:..`), the group's name determines its
+//! group scope.
 
 use super::super::error::ErrorKind;
 use super::groups::{listed_name, resolve};
@@ -17,10 +18,10 @@ use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::DatabaseId;
 
-/// Positions by reader and partition.
+/// Committed offsets by reader and partition.
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;
 
-/// A position that a statement sets.
+/// The committed offset that a statement stores. `next` is the offset of the next message to read.
 pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffset {
     CommittedOffset {
         offset: next.0,
@@ -30,7 +31,7 @@ pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffs
     }
 }
 
-/// The storage ids of the other group scopes whose groups the caller may be allowed to know.
+/// The storage ids of all group scopes within the caller's scope, except the topic's own database.
 fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
     let group_scopes = permissions
         .state
@@ -42,7 +43,7 @@ fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> 
         .collect()
 }
 
-/// The name of a stored reader for the caller; `None` if the caller may not know it.
+/// The name under which the caller sees a stored reader. `None` if the caller may not see the reader.
 fn visible_name(
     permissions: &StatementPermissions<'_>,
     topic: &Topic,
@@ -60,18 +61,19 @@ fn visible_name(
         .then(|| reader_name(&listed_name(group_scope, id, permissions)))
 }
 
-/// Reserves the memory of positions that have arrived.
+/// Reserves memory for committed offsets that have been fetched.
 fn reserve<'p>(
     permissions: &StatementPermissions<'_>,
     rows: impl Iterator<Item = (&'p String, &'p CommittedOffset)>,
 ) -> Result<(), NoMemory> {
     permissions.memory.try_reserve(
-        rows.map(|(reader, position)| size_of::<StoredOffset>() + reader.len() + position.metadata.len())
+        rows.map(|(reader, committed)| size_of::<StoredOffset>() + reader.len() + committed.metadata.len())
             .sum(),
     )
 }
 
-/// The readers of a topic; `None` if its database has no leader.
+/// The readers of a topic that the caller may see, with their committed offsets. `None` if the coordinator range of the
+/// topic's database has no leader.
 pub(super) async fn readers_of(
     broker: &Broker,
     topic: &Topic,
@@ -85,34 +87,38 @@ pub(super) async fn readers_of(
         }
         own => own?,
     };
-    reserve(permissions, own.iter().map(|(reader, _, position)| (reader, position)))?;
+    reserve(
+        permissions,
+        own.iter().map(|(reader, _, committed)| (reader, committed)),
+    )?;
     let (in_others, missed) = broker
         .committed_offsets
         .in_databases(&other_group_scopes(permissions, topic), topic.id)
         .await;
     reserve(
         permissions,
-        in_others.iter().map(|(_, reader, _, position)| (reader, position)),
+        in_others.iter().map(|(_, reader, _, committed)| (reader, committed)),
     )?;
     if let Some(why) = missed {
         tracing::debug!(%why, "the information about a topic is incomplete");
     }
     let own = own
         .into_iter()
-        .map(|(reader, partition, position)| (topic.database, reader, partition, position));
+        .map(|(reader, partition, committed)| (topic.database, reader, partition, committed));
     let mut readers = Readers::new();
-    for (database, reader, partition, position) in own.chain(in_others) {
+    for (database, reader, partition, committed) in own.chain(in_others) {
         if let Some(reader) = visible_name(permissions, topic, Scope::of_storage_id(database), reader) {
             readers
                 .entry(reader)
                 .or_default()
-                .insert(partition, Offset(position.offset));
+                .insert(partition, Offset(committed.offset));
         }
     }
     Ok(Some(readers))
 }
 
-/// The group scope of the reader that the caller means by a name, and the name under which it is stored there.
+/// Resolves a reader's name from a statement. Returns the reader's group scope, and the name under which the reader is
+/// stored there.
 pub(super) fn find_reader(
     name: &str,
     topic: &Topic,

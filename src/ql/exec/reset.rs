@@ -1,4 +1,4 @@
-//! RESET GROUP: sets the positions of a Kafka consumer group in a topic.
+//! RESET GROUP: sets the committed offsets of a Kafka consumer group in a topic.
 
 use super::super::ast::{ResetGroup, ResetTarget};
 use super::super::error::ErrorKind;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use storage::clock::own_ms;
 use storage::ids::PartitionId;
 
-/// Returns the old and the new position of each partition, and the messages that are then unread.
+/// Runs RESET GROUP. Returns, for each partition, the old and the new committed offset and the resulting lag.
 pub(super) async fn reset(
     broker: &Broker,
     groups: &GroupDirectory,
@@ -81,7 +81,7 @@ async fn reset_once(
             let message = format!("the position {target} does not exist yet; the last is {end}");
             return Err(ErrorKind::InvalidPosition(message));
         }
-        // Consumers take a position before the oldest message for an error.
+        // Stay within the stored offsets: consumers treat a committed offset before the oldest message as an error.
         let to = target.max(offsets.log_start).min(end);
         let from = group
             .committed_offsets

@@ -4,7 +4,7 @@
 //! read in rounds, with one request to each leader, until no unread message can rank before the last one found.
 //!
 //! ```text
-//!   time of each partition's next message --> read the best partitions --> decode, filter, rank --> answer
+//!   time of each partition's next message --> read the best partitions --> decode, filter, rank --> result
 //!                                               ^                                      |
 //!                                               +-- an unread message may rank better -+
 //! ```
@@ -25,29 +25,30 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// Bytes to read of each partition in the first round. Each further round reads four times as much.
+/// Bytes to read from each partition in the first round. Each further round reads four times as much.
 const FIRST_ROUND_BYTES: usize = 32 << 10;
-/// Maximum bytes of a round, unless the batches are larger.
+/// Maximum bytes that one round reads from all partitions together, unless single batches are larger.
 const ROUND_BYTES: usize = 4 << 20;
-/// Maximum number of partitions of a round.
+/// Maximum number of partitions that one round reads.
 const ROUND_PARTITIONS: usize = 64;
 
 /// Approximate memory of a partition during a scan.
 const PARTITION_BYTES: usize = 256;
-/// Maximum size of the batches that a search looks at.
+/// Maximum bytes of batches that a search, which is a scan with a filter, reads.
 const SEARCH_BYTES: usize = 64 * 1024 * 1024;
 
 /// Maximum duration of a search.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// Maximum number of searches that read and decode batches at the same time, which takes threads and memory. Further
-/// ones take turns with them.
+/// searches wait for a permit before each round.
 pub(super) const MAX_SEARCHES: usize = 8;
 
-/// Append time, partition and offset of a message. To rank the newest first, the bits of all three are inverted.
+/// The sort key of a message: its append time, partition and offset. To sort the newest first, the bits of all three
+/// are inverted.
 type Rank = [i64; 3];
 
-/// The messages to find.
+/// The parameters and the progress of one scan for messages.
 pub(super) struct Scan {
     pub(super) topic: Arc<Topic>,
     pub(super) filter: Option<MessageFilter>,
@@ -61,33 +62,34 @@ pub(super) struct Scan {
     /// The partitions to read.
     pub(super) partitions: Vec<PartitionScan>,
     found: BTreeMap<Rank, FoundMessage>,
-    /// Size of the found messages.
+    /// The total size of the found messages in the response, in bytes.
     bytes: usize,
-    /// The best rank for which there was no room.
+    /// The best rank of any message that was dropped because the response was full. Messages that rank later are not
+    /// admitted.
     cut: Option<Rank>,
-    /// When a search ends, unless it has not read anything yet.
+    /// The deadline of a search. A search that has not read anything yet may exceed it.
     until: Option<Instant>,
-    /// The search took too long.
+    /// Whether the search reached its limit of time or bytes before it was complete.
     pub(super) is_unfinished: bool,
 }
 
-/// The read of one partition.
+/// The progress of a scan in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PartitionScan {
     pub(super) partition: u32,
-    /// The first message wanted.
+    /// The offset at which the caller wants the scan to begin.
     pub(super) start: Offset,
-    /// The end of the partition.
+    /// The partition's high watermark when the scan began.
     pub(super) end: Offset,
     /// Number of messages that retention removed before they were read.
     pub(super) removed: u64,
-    /// The next message to look at. For the newest messages, the one before it.
+    /// The offset of the next message to examine. In a scan for the newest messages, the offset after that message.
     at: Offset,
-    /// The first stored message that is wanted.
+    /// The lowest offset to read: `start`, limited to the offsets that are stored.
     floor: Offset,
-    /// The first message that was found, but had no room.
+    /// The lowest offset of a message that was found, but dropped because the response was full.
     dropped: Option<Offset>,
-    /// No unread message has a lower first part of its rank.
+    /// A lower bound on the first element of the rank (the append time) of every unread message in the partition.
     edge: i64,
     is_done: bool,
 }
@@ -100,7 +102,7 @@ pub(super) struct FoundMessage {
     pub(super) value: Value,
     size: usize,
     memory: usize,
-    /// The index of its partition.
+    /// The index of the message's partition in `Scan::partitions`.
     place: usize,
 }
 
@@ -138,7 +140,7 @@ impl Scan {
         (messages, ResultBudget { left, ..self.budget })
     }
 
-    /// Where a read of a partition continues after this one.
+    /// The offset at which the next read of this partition continues.
     pub(super) fn next(&self, part: &PartitionScan) -> Offset {
         if self.newest {
             part.end
@@ -151,28 +153,28 @@ impl Scan {
         self.until.is_some_and(|until| Instant::now() >= until)
     }
 
-    /// A part of a rank.
+    /// Converts one element of a rank: inverts the value if the scan returns the newest messages first.
     fn ranked(&self, value: i64) -> i64 {
         if self.newest { !value } else { value }
     }
 
-    /// Whether a message of this rank belongs to the response, as far as known.
+    /// Whether a message of this rank belongs in the response, given the messages found so far.
     fn admits(&self, rank: Rank) -> bool {
         let last = self.found.last_key_value().map(|(last, _)| *last);
         let has_capacity = self.found.len() < self.limit || last.is_some_and(|last| rank < last);
         has_capacity && self.cut.is_none_or(|cut| rank < cut)
     }
 
-    /// Begins with the partitions' offsets, and the append times of their first or last messages.
+    /// Initialises each partition's progress from its offsets, and from the append time of its first or last message.
     fn begin(&mut self, edges: Vec<Result<OffsetQueryResult, AccessError>>) -> Result<(), ErrorKind> {
-        for (place, edge) in edges.into_iter().enumerate() {
+        for (index, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { offsets, found } = edge?;
             let first = offsets.log_start;
             let end = offsets.high_watermark;
             let edge = found
                 .and_then(|found| found.timestamp)
                 .map_or(i64::MIN, |append_ms| self.ranked(append_ms));
-            let part = &mut self.partitions[place];
+            let part = &mut self.partitions[index];
             part.removed = (first - part.start).max(0).unsigned_abs();
             part.end = end;
             part.edge = edge;
@@ -190,21 +192,21 @@ impl Scan {
         !part.is_done && self.admits(rank)
     }
 
-    /// The partitions whose next message may belong to the response, the best first.
+    /// The indexes of the partitions whose next message may belong in the response, best rank first.
     fn wanted(&self) -> Vec<usize> {
-        let may_rank = |place: &usize| self.may_rank(&self.partitions[*place]);
+        let may_rank = |index: &usize| self.may_rank(&self.partitions[*index]);
         let mut wanted: Vec<usize> = (0..self.partitions.len()).filter(may_rank).collect();
-        wanted.sort_by_key(|place| self.partitions[*place].edge);
-        // Without conditions, each partition contributes a message, so no more are needed.
+        wanted.sort_by_key(|index| self.partitions[*index].edge);
+        // Without a filter, each partition contributes a message, so `limit` partitions are enough.
         let needed = if self.filter.is_some() { usize::MAX } else { self.limit };
         wanted.truncate(needed.min(ROUND_PARTITIONS));
         wanted
     }
 
-    /// Takes the messages of a read.
-    fn take(&mut self, place: usize, mut run: BatchRun) -> Result<(), ErrorKind> {
+    /// Adds the messages of `run`, which was read from the partition at `index` in `partitions`.
+    fn take(&mut self, index: usize, mut run: BatchRun) -> Result<(), ErrorKind> {
         let newest = self.newest;
-        let part = &mut self.partitions[place];
+        let part = &mut self.partitions[index];
         if !newest && run.from > part.at {
             part.removed += (run.from - part.at).unsigned_abs();
             part.at = run.from;
@@ -219,12 +221,12 @@ impl Scan {
             run.batches.reverse();
         }
         for (n, batch) in run.batches.iter().enumerate() {
-            // Decompressed, small batches can be large.
-            if (n > 0 && self.is_over()) || !self.take_batch(place, batch.append_ms, &batch.bytes, &wanted)? {
+            // Check the deadline after each batch, because a small batch can be large once it is decompressed.
+            if (n > 0 && self.is_over()) || !self.take_batch(index, batch.append_ms, &batch.bytes, &wanted)? {
                 return Ok(());
             }
         }
-        let part = &mut self.partitions[place];
+        let part = &mut self.partitions[index];
         if newest {
             part.at = part.at.min(run.from);
             part.is_done = part.at <= part.floor.max(run.offsets.log_start);
@@ -232,7 +234,7 @@ impl Scan {
             part.is_done = part.at >= run.offsets.high_watermark;
         }
         if part.at == begun && !run.batches.is_empty() {
-            // Reading on from here would never end.
+            // The read made no progress, so repeating it would never end.
             return Err(ErrorKind::Internal(format!(
                 "{} holds nothing readable at position {begun}",
                 self.topic.name
@@ -241,10 +243,11 @@ impl Scan {
         Ok(())
     }
 
-    /// Takes the messages of a batch that lie in `wanted`. False if none behind it belongs to the response.
+    /// Adds the messages of a batch whose offsets lie in `wanted`. Returns `false` if no further message of the
+    /// partition can belong in the response.
     fn take_batch(
         &mut self,
-        place: usize,
+        index: usize,
         append_ms: i64,
         batch: &[u8],
         wanted: &Range<Offset>,
@@ -252,16 +255,16 @@ impl Scan {
         let unreadable = |error: BatchDecodeError| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
         let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(unreadable)?;
         let header = *records.header();
-        // A partition keeps its order, even if a clock was set back.
-        let mut edge = self.partitions[place].edge;
+        // Never let the rank's time fall, so that a partition keeps its order even if a clock was set back.
+        let mut edge = self.partitions[index].edge;
         // An empty batch stands for a gap, and may have no time.
         if header.record_count > 0 {
             edge = edge.max(self.ranked(append_ms));
         }
-        self.partitions[place].edge = edge;
-        let partition = self.partitions[place].partition;
+        self.partitions[index].edge = edge;
+        let partition = self.partitions[index].partition;
         if self.newest && self.filter.is_none() {
-            if !self.may_rank(&self.partitions[place]) {
+            if !self.may_rank(&self.partitions[index]) {
                 return Ok(false);
             }
             // Only the last `limit` wanted records can belong to the response. Count records: offsets may have gaps.
@@ -281,7 +284,7 @@ impl Scan {
                     continue;
                 }
                 // Skip a gap before the record, so that `may_rank` sees the same rank.
-                self.partitions[place].at = record.offset;
+                self.partitions[index].at = record.offset;
                 return Ok(false);
             }
             if self
@@ -298,15 +301,15 @@ impl Scan {
                     appended_ms: append_ms,
                     size: size(&record),
                     value: record_value(&record, &header),
-                    place,
+                    place: index,
                 };
                 self.add(rank, message);
             }
             if !self.newest {
-                self.partitions[place].at = record.offset + 1;
+                self.partitions[index].at = record.offset + 1;
             }
         }
-        let part = &mut self.partitions[place];
+        let part = &mut self.partitions[index];
         part.at = if self.newest {
             part.at.min(header.base_offset)
         } else {
@@ -315,8 +318,8 @@ impl Scan {
         Ok(true)
     }
 
-    /// Adds a message. Those with the worst ranks make room for it. The best message of a script's response is returned
-    /// whatever its size.
+    /// Adds a message, and drops the worst-ranked messages until the rest fits the limit and the budget. The first
+    /// message of a script's response is kept whatever its size.
     fn add(&mut self, rank: Rank, message: FoundMessage) {
         self.bytes += message.size;
         self.found.insert(rank, message);
@@ -334,12 +337,12 @@ impl Scan {
     }
 }
 
-/// Runs scans, and limits those with a filter.
+/// Runs scans, and limits the time, the bytes and the concurrency of scans with a filter.
 pub(super) struct Scanner {
     queries: Queries,
     pub(super) search_bytes: usize,
     pub(super) search_time: Duration,
-    /// Turns of searches.
+    /// Permits for the searches that may run a round at the same time.
     pub(super) searches: Semaphore,
 }
 
@@ -353,7 +356,7 @@ impl Scanner {
         }
     }
 
-    /// Runs a scan.
+    /// Reads partitions in rounds until the scan has its messages, and returns the finished scan.
     pub(super) async fn scan(&self, mut scan: Scan) -> Result<Scan, ErrorKind> {
         let partition_memory = scan.partitions.len() * PARTITION_BYTES;
         scan.memory.reserve(partition_memory).await?;
@@ -372,7 +375,7 @@ impl Scanner {
             if wanted.is_empty() {
                 break;
             }
-            // Each search reads something, so that repeated ones reach the end.
+            // A search always completes one round, so that repeated searches reach the end of the topic.
             if scan.filter.is_some() && bytes > 0 && (bytes >= self.search_bytes || scan.is_over()) {
                 scan.is_unfinished = true;
                 break;
@@ -384,10 +387,10 @@ impl Scanner {
                 Some(_) => self.searches.acquire().await.ok(),
                 None => None,
             };
-            let query = |place: &usize| BatchQuery {
+            let query = |part_index: &usize| BatchQuery {
                 topic: scan.topic.clone(),
-                index: scan.partitions[*place].partition,
-                offset: scan.partitions[*place].at,
+                index: scan.partitions[*part_index].partition,
+                offset: scan.partitions[*part_index].at,
                 max_bytes: part_bytes.min(ROUND_BYTES / wanted.len()),
                 backwards: scan.newest,
             };
@@ -398,13 +401,13 @@ impl Scanner {
             scan.memory.try_resize(reserved + read)?;
             bytes += read;
             part_bytes = ROUND_BYTES.min(part_bytes * 4);
-            // Decompressing and decoding take long.
+            // Use a blocking thread, because decompressing and decoding take long.
             let work = move || {
-                for (n, (place, run)) in wanted.into_iter().zip(runs).enumerate() {
+                for (n, (part_index, run)) in wanted.into_iter().zip(runs).enumerate() {
                     if n > 0 && scan.is_over() {
                         break;
                     }
-                    scan.take(place, run?)?;
+                    scan.take(part_index, run?)?;
                 }
                 Ok::<_, ErrorKind>(scan)
             };

@@ -8,7 +8,8 @@ use partition_log::Offset;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The partition of a statement, or all partitions.
+/// The partitions that a statement addresses: only `partition` if it is given, otherwise all. Fails if that partition
+/// does not exist.
 pub(super) fn partitions(topic: &Topic, partition: Option<u32>) -> Result<Range<u32>, ErrorKind> {
     let count = topic.partitions.len() as u32;
     match partition {
@@ -21,7 +22,7 @@ pub(super) fn partitions(topic: &Topic, partition: Option<u32>) -> Result<Range<
     }
 }
 
-/// The first offset to read in each of these partitions. It may lie outside of what is stored.
+/// The first offset to read in each of these partitions. An offset may lie outside of the stored records.
 pub(super) async fn start_offsets(
     broker: &Broker,
     topic: &Arc<Topic>,
@@ -48,7 +49,8 @@ pub(super) async fn start_offsets(
     }
 }
 
-/// The offset of each partition's first message that was appended at this time or later, or its end.
+/// The offset of each partition's first message that was appended at this time or later. Without such a message, the
+/// partition's end.
 pub(super) async fn offsets_since(
     broker: &Broker,
     topic: &Arc<Topic>,
@@ -66,7 +68,7 @@ pub(super) async fn offsets_since(
     offsets.collect()
 }
 
-/// A time in milliseconds since the epoch.
+/// Converts a time in a statement to milliseconds since the epoch.
 pub(super) fn epoch_ms(broker: &Broker, time: PointInTime) -> i64 {
     match time {
         PointInTime::At(instant) => instant.as_millisecond(),

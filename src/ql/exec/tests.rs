@@ -36,7 +36,7 @@ use storage::meta::MetaStore;
 
 /// Maximum size of a response: small, so that tests reach it easily.
 const RESPONSE_BYTES: usize = 64 * 1024;
-/// Maximum size of the batches that a search looks at: small, too.
+/// Maximum bytes of batches that a search reads: small, so that tests reach the limit easily.
 const SEARCH_BYTES: usize = 16 * 1024;
 const NODE: NodeId = NodeId(7);
 
@@ -193,7 +193,7 @@ impl Store {
         keys(self.run(&format!("READ FROM shop.orders.orders {clauses}")).await)
     }
 
-    /// Runs a script in `shop.orders` that must fail. Returns the message without the position.
+    /// Runs a script in `shop.orders` that must fail. Returns the error message without its location in the script.
     async fn refusal(&self, script: &str) -> String {
         match self.run(&format!("USE NAMESPACE shop DATABASE orders; {script}")).await {
             Ok(outcomes) => panic!("{script}: {outcomes:?}"),
@@ -230,7 +230,7 @@ impl Store {
     }
 }
 
-/// The keys of the messages in the response to a single READ, and the positions for the next one.
+/// The keys of the messages in the result of a single READ, and the positions for the next READ.
 fn keys(response: Result<Vec<Outcome>, Error>) -> (Vec<String>, Vec<i64>) {
     match response.unwrap().pop() {
         Some(Outcome::Records { records, next, .. }) => (

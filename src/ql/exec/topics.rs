@@ -19,12 +19,13 @@ use storage::ids::{NodeId, RangeId};
 
 /// The replicas of a range.
 pub(super) struct RangeReplicas {
-    /// `None`: no member is known to lead it, or its leader is unreachable. Kafka clients are shown the same.
+    /// The range's leader. `None` if no leader is known, or the leader is unreachable. Kafka clients see the same
+    /// leader.
     pub(super) leader: Option<NodeId>,
     pub(super) all: Vec<NodeId>,
-    /// Those that have everything.
+    /// The replicas that are in sync with the leader.
     in_sync: Vec<NodeId>,
-    /// The number of replicas that it should have. `all` has more during a move.
+    /// The number of replicas that the range should have. `all` has more during a reassignment.
     wanted: usize,
 }
 
@@ -62,7 +63,7 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
         let ranges = topic.partitions.iter();
         let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
-        // Rates are computed from `written`, so it must not fall while a partition has no leader.
+        // Rates are computed from `written`, so it must not fall. It is omitted while a partition has no leader.
         let mut messages = 0;
         let mut bytes = 0;
         let mut written = Some(0);
@@ -95,7 +96,7 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
     Ok(Value::Array(rows.collect()))
 }
 
-/// `max_bytes`: the limit on the size of its messages.
+/// Runs INFO FOR TOPIC. `max_bytes` is the limit on the size of the topic's messages.
 pub(super) async fn info_topic(
     broker: &Broker,
     topic: &Arc<Topic>,
@@ -119,13 +120,13 @@ pub(super) async fn info_topic(
     for ((index, range), result) in (0..).zip(&topic.partitions).zip(results) {
         let offsets = match result {
             Ok(result) => Some(result.offsets),
-            // The partition's leader does not answer; show the rest.
+            // The partition's leader does not respond. Show the partition without its offsets.
             Err(AccessError::NotLeader) => None,
             Err(error) => return Err(error.into()),
         };
         let consumers = offsets.zip(readers.as_ref()).map(|(offsets, readers)| {
-            Value::object(readers.iter().map(|(reader, positions)| {
-                let position = positions.get(&index).copied();
+            Value::object(readers.iter().map(|(reader, committed_offsets)| {
+                let position = committed_offsets.get(&index).copied();
                 let lag = offsets.unread(position).into();
                 (
                     reader,
@@ -180,8 +181,9 @@ pub(super) async fn info_topic(
     ]))
 }
 
-/// Each reader is shown in each partition. Keeps as many as fit, so that no reader can make a topic impossible to show.
-/// Returns how many were removed, and the memory of the others.
+/// Keeps only as many readers as fit into a response, so that clients can't break INFO FOR TOPIC by creating many
+/// readers. Each reader is shown in each partition. Returns how many readers were removed, and the memory of the
+/// remaining readers.
 fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     const MAX_BYTES: usize = 96 << 20;
     // Names count more than their memory, because the text of the response has a far lower limit.

@@ -1,13 +1,13 @@
-//! READ with WAIT: repeats a read without messages once there are new ones.
+//! READ with WAIT: if a read finds no message, it is repeated once new messages arrive.
 //!
 //! ```text
-//!   subscribe -> read -> any message or note? -> answer
+//!   subscribe -> read -> any message or note? -> respond
 //!      ^                   no: wait for an append here, a notice of another leader, a new leader, or the end of the time
 //!      +--- AFTER [next] ----+
 //! ```
 //!
-//! The wait ends when the client disconnects. Otherwise the reader's position would move past messages that no client
-//! received, and clients that reconnect again and again would leave many waits behind.
+//! The wait ends when the client disconnects. Otherwise the reader's committed offset would advance past messages that
+//! no client received, and clients that reconnect again and again would leave many waits behind.
 
 use super::super::ast::{Read, ReadStart};
 use super::super::error::ErrorKind;
@@ -28,7 +28,7 @@ fn too_many() -> ErrorKind {
 }
 
 impl ScriptRun<'_> {
-    /// Returns `false` if the node stops or the client disconnects first.
+    /// Waits for `event`. Returns `false` if the node stops or the client disconnects first.
     async fn wait_for(&self, event: impl Future<Output = ()>) -> bool {
         tokio::select! {
         biased;
@@ -43,37 +43,37 @@ impl ScriptRun<'_> {
         let broker = &engine.broker;
         let until = self.waits_until.min(Instant::now() + read.wait.unwrap_or_default());
         let account = engine.auth.account(&self.caller.subject);
-        let mut wait_permit = None;
+        let mut partitions_permit = None;
         // A READ that finds messages at once needs no permit.
-        let mut permit = None;
+        let mut read_permit = None;
         let mut begin_wait = || -> Result<(), ErrorKind> {
-            if permit.is_none() {
-                permit = Some(engine.waiting_reads.try_take(account, 1).ok_or_else(too_many)?);
+            if read_permit.is_none() {
+                read_permit = Some(engine.waiting_reads.try_take(account, 1).ok_or_else(too_many)?);
             }
             Ok(())
         };
         let mut is_of_group = false;
-        let mut permit = None;
+        let mut wake_permit = None;
         loop {
             // The topic and the caller's permissions may change during the wait.
             let view = broker.catalog().view();
             let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
             let topic = permissions.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
-            if wait_permit.is_none() && read.wait.is_some() {
-                wait_permit = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
+            if partitions_permit.is_none() && read.wait.is_some() {
+                partitions_permit = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
             }
-            // If a group is dropped during the wait, its name must not begin to read as a plain reader.
+            // If the group is dropped during the wait, the READ must not continue as a plain reader of the same name.
             is_of_group |= queues::is_of_group(&read, topic, &view);
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &permissions)?;
                 let records = group.take(&mut self.budget).await?;
-                drop(permit.take());
+                drop(wake_permit.take());
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
                 if !is_final {
                     begin_wait()?;
                 }
-                let woken = async { permit = Some(group.wait(until - Instant::now()).await) };
+                let woken = async { wake_permit = Some(group.wait(until - Instant::now()).await) };
                 if is_final || !self.wait_for(woken).await {
                     return Ok(Outcome::messages(records));
                 }
@@ -90,7 +90,7 @@ impl ScriptRun<'_> {
                 Outcome::Records { records, next, notes } if records.is_empty() && notes.is_empty() => next.clone(),
                 _ => return Ok(outcome),
             };
-            // LIMIT 0 wants no message.
+            // A READ with LIMIT 0 returns no message, so it need not wait.
             if left.is_zero() || read.max_messages() == Some(0) || engine.stopping.is_cancelled() {
                 return Ok(outcome);
             }
@@ -105,7 +105,7 @@ impl ScriptRun<'_> {
             }
             read.limit = read.max_messages();
             read.last = None;
-            // A reader continues at its own position. AFTER has set that already.
+            // A named reader continues at its committed offset, which the first read has already set from AFTER.
             read.start = read.consumer.is_none().then_some(ReadStart::AfterEach(next));
         }
     }

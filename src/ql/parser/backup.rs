@@ -5,7 +5,7 @@ use crate::ast::{BackupStatement, RestoreStatement};
 use crate::error::Error;
 
 impl Parser<'_> {
-    /// The rest of `ALTER STORE BACKUP`.
+    /// Parses the clauses after `ALTER STORE BACKUP`.
     pub(super) fn alter_backup(&mut self) -> Result<BackupStatement, Error> {
         if self.eat("NONE")? {
             return Ok(BackupStatement::Stop);

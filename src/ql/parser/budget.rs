@@ -4,10 +4,10 @@ use super::super::error::{Error, ErrorKind, Span};
 use super::super::value::Value;
 use super::{MAX_SCRIPT, MAX_VALUES};
 
-/// An object with fields counts as this many values: its map allocates room for eleven entries, some 700 bytes.
+/// An object with fields counts as this many values: its map allocates space for eleven entries, some 700 bytes.
 pub(super) const VALUES_PER_OBJECT: usize = 16;
 
-/// The size of the script so far.
+/// The size of a script or a value, counted against the limits on values and on copied bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ScriptSize {
     pub(super) values: usize,
@@ -16,7 +16,7 @@ pub(super) struct ScriptSize {
 }
 
 impl ScriptSize {
-    /// A single value.
+    /// The size of a single value without any copied bytes.
     pub(super) const ONE: Self = Self { values: 1, copied: 0 };
 
     /// The size of a copy of the value.
@@ -40,7 +40,7 @@ impl ScriptSize {
         script_size
     }
 
-    /// About the bytes that the values take in memory, and once more as text.
+    /// The approximate bytes that the values take in memory, plus their printed text.
     pub(super) fn memory(self) -> usize {
         2 * size_of::<Value>() * self.values + 2 * self.copied
     }
@@ -50,7 +50,7 @@ impl ScriptSize {
         self.copied = self.copied.saturating_add(more.copied);
     }
 
-    /// Adds the size of the source at `span`. Fails beyond the limits.
+    /// Adds `more`, the size of the source at `span`. Fails with an error at `span` if a limit is exceeded.
     pub(super) fn take(&mut self, more: Self, span: Span) -> Result<(), Error> {
         self.add(more);
         if self.values > MAX_VALUES {

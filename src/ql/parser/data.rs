@@ -1,4 +1,4 @@
-//! Parses statements that read or append messages, or move the positions of their readers.
+//! Parses statements that read or append messages, or that reset a reader's committed offsets.
 
 use super::super::ast::{Filter, PointInTime, Produce, Read, ReadStart, ResetGroup, ResetTarget, Statement};
 use super::super::error::{Error, ErrorKind};
@@ -54,7 +54,7 @@ impl Parser<'_> {
         Ok(Statement::Append { topic, messages })
     }
 
-    /// UPDATE, UPSERT and DELETE, which change messages.
+    /// Parses UPDATE, UPSERT and DELETE. Always returns an error, because topics are append-only.
     pub(super) fn change(&mut self) -> Result<Statement, Error> {
         self.eat("FROM")?;
         let topic = self.topic()?;
@@ -128,7 +128,7 @@ impl Parser<'_> {
         self.count(0, i32::MAX as u64)
     }
 
-    /// A position, or an array with one for each partition.
+    /// Parses the argument of `AFTER`: one message position, or an array with a position for each partition.
     fn after(&mut self) -> Result<ReadStart, Error> {
         match self.spanned()? {
             (Value::Array(items), span) => {
@@ -143,7 +143,7 @@ impl Parser<'_> {
         }
     }
 
-    /// A datetime, or a duration before now.
+    /// Parses a datetime, or a duration that counts back from now.
     pub(super) fn point_in_time(&mut self) -> Result<PointInTime, Error> {
         match self.spanned()? {
             (Value::Datetime(instant), _) => Ok(PointInTime::At(instant)),
@@ -152,7 +152,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Conditions with AND between them.
+    /// Parses the conditions of a `WHERE` clause, which are joined by `AND`.
     fn filter(&mut self) -> Result<Filter, Error> {
         let mut filter = Filter::default();
         loop {
@@ -202,7 +202,7 @@ impl Parser<'_> {
         }))
     }
 
-    /// The name of a reader, not empty.
+    /// Parses the name of a reader, which must not be empty.
     pub(super) fn reader(&mut self) -> Result<String, Error> {
         match self.string()? {
             name if name.is_empty() => Err(self.invalid("a reader's name cannot be empty")),

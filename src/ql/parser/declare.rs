@@ -7,7 +7,7 @@ use cluster::catalog::{Acknowledge, MAX_REPLICAS, ObjectKind};
 
 impl Parser<'_> {
     pub(super) fn use_(&mut self) -> Result<Statement, Error> {
-        // An error of the lexer is final.
+        // Report a lexer error at once, instead of trying the short form `USE shop.orders` below.
         self.peek()?;
         let namespace = match self.one_of(&["NAMESPACE", "DATABASE"]) {
             Ok("NAMESPACE") => Some(self.name(ObjectKind::Namespace)?),
@@ -22,7 +22,7 @@ impl Parser<'_> {
         Ok(Statement::Use { namespace, database })
     }
 
-    /// The short form `USE shop.orders`.
+    /// Parses the short form `USE shop.orders`.
     fn use_dotted(&mut self) -> Result<Statement, Error> {
         let namespace = Some(self.name(ObjectKind::Namespace)?);
         self.expect_mark('.')?;
@@ -55,7 +55,7 @@ impl Parser<'_> {
         Ok(Declaration::AlterNamespace { name, settings })
     }
 
-    /// The rest of `DEFAULT RETAIN ..`.
+    /// Parses what follows `DEFAULT` in `DEFAULT RETAIN ..`. Without a `namespace`, the default applies to the store.
     pub(super) fn default_retention(&mut self, namespace: Option<String>) -> Result<Declaration, Error> {
         self.expect("RETAIN")?;
         let ms = self.or_none(|parser| parser.positive_ms("RETAIN"))?;

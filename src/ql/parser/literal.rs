@@ -1,4 +1,4 @@
-//! Parses literals, and parameters in their place.
+//! Parses literals, and the parameters that can stand for them.
 
 use super::super::error::{Error, ErrorKind, Span};
 use super::super::lexer::Token;
@@ -10,13 +10,13 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 impl<'s> Parser<'s> {
-    /// A literal or a parameter. `depth` is the number of enclosing arrays and objects.
+    /// Parses a literal or a parameter. `depth` is the number of enclosing arrays and objects.
     pub(super) fn value(&mut self, depth: usize) -> Result<Value, Error> {
         let (token, span) = self.peek()?.clone();
         if depth > MAX_DEPTH {
             return Err(ErrorKind::TooDeep(MAX_DEPTH).at(span));
         }
-        // Check the size before copying.
+        // Check the script's size limits before a parameter's value is copied.
         let script_size = match &token {
             Token::Parameter(name) => self.parameters.get(*name).map_or(ScriptSize::ONE, ScriptSize::of),
             _ => ScriptSize::ONE,
@@ -35,8 +35,8 @@ impl<'s> Parser<'s> {
             Token::Bytes(bytes) => self.take(Value::Bytes(bytes)),
             Token::Duration(duration) => self.take(Value::Duration(duration)),
             Token::Parameter(name) => match self.parameters.get(name) {
-                // The parameter itself is within the depth limit, but together with the enclosing values it may exceed
-                // it.
+                // The parameter alone is within the depth limit. Together with the enclosing arrays and objects, it may
+                // be too deep.
                 Some(value) if depth + nesting(value) > MAX_DEPTH => Err(ErrorKind::TooDeep(MAX_DEPTH).at(span)),
                 Some(value) => self.take(value.clone()),
                 None => Err(ErrorKind::UnboundParameter(name.to_owned()).at(span)),
@@ -50,7 +50,7 @@ impl<'s> Parser<'s> {
         Ok(value)
     }
 
-    /// Values that begin with a keyword.
+    /// Parses a value that begins with a keyword, such as `NULL` or `datetime '..'`.
     fn keyword_value(&mut self, word: &str) -> Result<Value, Error> {
         let simple = match word.to_ascii_uppercase().as_str() {
             "NONE" => Value::None,
@@ -71,7 +71,8 @@ impl<'s> Parser<'s> {
         self.take(simple)
     }
 
-    /// A keyword followed by a string literal.
+    /// Parses a keyword followed by a string literal, which `read` converts. `what` names the expected value in the
+    /// error.
     fn quoted(&mut self, what: &str, read: impl Fn(&str) -> Option<Value>) -> Result<Value, Error> {
         self.next()?;
         match self.peek()?.clone() {
@@ -116,7 +117,7 @@ impl<'s> Parser<'s> {
         value.ok_or_else(|| ErrorKind::InvalidValue("the number is out of range".to_owned()).at(self.since(start)))
     }
 
-    /// From `start` to the end of the last token.
+    /// Returns the span from byte `start` to the end of the last consumed token.
     pub(super) fn since(&self, start: usize) -> Span {
         Span {
             start,
@@ -145,7 +146,8 @@ impl<'s> Parser<'s> {
             self.expect_mark(':')?;
             let value = self.value(depth + 1)?;
             if fields.is_empty() {
-                // One of these was counted with the value itself.
+                // A non-empty object counts as `VALUES_PER_OBJECT` values. `Self::value` has already counted one of
+                // them.
                 let map = ScriptSize {
                     values: VALUES_PER_OBJECT - 1,
                     copied: 0,
@@ -163,7 +165,7 @@ impl<'s> Parser<'s> {
         Ok(fields)
     }
 
-    /// A field name: any word, even a reserved one, a string, or a name in backticks.
+    /// Parses a field name: any word (even a reserved word), a string, or a name in backticks.
     pub(super) fn field(&mut self) -> Result<String, Error> {
         let name = match &self.peek()?.0 {
             Token::Word(word) | Token::Name(word) => (*word).to_owned(),
@@ -174,7 +176,7 @@ impl<'s> Parser<'s> {
         Ok(name)
     }
 
-    /// An object.
+    /// Parses a value that must be an object, and returns its fields.
     pub(super) fn fields(&mut self) -> Result<Object, Error> {
         match self.spanned()? {
             (Value::Object(fields), _) => Ok(fields),
@@ -196,12 +198,12 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// An integer from `min` to `max`, which must fit the type.
+    /// Parses an integer from `min` to `max`. That range must fit into `N`.
     pub(super) fn count<N: TryFrom<u64>>(&mut self, min: u64, max: u64) -> Result<N, Error> {
         whole_number(&self.spanned()?, min, max)
     }
 
-    /// A literal or a parameter, and its position.
+    /// Parses a literal or a parameter, and returns the value with its span in the script.
     pub(super) fn spanned(&mut self) -> Result<(Value, Span), Error> {
         let start = self.peek()?.1.start;
         let value = self.value(0)?;
@@ -209,7 +211,7 @@ impl<'s> Parser<'s> {
     }
 }
 
-/// An integer from `min` to `max`, which must fit the type.
+/// Converts a parsed value to an integer from `min` to `max`. That range must fit into `N`.
 pub(super) fn whole_number<N: TryFrom<u64>>(found: &(Value, Span), min: u64, max: u64) -> Result<N, Error> {
     let (Value::Int(number), span) = found else {
         return Err(wrong("a whole number", found));
@@ -235,7 +237,7 @@ pub(super) fn wrong(expected: &str, (value, span): &(Value, Span)) -> Error {
     .at(*span)
 }
 
-/// The largest integer, for no upper bound.
+/// The largest TessariQL integer. Callers pass it as `max` if a number has no upper bound.
 pub(super) const MAX_INT: u64 = i64::MAX as u64;
 
 /// Depth of the nested arrays and objects in a value.

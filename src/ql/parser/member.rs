@@ -94,7 +94,7 @@ impl Parser<'_> {
         self.roles().map(Administration::NodeRoles)
     }
 
-    /// Parses `KAFKA [LISTENER name] AT '..' | NONE`. False if it is not there.
+    /// Parses `KAFKA [LISTENER name] AT '..' | NONE`. Returns false if the next token is not `KAFKA`.
     fn kafka_clause(
         &mut self,
         unnamed: &mut Option<Option<String>>,
@@ -126,7 +126,7 @@ impl Parser<'_> {
         id.map_err(|_| self.invalid("invalid node id: it must be 32 hexadecimal digits"))
     }
 
-    /// The roles of a member, or `NONE`.
+    /// Parses a list of member roles, or `NONE`.
     fn roles(&mut self) -> Result<Roles, Error> {
         let mut roles = Roles::NONE;
         self.or_none(|parser| {

@@ -69,7 +69,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Parses up to the positions. `rest` parses what follows.
+    /// Parses ACK or NACK up to and including the message positions. `rest` parses the clauses that follow them.
     fn acknowledgement(
         &mut self,
         rest: fn(&mut Self, Vec<MessagePosition>) -> Result<QueueAction, Error>,

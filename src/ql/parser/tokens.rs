@@ -59,11 +59,11 @@ impl<'s> Parser<'s> {
     }
 
     pub(super) fn eat_mark(&mut self, mark: char) -> Result<bool, Error> {
-        let there = self.peek()?.0 == Token::Mark(mark);
-        if there {
+        let is_next = self.peek()?.0 == Token::Mark(mark);
+        if is_next {
             self.next()?;
         }
-        Ok(there)
+        Ok(is_next)
     }
 
     pub(super) fn expect_mark(&mut self, mark: char) -> Result<(), Error> {
@@ -75,13 +75,13 @@ impl<'s> Parser<'s> {
 
     /// Consumes the keyword if it is next.
     pub(super) fn eat(&mut self, keyword: &'static str) -> Result<bool, Error> {
-        let there = matches!(self.peek()?.0, Token::Word(word) if word.eq_ignore_ascii_case(keyword));
-        if there {
+        let is_next = matches!(self.peek()?.0, Token::Word(word) if word.eq_ignore_ascii_case(keyword));
+        if is_next {
             drop(self.next()?);
         } else {
             self.tried.push(keyword);
         }
-        Ok(there)
+        Ok(is_next)
     }
 
     pub(super) fn expect(&mut self, keyword: &'static str) -> Result<(), Error> {
@@ -110,12 +110,13 @@ impl<'s> Parser<'s> {
         Ok(true)
     }
 
-    /// A name: a word that is not reserved, such as `payment-events`, or any name in backticks.
+    /// Parses a name: a word that is not reserved, such as `payment-events`, or any name in backticks.
     pub(super) fn name(&mut self, kind: ObjectKind) -> Result<String, Error> {
         let mut span = self.peek()?.1;
         let (name, quoted) = match self.peek()?.0 {
             Token::Name(name) => (name, true),
-            // The token would be too short: `ada@example.com` begins with a word, `2026-events` with a number.
+            // Read the name from the source text, because it may span several tokens: `ada@example.com` begins with a
+            // word, and `2026-events` with a number.
             _ => (self.lexer.name_at(span.start, kind), false),
         };
         if !quoted {
@@ -133,7 +134,8 @@ impl<'s> Parser<'s> {
         Ok(name.to_owned())
     }
 
-    /// A topic name. Three parts are namespace, database and topic. Two are a name with a dot, such as `orders.v1`.
+    /// Parses a topic name. `a.b.c` means namespace, database and topic. A name with only two parts, such as
+    /// `orders.v1`, is a topic whose name contains a dot.
     pub(super) fn topic(&mut self) -> Result<TopicName, Error> {
         let start = self.peek()?.1.start;
         let mut name = self.name(ObjectKind::Topic)?;
@@ -155,7 +157,7 @@ impl<'s> Parser<'s> {
         Ok(TopicName { database, name })
     }
 
-    /// Items separated by commas.
+    /// Parses one or more items separated by commas.
     pub(super) fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut items = vec![item(self)?];
         while self.eat_mark(',')? {
@@ -174,7 +176,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// `NONE` or a value.
+    /// Parses `NONE`, or else calls `value`.
     pub(super) fn or_none<T>(&mut self, value: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<Option<T>, Error> {
         if self.eat("NONE")? {
             Ok(None)
@@ -183,7 +185,8 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// Parses a clause, if its first keyword is next. It may be given once. False if it is not there.
+    /// Parses a clause into `slot` if the clause's first keyword is next, and returns whether it was. A repeated clause
+    /// is an error.
     pub(super) fn clause<T>(
         &mut self,
         slot: &mut Option<T>,
@@ -198,7 +201,8 @@ impl<'s> Parser<'s> {
         self.once(slot, keywords, value)
     }
 
-    /// Parses the value of a clause that may be given once. Returns true.
+    /// Parses the value of a clause into `slot`, and fails if the clause is repeated. Always returns true on success,
+    /// so that callers can chain clauses with `||`.
     pub(super) fn once<T>(
         &mut self,
         slot: &mut Option<T>,

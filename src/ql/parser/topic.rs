@@ -44,7 +44,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Parses one setting of a new topic. False if none is next.
+    /// Parses one setting of a new topic. Returns false if the next token does not begin a setting.
     fn topic_setting(&mut self, spec: &mut TopicSpec) -> Result<bool, Error> {
         let cleanup = &mut spec.cleanup;
         if self.eat("MAX")? {
@@ -109,7 +109,7 @@ impl Parser<'_> {
         Ok(Declaration::AlterTopic { name, change })
     }
 
-    /// The rest of the clause that begins with `keyword`.
+    /// Parses the rest of the cleanup clause that begins with `keyword`.
     fn cleanup_change(&mut self, keyword: &str) -> Result<CleanupChange, Error> {
         Ok(match keyword {
             "COMPACT" if self.eat("NONE")? => CleanupChange::Policy(CleanupPolicy::Delete),
@@ -128,7 +128,7 @@ impl Parser<'_> {
         })
     }
 
-    /// A duration in milliseconds.
+    /// Parses a duration, and returns it in milliseconds.
     pub(super) fn ms(&mut self) -> Result<u64, Error> {
         Ok(u64::try_from(self.duration()?.as_millis()).unwrap_or(MAX_INT))
     }

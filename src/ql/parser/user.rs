@@ -52,7 +52,7 @@ impl Parser<'_> {
         self.database_scope()
     }
 
-    /// `namespace.database`.
+    /// Parses `namespace.database`.
     pub(super) fn database_scope(&mut self) -> Result<ScopeName, Error> {
         let namespace = self.name(ObjectKind::Namespace)?;
         self.expect_mark('.')?;
@@ -69,7 +69,7 @@ impl Parser<'_> {
         })
     }
 
-    /// A password. The error does not show the actual token, as it may be a password without quotes.
+    /// Parses a password. The error does not show the actual token, which may be a password without quotes.
     fn password(&mut self) -> Result<SecretText, Error> {
         let span = self.peek()?.1;
         match self.string() {
@@ -107,7 +107,7 @@ impl Parser<'_> {
         Ok(AlterUserClause::AddPassword(password))
     }
 
-    /// GRANT and REVOKE. `link` stands before the user.
+    /// Parses GRANT or REVOKE. `link` is the keyword before the user's name: `TO` or `FROM`.
     pub(super) fn grant(&mut self, link: &'static str) -> Result<Grant, Error> {
         let mut operations = BTreeSet::new();
         self.list(|parser| {
@@ -125,7 +125,7 @@ impl Parser<'_> {
         if self.eat("STORE")? {
             return Ok(GrantTarget::Store);
         }
-        // GROUP and PREFIX are not reserved. They are the name of a topic unless more follows.
+        // GROUP and PREFIX are not reserved words. Directly before `TO` or `FROM`, they are the name of a topic.
         let topic = self.topic()?;
         let is_last = matches!(self.peek()?.0, Token::Word(word) if word.eq_ignore_ascii_case(link));
         let is_keyword = |keyword| !is_last && topic.plain().eq_ignore_ascii_case(keyword);

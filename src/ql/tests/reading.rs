@@ -496,7 +496,7 @@ fn copies_of_insert_field_names_are_limited() {
 #[test]
 fn objects_count_for_their_memory() {
     let objects = |count: usize| format!("[{}]", "{a:0},".repeat(count));
-    // Each is an object with a field, and a number.
+    // Each item counts as 17 values: 16 for an object with a field, and 1 for the number.
     let most = (MAX_VALUES - 1) / 17;
     assert!(parse_literal(&objects(most)).is_ok());
     assert_eq!(
@@ -524,7 +524,7 @@ fn parameters_share_the_script_limits() {
         error.starts_with("the parameter $b: a script may have at most 16777216 bytes"),
         "{error}"
     );
-    // The script's own values count in addition.
+    // The script's own values count towards the limit in addition to those of the parameters.
     let parameters = parse_parameters(pair(MAX_VALUES / 2)).unwrap();
     assert!(parse("READ FROM t", &parameters).is_ok());
     assert_eq!(

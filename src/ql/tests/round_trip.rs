@@ -1,4 +1,5 @@
-//! All statements and values print as source that parses to the same. No input panics the parser.
+//! Every statement and value prints as source text that parses back to an equal statement or value. No input makes the
+//! parser panic.
 
 use super::super::ast::*;
 use super::super::json::Document;

@@ -27,7 +27,7 @@ fn records_that_stay_are_unchanged_in_every_codec() {
                 (header.last_offset_delta, header.producer_id, header.base_sequence),
                 (2, 7, 5)
             );
-            // The second record is a tombstone. A later pass does not move its horizon.
+            // The second record is a tombstone. A later compaction pass does not change the batch's delete horizon.
             assert_eq!(header.delete_horizon(), (offset == 1).then_some(99));
             assert_eq!(filter_batch(&kept, 200, |_| true).unwrap(), Some(kept));
         }

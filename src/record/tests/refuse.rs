@@ -237,7 +237,7 @@ fn record_rules() {
         let refusal = refusal(&with_records(&one, records));
         assert!(matches!(refusal, RecordBatchError::Record { .. }), "{what}: {refusal}");
         assert_eq!(refusal.error_code(), INVALID, "{what}");
-        // Compressed records take the other code path.
+        // Repeat the check with compressed records, which take a separate code path.
         let packed = zstd::encode_all(&records[..], 1).unwrap();
         let mut batch = with_records(&one, &packed);
         batch[22] = 4;

@@ -170,7 +170,7 @@ fn documents_have_no_key_and_the_append_time() {
         .map(|(n, value)| (n, 1_790_000_000_123, None, Some(value.to_vec()), vec![]))
         .collect();
     assert_eq!(read_all(&batch), expected);
-    // The documents bit is internal: refused from clients.
+    // Only the store may set the documents bit, so validation refuses it from clients.
     assert_eq!(refusal(&batch), RecordBatchError::Reserved(14));
     assert!(matches!(BatchBuilder::new().build(), Err(BuildError::Empty)));
 }

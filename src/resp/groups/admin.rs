@@ -1,4 +1,4 @@
-//! XGROUP: creates, moves and destroys groups, and their consumers.
+//! XGROUP: creates, repositions and destroys groups, and creates and deletes their consumers.
 
 use super::{StreamGroup, consumer, find_stream, name, number};
 use crate::call::RespCall;
@@ -60,7 +60,7 @@ async fn delete_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<R
 
 /// The id and the options of CREATE and SETID.
 struct GroupStart {
-    /// `None`: `$`.
+    /// The group starts after this id. `None` stands for `$`, the end of the stream.
     after: Option<EntryId>,
     entries_read: Option<i64>,
     makes_stream: bool,
@@ -109,7 +109,7 @@ impl GroupStart {
         let cursor = GroupCursor {
             last_id: Some(last_id),
             is_requested: true,
-            // Redis has the same limit.
+            // Like Redis, limit ENTRIESREAD to the number of entries ever added.
             entries_read: self.entries_read.min(Some(offsets.high_watermark.0)),
         };
         Ok((next.0, cursor))
@@ -126,11 +126,12 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
         create_stream(call, key, None).await?;
     }
     let stream = find_stream(call, Action::Read, key, group)?.ok_or(NameError::Unknown)?;
-    // Each worker sends this when it starts.
+    // Fail early for an existing group: each worker sends XGROUP CREATE when it starts, so this case is common.
     if StreamGroup::find(call, Action::Read, key, group.as_bytes())?.is_some() {
         return Err(ErrorKind::GroupExists(group.to_owned()).into());
     }
-    // The group replaces a reader of its name, whose users would skip messages.
+    // The new group would replace a reader of the same name, whose clients could then skip messages. That requires the
+    // permission to move the group's offsets.
     if has_reader(call, &stream, group).await? {
         find_stream(call, Action::Move, key, group)?;
     }
@@ -165,10 +166,13 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
 
 async fn has_reader(call: &RespCall<'_>, stream: &StreamPartition, name: &str) -> Result<bool, ErrorKind> {
     let broker = &call.shared.broker;
-    let positions = retry_without_leader(broker, || async {
+    let committed_offsets = retry_without_leader(broker, || async {
         Ok(broker.committed_offsets.of_reader(stream.topic.database, name).await?)
     });
-    Ok(positions.await?.into_iter().any(|(id, _)| id.topic == stream.topic.id))
+    Ok(committed_offsets
+        .await?
+        .into_iter()
+        .any(|(id, _)| id.topic == stream.topic.id))
 }
 
 /// XGROUP DESTROY key group

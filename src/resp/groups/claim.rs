@@ -1,6 +1,7 @@
 //! XCLAIM and XAUTOCLAIM: move pending entries to another consumer.
 //!
-//! The entries are read first, so that only those in the reply are claimed. The window then checks each one again.
+//! The entries are read before they are claimed, so that only entries that fit into the reply are claimed. The queue's
+//! window then checks each entry again.
 
 use super::{READ_BYTES, StreamGroup, consumer, encode, number};
 use crate::call::RespCall;
@@ -15,7 +16,7 @@ use broker::queues::{Claim, FoundRecords, Inspection, MAX_RECORDS, Span, Worker}
 use itertools::Itertools;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// XAUTOCLAIM looks at so many pending entries for each one that it may claim, as in Redis.
+/// As in Redis, XAUTOCLAIM scans this many pending entries for each entry that it may claim.
 const ATTEMPTS: usize = 10;
 
 /// Encoded entries by id. `None`: the stream has no entry with this id.
@@ -29,7 +30,8 @@ struct Claimed {
 }
 
 impl StreamGroup<'_> {
-    /// Reads the first of these entries, until the reply is full. `bytes`: its size so far.
+    /// Reads the entries with these ids in offset order, and stops when the reply is full. `bytes` is the size of the
+    /// reply so far.
     pub(super) async fn load(&self, ids: &[EntryId], mut bytes: usize) -> Result<Loaded, RespError> {
         let queues = &self.call.shared.broker.queues;
         let offsets: BTreeSet<i64> = ids.iter().filter_map(|id| Some(offset_of(*id)?.0)).collect();
@@ -48,7 +50,7 @@ impl StreamGroup<'_> {
             let FoundRecords { records, runs } = self
                 .retry(|| queues.read(self.target(), spans.clone(), READ_BYTES))
                 .await?;
-            // The other offsets lie beyond the end.
+            // Nothing was read, so the remaining offsets lie beyond the end of the stream.
             let Some(last) = runs.last() else { break };
             self.call.reserve(bytes + records.bytes()).await;
             let encoded = encode(records, self.call.reply_bytes() - bytes).await?;
@@ -63,11 +65,13 @@ impl StreamGroup<'_> {
         Ok(passed.map(|id| (*id, entries.remove(id))).collect())
     }
 
-    /// Deleted entries stop being pending. A claim that is no delivery returns only ids.
+    /// Claims entries for `worker`, and acknowledges those that were deleted from the stream. If the claim is not a
+    /// delivery (JUSTID), the result has only ids.
     async fn claim(&self, worker: &Worker, mut claim: Claim) -> Result<Claimed, RespError> {
         let mut loaded = self.load(&claim.ids, 0).await?;
         let left_out = claim.ids.iter().copied().find(|id| !loaded.contains_key(id));
-        // An entry whose time was lost matches no stored id, although it may exist.
+        // An id with time 0 means that the entry's append time was lost. Such an id matches no stored id, although the
+        // entry may still exist.
         let deleted = loaded
             .iter()
             .filter(|(id, entry)| entry.is_none() && id.ms > 0)
@@ -89,7 +93,7 @@ impl StreamGroup<'_> {
     }
 }
 
-/// What both commands begin with: key group consumer min-idle-time.
+/// Parses the arguments with which XCLAIM and XAUTOCLAIM begin: `key group consumer min-idle-time`.
 fn begin<'c>(call: &'c RespCall<'c>, command: &Command) -> Result<(StreamGroup<'c>, Worker, Claim), RespError> {
     let group = StreamGroup::get(call, Action::Read, command.argument(1), command.argument(2))?;
     let claim = Claim {
@@ -164,7 +168,7 @@ pub(crate) async fn xautoclaim(call: &RespCall<'_>, command: &Command) -> Result
     if count == 0 {
         return Err(RespError::invalid("COUNT must be > 0"));
     }
-    // One more entry is listed, for the cursor.
+    // List one entry more than is scanned. Its id becomes the cursor for the next call.
     let attempts = count.saturating_mul(ATTEMPTS).min(MAX_RECORDS - 1);
     let listed = group
         .inspect(Inspection {

@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// Approximate memory of a row in a reply.
 const ROW_BYTES: usize = 512;
 
-/// The groups of a stream that the caller may know, by name.
+/// The groups of a stream that the caller may describe, sorted by name.
 pub(crate) fn groups_of(call: &RespCall<'_>, stream: &StreamPartition) -> Result<Vec<Arc<Queue>>, RespError> {
     let view = call.shared.view();
     let permissions = permissions_of(&view, &call.peer.subject())?;
@@ -57,7 +57,8 @@ pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Resu
             Some(id) => id,
             None => stream.id_before(call, Offset(summary.next)).await?.0,
         };
-        // A group with deadlines delivers entries again, which Redis's estimate does not know of.
+        // A group with acknowledgement deadlines redelivers entries. Redis's estimate of the lag does not account for
+        // that.
         let lag = match call.shared.view().queue_rules(queue).lock_ms {
             Some(_) => Some(summary.waiting),
             None => estimate_lag(&summary, last_id, offsets, [oldest_id, newest_id]),
@@ -77,7 +78,8 @@ pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Resu
     Ok(Reply::Array(rows))
 }
 
-/// The lag as Redis reports it. It is unknown if the group was placed within the stream without ENTRIESREAD.
+/// The lag as Redis reports it. The lag is unknown if the group was positioned in the middle of the stream without
+/// ENTRIESREAD.
 fn estimate_lag(
     summary: &WindowSummary,
     last_id: EntryId,
@@ -94,7 +96,7 @@ fn estimate_lag(
     }
 }
 
-/// The group with its consumers by name, and with its first pending entry.
+/// Inspects the group. The result has its consumers, sorted by name, and its first pending entry.
 async fn with_consumers(group: &StreamGroup<'_>) -> Result<InspectedWindow, RespError> {
     let consumers = group.inspect(Inspection::default()).await?.summary.workers;
     group.call.reserve(consumers as usize * ROW_BYTES).await;
@@ -127,7 +129,7 @@ pub(crate) async fn xinfo_consumers(call: &RespCall<'_>, command: &Command) -> R
     Ok(Reply::Array(rows.collect()))
 }
 
-/// XPENDING key group, or the same with `[IDLE ms] start end count [consumer]`.
+/// `XPENDING key group`, optionally followed by `[IDLE ms] start end count [consumer]`.
 pub(crate) async fn xpending(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let group = StreamGroup::get(call, Action::Describe, command.argument(1), command.argument(2))?;
     if command.len() == 3 {
@@ -176,7 +178,7 @@ pub(crate) async fn xpending(call: &RespCall<'_>, command: &Command) -> Result<R
         }));
     }
     if rows.len() == MAX_RECORDS && count > MAX_RECORDS {
-        // The client would take a part for the whole.
+        // Fail instead of truncating the list, because the client would assume that the list is complete.
         return Err(RespError::invalid(format!(
             "a reply lists at most {MAX_RECORDS} pending entries; ask for fewer"
         )));

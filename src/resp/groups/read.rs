@@ -1,4 +1,4 @@
-//! XREADGROUP: gives new entries to a consumer, or its pending ones again.
+//! XREADGROUP: delivers new entries to a consumer, or delivers the consumer's pending entries again.
 
 use super::{READ_BYTES, StreamGroup, consumer, encode};
 use crate::call::RespCall;
@@ -20,7 +20,8 @@ struct GroupRead<'r> {
     protocol: RespVersion,
     /// The size of the reply so far.
     bytes: usize,
-    /// The reply has entries that have failed often, so it gets no further new ones.
+    /// True if the reply contains entries whose delivery has failed repeatedly. No further new entries are added,
+    /// because those entries may crash the consumer.
     is_isolated: bool,
 }
 
@@ -77,18 +78,20 @@ fn limits_deliveries(group: &StreamGroup<'_>) -> bool {
 }
 
 impl<'r> GroupRead<'r> {
-    /// An error counts only if there are no entries before it, because the consumer must get all that it holds.
+    /// Reads the streams. An error is returned only if no entries were read before it, because the consumer must
+    /// receive every entry that it has acquired.
     async fn run(mut self, groups: &[StreamGroup<'_>]) -> Result<Vec<(&'r [u8], EncodedEntries)>, RespError> {
         let mut found = BTreeMap::new();
-        // Entries that have failed often go only into an empty reply, so each stream must sometimes be the first.
+        // Entries that have failed repeatedly are delivered only into an empty reply. Start at a random stream, so that
+        // each stream is sometimes the first.
         let first = if groups.iter().any(limits_deliveries) {
             rand::random_range(0..groups.len())
         } else {
             0
         };
-        for place in (first..groups.len()).chain(0..first) {
-            let group = &groups[place];
-            let (key, start) = self.requested.streams[place];
+        for index in (first..groups.len()).chain(0..first) {
+            let group = &groups[index];
+            let (key, start) = self.requested.streams[index];
             if self.bytes >= group.call.reply_bytes() {
                 break;
             }
@@ -101,7 +104,7 @@ impl<'r> GroupRead<'r> {
                 Ok(entries) if entries.len() == 0 && start == Start::New => {}
                 Ok(entries) => {
                     self.bytes += entries.size();
-                    found.insert(place, (key, entries));
+                    found.insert(index, (key, entries));
                 }
                 Err(_) if self.bytes > 0 => break,
                 Err(error) => return Err(error),
@@ -137,7 +140,8 @@ impl<'r> GroupRead<'r> {
         Ok(entries)
     }
 
-    /// It counts as a delivery. A deleted entry has no fields.
+    /// Reads the consumer's own pending entries after the id `after`. This counts as a delivery. A deleted entry is
+    /// returned without fields.
     async fn pending_entries(&mut self, group: &StreamGroup<'_>, after: EntryId) -> Result<EncodedEntries, RespError> {
         let own = Inspection {
             records: self.requested.count as u64,

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::TcpSocket;
 
-/// A client with a small receive buffer that does not read.
+/// Connects a client that has a small receive buffer and does not read.
 async fn lazy(server: &RespServer) -> Client {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
@@ -24,13 +24,13 @@ fn metrics(server: &RespServer) -> String {
     metrics::print(&[server.collector()])
 }
 
-/// Member 1's port, and a key with eight entries of 900,000 bytes.
+/// Opens member 1's port. Also returns a key with eight entries of 900,000 bytes.
 async fn with_large_entries(trio: &SpreadCluster) -> (RespServer, String) {
     let topic = trio.topic("t").await;
     let config = RespConfig {
         port: PortLimits {
             budget: MemoryBudget::new(16 << 20),
-            // Exclude the stall timeout.
+            // Set the stall timeout so high that it plays no part.
             stall: Duration::from_secs(1000),
             ..PortLimits::default()
         },
@@ -136,7 +136,7 @@ async fn xread_of(server: &RespServer, ended: bool, line: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_of_many_streams_ends_where_its_response_is_full() {
+async fn a_read_of_many_streams_ends_when_its_reply_is_full() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
     let config = RespConfig {
@@ -178,7 +178,7 @@ async fn a_read_of_many_streams_ends_early_for_a_client_that_has_ended_and_for_a
         let response = xread_of(&server, ended, &line).await;
         assert!(response.starts_with(streams), "{ended}: {response}");
     }
-    // A client that only closed its sending side gets its response.
+    // A client that only closed its sending side gets its reply.
     let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&format!("{TIME}-1"), "x"));
     client.send(&format!("XREAD STREAMS {key} 0")).await;
     tokio::io::AsyncWriteExt::shutdown(&mut client.0).await.unwrap();

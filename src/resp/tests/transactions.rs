@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Small enough to reach in a test, and large enough to need memory permits.
+/// A transaction size limit that a test can reach, but that is large enough to need memory permits.
 const MAX_BYTES: usize = 32 << 10;
 
 async fn server(trio: &SpreadCluster) -> RespServer {

@@ -25,8 +25,8 @@ pub fn kafka_home(repository: &Path) -> Result<PathBuf> {
     Ok(home)
 }
 
-/// Starts `nodes` KRaft nodes, the first on `port`, as Kafka ships but for the lines in `settings`. Several nodes
-/// replicate every partition, and answer once the replicas in sync have a record.
+/// Starts `nodes` KRaft nodes, the first on `port`, with Kafka's default configuration plus the lines in `settings`.
+/// With several nodes, every partition is replicated, and a write is acknowledged once the in-sync replicas have it.
 pub fn start_kafka(home: &Path, dir: &Path, nodes: u16, port: u16, settings: &str) -> Result<Brokers> {
     fs::create_dir_all(dir)?;
     let logging = dir.join("log4j2.xml");

@@ -29,7 +29,8 @@ pub struct Backup {
     /// Scratch directory of the node; emptied.
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
-    /// The program `weed`, for a bucket in S3 that also hangs in one step. Default: a directory. Both are in TMPDIR.
+    /// The SeaweedFS program `weed`. With it, the bucket is in S3, and one step makes the bucket hang. Default: the
+    /// bucket is a directory. Either bucket is stored in TMPDIR.
     #[arg(long)]
     seaweedfs: Option<PathBuf>,
     /// Records of 1,000 bytes in each step.

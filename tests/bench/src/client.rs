@@ -162,7 +162,7 @@ impl Client {
             let event = rk::rd_kafka_queue_poll(queue, 20_000);
             let mut failure = None;
             if event.is_null() {
-                failure = Some("no answer".to_owned());
+                failure = Some("no response".to_owned());
             } else {
                 let mut n = 0;
                 let result = rk::rd_kafka_event_CreateTopics_result(event);
@@ -263,7 +263,7 @@ impl Client {
         Ok(())
     }
 
-    /// Hands each received value to `take`, a batch at a time; answers how many came.
+    /// Passes each received value to `take`, a batch at a time. Returns the number of values.
     pub fn receive(self, timeout_ms: i32, most: usize, mut take: impl FnMut(&[u8])) -> usize {
         // SAFETY: messages are valid until destroyed, and each is destroyed once.
         unsafe {

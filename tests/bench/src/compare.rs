@@ -1,5 +1,6 @@
-//! tessaridb and Apache Kafka, the same workloads, in alternating rounds of one run. `docs/reference/performance.md`
-//! describes the method. Tables go to standard output, and a line for each round to standard error.
+//! Runs the same workloads on tessaridb and Apache Kafka, in alternating rounds of one run.
+//! `docs/reference/performance.md` describes the method. Tables go to standard output, and a line for each round to
+//! standard error.
 
 mod access;
 mod fresh_node;
@@ -127,7 +128,7 @@ impl Compare {
             }
             .run();
             drop(own);
-            // Only such subjects have this directory.
+            // This directory exists only if the workload has started subjects of its own.
             let _ = std::fs::remove_dir_all(self.dir.join(workload.id));
             failures += series.iter().filter(|series| series.error.is_some()).count();
             let outcome = [(workload, series)];

@@ -32,7 +32,7 @@ pub fn run(load: &Load) -> Result<Value> {
             "the queue is full"
         );
         while client.completed() <= number {
-            ensure!(Instant::now() < deadline, "no answer after {} s", load.seconds);
+            ensure!(Instant::now() < deadline, "no response after {} s", load.seconds);
             client.poll(100);
         }
         Ok(())
@@ -50,7 +50,7 @@ pub fn run(load: &Load) -> Result<Value> {
     Ok(json!({ "mode": "failover", "failed": client.failed(), "next_ack_ms": ms }))
 }
 
-/// The process that leads the topic's first partition, once all copies are in sync.
+/// Returns the id of the process that leads the topic's first partition, once all replicas are in sync.
 pub fn leader_pid(load: &Load) -> Result<u32> {
     let leader = leader_once_in_sync(&load.bootstrap, &load.topic)?;
     let mut brokers = load.bootstrap.split(',').zip(&load.pid);

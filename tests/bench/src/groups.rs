@@ -81,7 +81,7 @@ impl Groups {
                 .map(|usage| usage.cpu_s)
                 .context("the broker has ended")
         };
-        // Kafka goes on creating the partitions' files after it has answered.
+        // Kafka goes on creating the partitions' files after it has responded.
         let mut before = 0.0;
         while cpu()? - std::mem::replace(&mut before, cpu()?) > 0.3 {
             sleep(Duration::from_secs(2)).await;
@@ -234,7 +234,8 @@ async fn consume(
     }
 }
 
-/// Sends each member's heartbeat until it is answered. Fails if a member has lost its place.
+/// Sends each group member's heartbeat until it succeeds. Fails on an error that is not retriable, such as when a
+/// member was removed from its group.
 async fn serve_all(addresses: &[String], members: &mut [Heartbeat]) -> Result<()> {
     let parts = members.chunks_mut(members.len().div_ceil(CONNECTIONS));
     let parts = parts.map(async |mut rest| {

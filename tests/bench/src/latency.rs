@@ -52,7 +52,8 @@ pub fn run(load: &Load) -> Result<Value> {
     Ok(Value::Object(out))
 }
 
-/// Sends records to a partition, each after the response to the one before. Returns their times in nanoseconds.
+/// Sends records to a partition one at a time, each after the previous response. Returns their latencies in
+/// nanoseconds.
 fn send(
     load: &Load,
     client: Client,

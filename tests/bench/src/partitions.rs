@@ -14,7 +14,7 @@ pub const HTTP: u16 = 19080;
 pub const USE: &str = "USE NAMESPACE bench DATABASE bench;";
 pub const TOPIC: &str = "wide";
 
-/// The program and the directory of a bench with one topic.
+/// The arguments of a benchmark with one topic: the tessaridb program and a scratch directory.
 #[derive(Clone, Debug, Args)]
 pub struct Setup {
     /// The tessaridb binary (a release build).
@@ -109,7 +109,7 @@ impl Partitions {
             .map(|(before, after)| (after.cpu_s - before.cpu_s) * 100.0);
         let percent: Vec<f64> = percent.map(|percent| round(percent / self.seconds as f64, 2)).collect();
 
-        // The sum of all ends is known only if every partition has a leader that answers.
+        // The result has the total `written` only if every partition has a leader that responds.
         let serves_all = |http| {
             let topics = script(&binary, http, &format!("{USE} INFO FOR TOPICS"));
             Ok(topics.is_ok_and(|topics| topics.contains("written")))

@@ -109,7 +109,7 @@ pub fn start_nodes(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16)
     Ok(brokers)
 }
 
-/// Makes the first `nodes` of [`start_nodes`] one store, and waits until they have their copies.
+/// Joins the first `nodes` of [`start_nodes`] into one store, and waits until they have their replicas.
 pub fn add_members(binary: &Path, nodes: u16, http: u16) -> Result<()> {
     add_members_at(binary, &Vec::from_iter((0..nodes).map(|n| peer_address(http, n))), http)
 }

@@ -13,7 +13,7 @@ pub struct BulkProducer<'a> {
     pub client: Client,
     load: &'a Load,
     topics: Vec<TopicHandle>,
-    /// Never freed: queued records point into it.
+    /// The record values. They are never freed, because queued records point into them.
     pool: &'static [Vec<u8>],
 }
 

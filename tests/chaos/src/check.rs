@@ -1,7 +1,7 @@
 //! The checker: finds violations in a history. It is a pure function, so each rule can be tested with a forged history.
 //!
 //! * Every acknowledged record is read once, in order, from any member, and no other records are.
-//! * Without idempotence a record may be read twice, but never behind its acknowledged copy.
+//! * Without idempotence a record may be read twice, but never after its acknowledged copy.
 //! * An offset contains the same record for ever, whichever member returns it.
 //! * A partition has one leader per epoch, and a live member never reports an earlier epoch than before.
 //! * A group's committed offset never goes back, and an accepted commit is never lost.
@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A violation in a history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs)]
 pub enum HistoryViolation {
     /// The history lacks its first event.
     NoBeginning,

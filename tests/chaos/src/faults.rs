@@ -18,7 +18,6 @@ pub struct Tools {
 
 /// A fault of one or two members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Fault {
     /// kill -9; restarted when healed.
     Kill { member: usize },

@@ -14,7 +14,6 @@ pub type Millis = u64;
 /// An observation of a client, or a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum Event {
     /// The first event: members, partitions and groups.
     Began {
@@ -117,7 +116,7 @@ impl Recorder {
         let mut line = serde_json::to_vec(event).expect("an event is JSON");
         line.push(b'\n');
         let mut file = self.file.lock().expect("no thread panicked");
-        file.write_all(&line).expect("room for the history");
+        file.write_all(&line).expect("space for the history");
     }
 
     /// Flushes the file.

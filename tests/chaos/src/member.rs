@@ -17,7 +17,7 @@ const DISK: &str = "1g";
 pub struct MemberSettings {
     /// The program.
     pub program: PathBuf,
-    /// The member's directory.
+    /// The member's data directory.
     pub directory: PathBuf,
     /// Directory with certificates: `ca.pem`, and one per address.
     pub pki: PathBuf,
@@ -45,7 +45,7 @@ impl Member {
     /// Prepares a member without starting it.
     ///
     /// # Errors
-    /// Its directory or disk can't be created.
+    /// The member's data directory or disk can't be created.
     pub fn new(number: usize, place: MemberSettings) -> anyhow::Result<Self> {
         let ports = match &place.namespace {
             // In its own namespace, all ports are free.

@@ -95,7 +95,7 @@ impl Workers {
     }
 }
 
-/// Waits for the thread of a client that was told to stop. Fails if it panicked or hangs.
+/// Waits for the thread of a client that was asked to stop. Fails if the thread panicked or hangs.
 pub(crate) fn join<T>(thread: JoinHandle<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + STOP_TIMEOUT;
     while !thread.is_finished() {

@@ -140,7 +140,7 @@ public class Authenticate {
         }
     }
 
-    /** One record after the other, until the producer has signed in again so many times. */
+    /** One record after the other, until the producer has reauthenticated so many times. */
     private static String keepProducing(Properties settings, String topic, int times) throws Exception {
         settings.put("retries", "0");
         settings.put("delivery.timeout.ms", "60000");
@@ -153,11 +153,11 @@ public class Authenticate {
                         .mapToDouble(metric -> (Double) metric.getValue().metricValue())
                         .sum();
                 if (again >= times) {
-                    return "signed in again";
+                    return "reauthenticated";
                 }
                 Thread.sleep(20);
             }
-            return "not signed in again";
+            return "not reauthenticated";
         }
     }
 

@@ -23,7 +23,7 @@ pub struct Kafka {
 }
 
 impl Kafka {
-    /// Downloads Kafka's jars if they are missing, starts a node, and waits until it can answer all requests.
+    /// Downloads Kafka's jars if they are missing, starts a node, and waits until it can serve all requests.
     pub fn start(setup: Setup) -> Result<Self> {
         Self::start_with(setup, |properties| properties, &[])
     }
@@ -137,7 +137,7 @@ impl Drop for Kafka {
 /// # Errors
 /// The directory is missing, and Maven cannot fill it.
 pub fn jars() -> Result<PathBuf> {
-    // Another test must not take a half-filled directory for a complete one.
+    // The lock keeps another test from using a half-filled directory.
     static DOWNLOAD: Mutex<()> = Mutex::new(());
     let _download = DOWNLOAD.lock().unwrap_or_else(PoisonError::into_inner);
     let here = crate::directory();

@@ -1,7 +1,7 @@
 //! Sends the same raw requests to Apache Kafka and to tessaridb, and compares the responses field by field.
 //!
 //! ```text
-//! scenarios/*  ->  session (connections, steps)  ->  answer (tree)  ->  normal (ids, times, addresses out)
+//! scenarios/*  ->  session (connections, steps)  -> response (tree) ->  normal (ids, times, addresses out)
 //!                                                                          |
 //!                recording (Kafka's, on disk)  ->  compare (differences)  ->  allowed (rows with reasons)
 //! ```
@@ -21,8 +21,8 @@ pub mod run;
 pub mod scenarios;
 pub mod session;
 
-/// The directory of this package. The unit tests are compiled as a part of `tests/it`, so the path leads there from
-/// both.
+/// The directory of this package. The unit tests are compiled as a part of `tests/it`, so the path must be correct from
+/// both packages.
 fn directory() -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("differential")
 }

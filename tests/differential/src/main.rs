@@ -5,8 +5,8 @@
 //! - `compare` runs both servers; `replay` runs tessaridb and uses the recorded responses of Kafka.
 //! - `document` generates `docs/reference/compatibility.md`.
 //!
-//! Kafka's jars are expected in `$KAFKA_HOME` (default `target/kafka`), and downloaded with Maven if missing. The
-//! tessaridb program is `$TESSARIDB` (default `target/debug/tessaridb`).
+//! Kafka's jars are expected in `$KAFKA_HOME` (default `target/kafka`), and downloaded with Maven if missing.
+//! The tessaridb program is `$TESSARIDB` (default `target/debug/tessaridb`).
 
 use anyhow::{Context, Result, bail};
 use differential::kafka::Kafka;

@@ -72,8 +72,8 @@ pub fn differences(kafka: &Runs, ours: &Runs) -> Result<Vec<compare::Difference>
     Ok(found)
 }
 
-/// Runs those of Kafka's scenarios that hold for `setup` on `binary`, and prints unexplained differences. Returns true
-/// if there are none.
+/// Runs on `binary` each scenario that applies to `setup` and has a run in `kafka`. Prints the unexplained differences,
+/// and returns true if there are none.
 pub fn replay(binary: &Path, setup: Setup, kafka: &Runs) -> Result<bool> {
     let mut chosen = scenarios::all();
     let is_complete = chosen.len() == kafka.len();

@@ -28,7 +28,7 @@ mod topics;
 /// of another scenario's name.
 #[derive(Clone, Copy)]
 pub struct Scenario {
-    /// Letters, digits and underscores.
+    /// The scenario's name, which consists of letters, digits and underscores.
     pub name: &'static str,
     /// Runs the steps.
     pub run: fn(&mut Session) -> Result<()>,

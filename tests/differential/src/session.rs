@@ -172,7 +172,7 @@ impl Session {
     }
 
     /// Sends a frame with an arbitrary header, whose correlation id must be `correlation`. The response is decoded as
-    /// one to `R` in `response_version`.
+    /// the response to `R` in `response_version`.
     pub fn call_frame<R>(
         &mut self,
         step: impl Into<String>,
@@ -189,7 +189,8 @@ impl Session {
         self.call_framed::<R>(step, &bytes, correlation, response_version)
     }
 
-    /// [`Session::call_frame`] for bytes that already contain lengths: one or several frames, of which one is answered.
+    /// Like [`Session::call_frame`], but for bytes that already contain length prefixes. They hold one or several
+    /// frames, of which one gets a response.
     pub fn call_framed<R>(
         &mut self,
         step: impl Into<String>,
@@ -325,7 +326,7 @@ impl Session {
         let name = self.name(suffix);
         let response = self.quiet(5, &creation(&name, partitions, configs))?;
         let code = response.topics.first().map(|topic| topic.error_code);
-        ensure!(code == Some(0), "creating {name:?} answered {code:?}: {response:?}");
+        ensure!(code == Some(0), "creating {name:?} returned {code:?}: {response:?}");
         self.settle(&name, partitions)?;
         Ok(name)
     }
@@ -353,7 +354,8 @@ impl Session {
         self.topic_with(suffix, partitions, &[])
     }
 
-    /// Waits until `topic` has `partitions` partitions, each with a leader that answers; 0: until the topic is deleted.
+    /// Waits until `topic` has `partitions` partitions, each with a leader that responds. With 0 partitions, waits
+    /// until the topic is deleted.
     pub fn settle(&mut self, topic: &TopicName, partitions: i32) -> Result<()> {
         self.until(&format!("{topic:?} has {partitions} partitions"), |session| {
             let found = session.describe(topic)?;
@@ -474,10 +476,10 @@ pub fn frame<R: Request>(version: i16, correlation: i32, body: &[u8]) -> Result<
 fn decode<R: Request>(frame: &[u8], pending: &Pending) -> Result<R::Response> {
     let (correlation, rest) = frame
         .split_first_chunk::<4>()
-        .context("an answer without a correlation id")?;
+        .context("a response without a correlation id")?;
     ensure!(
         i32::from_be_bytes(*correlation) == pending.correlation,
-        "the answer to another request"
+        "the response to another request"
     );
     let mut rest = Bytes::copy_from_slice(rest);
     if R::Response::header_version(pending.version) >= 1 {

@@ -30,7 +30,7 @@ pub struct Target {
 pub const RECORD_BATCH: Target = Target {
     name: "record_batch",
     run: record_batch::run,
-    // Its limit on decompression, the largest lz4 block, and copies of the input.
+    // The budget covers the target's decompression limit, the largest lz4 block, and copies of the input.
     budget: |len| (16 << 20) + 32 * len,
 };
 
@@ -53,7 +53,7 @@ pub const KAFKA_FRAME: Target = Target {
 pub const RESP_COMMAND: Target = Target {
     name: "resp_command",
     run: resp_command::run,
-    // An argument with six bytes of input is a vector, in three copies.
+    // Six bytes of input can encode an argument, which becomes a vector. The target keeps three copies of each.
     budget: |len| (64 << 10) + 64 * len,
 };
 
@@ -70,7 +70,7 @@ pub const SCHEMA_FRAME: Target = Target {
 pub const COMMIT_METADATA: Target = Target {
     name: "commit_metadata",
     run: commit_metadata::run,
-    // A range of two bytes is a map entry, in two copies.
+    // Two bytes of input can encode a range, which becomes a map entry. The target keeps two copies of each.
     budget: |len| (64 << 10) + 128 * len,
 };
 

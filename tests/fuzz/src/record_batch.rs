@@ -1,6 +1,10 @@
-//! Raw batches; the same batches with correct length and CRC, so that mutations get past these checks; and the same
-//! records with each codec, which must give the same result as uncompressed. Each is also tried as a batch of a
-//! migration.
+//! Fuzzes batch validation with three forms of the input:
+//!
+//! - the raw batch;
+//! - the batch with a correct length and CRC, so that mutations get past these checks;
+//! - its records compressed with each codec, which must give the same result as uncompressed.
+//!
+//! Each form is also validated as a migrated batch.
 
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;

@@ -1,4 +1,4 @@
-//! Client libraries with SASL: the permissions of each user, and the exception for a missing right.
+//! Client libraries with SASL: the permissions of each user, and the exception that a missing permission causes.
 
 use harness::install;
 use harness::process::Process;
@@ -160,7 +160,7 @@ fn a_java_producer_reauthenticates_while_it_produces() {
     let mut java = java(&node);
     check(
         &mut java,
-        &[step("keep-producing", "writer", TOPIC, "2", "ok signed in again")],
+        &[step("keep-producing", "writer", TOPIC, "2", "ok reauthenticated")],
     );
 }
 

@@ -110,7 +110,8 @@ fn third_consumer(watcher: &Watcher, round: u64, topic: &str) -> (Duration, Dura
         watcher.join(&format!("{group}/{name}"), "consumer", topic);
     }
     shared_by(2);
-    // The heartbeats have their longest interval again, and each round begins at another point in it.
+    // Wait until the heartbeats are back at their longest interval. Each round starts at a different time within that
+    // interval.
     std::thread::sleep(Duration::from_millis(5_000 + round * 1_200));
     let start = Instant::now();
     watcher.join(&format!("{group}/c"), "consumer", topic);

@@ -199,7 +199,7 @@ fn churn_at(bootstrap: &str, topic: &str, clients: [Client; 4], assignor: &'stat
             producer
                 .send(record)
                 .map_err(|(error, _)| error)
-                .expect("room in the queue");
+                .expect("space in the queue");
         }
         producer.flush(TIMEOUT).expect("acknowledgements");
         sent += count;

@@ -1,7 +1,7 @@
 //! Kafka's command-line tools with three members, one of which is killed, then one suspended.
 //!
-//! Each tool sends requests to all brokers in the metadata. A listed member that does not answer makes them fail or
-//! wait.
+//! Each tool sends requests to all brokers in the metadata. A listed member that does not respond makes the tools fail
+//! or wait.
 
 use harness::cluster::Cluster;
 use harness::install;
@@ -22,7 +22,8 @@ const TOPICS: &str = "TopicCommand";
 const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
 const LOG_DIRS: &str = "LogDirsCommand";
 
-/// Runs one of Kafka's tools with a member and returns its output. Fails if a listed broker does not answer.
+/// Runs one of Kafka's tools against a member, and returns the tool's output. Fails if a listed broker does not
+/// respond.
 fn tool(at: &Process, name: &str, arguments: &[&str]) -> String {
     let mut java: Command = install::java();
     let out = java
@@ -83,7 +84,7 @@ fn lines<'t>(reported: &'t str, with: &str) -> Vec<&'t str> {
     reported.lines().filter(|line| line.contains(with)).collect()
 }
 
-/// Checks the output of each tool at member `at` while only the brokers `living` answer.
+/// Checks the output of each tool at member `at` while only the brokers `living` respond.
 fn all_are_correct(cluster: &Cluster, at: usize, living: &[i32]) {
     let at = &cluster.nodes[at];
     let listed = tool(at, GROUPS, &["--list"]);

@@ -66,7 +66,7 @@ fn all_partitioners_agree() {
         producer
             .send(record)
             .map_err(|(error, _)| error)
-            .expect("room in the queue");
+            .expect("space in the queue");
     }
     producer.flush(TIMEOUT).expect("acknowledgements");
     assert_eq!(*delivered.0.lock().expect("lock"), java, "librdkafka and Java");

@@ -101,7 +101,7 @@ fn rdkafka_produce(bootstrap: &str, task: &Produce) {
         producer
             .send(message)
             .map_err(|(error, _)| error)
-            .expect("room in the queue");
+            .expect("space in the queue");
     }
     producer.flush(TIMEOUT).expect("acknowledgements");
 }

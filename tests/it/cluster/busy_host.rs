@@ -60,7 +60,7 @@ impl Run {
         let count = self.repeat(|id| {
             producer
                 .send(BaseRecord::to(TOPIC).key(id).payload(id))
-                .expect("room in the queue");
+                .expect("space in the queue");
             producer.poll(Duration::ZERO);
         });
         producer.flush(TIMEOUT).expect("all is delivered");

@@ -14,7 +14,7 @@ fn members_that_are_killed_and_stopped_lose_nothing() {
 
 fn run(length: Duration, tools: Tools) {
     let _alone = alone();
-    let directory = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let outcome = chaos::run(&Plan {
         program: paths::broker().to_owned(),
         directory: directory.path().to_path_buf(),

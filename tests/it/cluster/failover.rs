@@ -184,7 +184,7 @@ fn a_leader_that_is_cut_off_resets_no_consumer() {
         let validated: OffsetForLeaderEpochResponse = epochs.receive(ApiKey::OffsetForLeaderEpoch, 4, sent);
         [fetched.error_code, validated.topics[0].partitions[0].error_code]
     };
-    until("a majority confirms the lead", || {
+    until("a majority confirms the leadership", || {
         error_codes() == [OffsetOutOfRange.code(), 0]
     });
 

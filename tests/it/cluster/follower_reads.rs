@@ -1,6 +1,7 @@
-//! A member that follows serves records from its own replica, with the guarantees of the leader.
+//! A follower serves records from its own replica, with the same guarantees as the leader.
 //!
-//! On a busy machine leaders move, copies lag and connections close. So each step is repeated until it is answered.
+//! On a busy machine, leaders change, replicas lag and connections close. So each step is repeated until it gets a
+//! response.
 
 use crate::resp::wire::Wire as RespWire;
 use crate::support::requests::{batches, fetch_partition, fetch_request, fetch_topic, produce_request, records};
@@ -134,7 +135,7 @@ fn a_fetch_at_a_follower_sees_each_acknowledged_record() {
         // Raft delays the notice of a commit that follows another one.
         produce(&cluster);
         let offset = produce(&cluster);
-        let found = until_some("the fetch is answered", || send_fetch(follower, offset, 0)());
+        let found = until_some("the fetch succeeds", || send_fetch(follower, offset, 0)());
         assert_eq!(batches(records(&found)), [(offset, offset)]);
     }
 }

@@ -58,7 +58,7 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
     cluster.until_members("it is back", &[0, 1, 2], |info| {
         info.voting() == 3 && info.members.iter().all(|member| member.load.is_some())
     });
-    cluster.wait_for("it answers", &[0, 1, 2], health, |reported| {
+    cluster.wait_for("it responds", &[0, 1, 2], health, |reported| {
         !reported.contains("does not respond")
     });
     cluster.wait_for("it leads its share again", &[0, 1, 2], topic, |reported| {
@@ -88,7 +88,7 @@ fn reads_are_retried_during_a_leader_change() {
     }
 }
 
-/// Regression: the member accepted connections but answered nothing, so a supervisor would have killed it repeatedly.
+/// Regression: the member accepted connections but never responded, so a supervisor would have killed it repeatedly.
 #[test]
 #[ignore = "slow"]
 fn a_member_without_a_majority_responds_to_health_checks() {
@@ -240,7 +240,7 @@ fn a_range_that_was_moved_to_others_leaves_nothing_behind() {
 /// Runs `tessaridb unsafe-recover` on a member's data directory.
 fn recover(node: &Process, arguments: &[&str]) -> (Option<i32>, String, String) {
     let data = node.data();
-    let data_dir = data.parent().expect("a folder around it");
+    let data_dir = data.parent().expect("a parent directory");
     harness::process::run(&[&["unsafe-recover", "data"], arguments].concat(), data_dir)
 }
 
@@ -354,7 +354,7 @@ fn a_stopped_leader_hands_over_first() {
 
 #[test]
 fn certificates_come_all_together() {
-    let data_dir = tempfile::tempdir().expect("a temporary folder");
+    let data_dir = tempfile::tempdir().expect("a temporary directory");
     let (status, _, error) = harness::process::run(
         &["data", "--serve", "127.0.0.1:0", "--cluster-address", "127.0.0.1:0"],
         data_dir.path(),

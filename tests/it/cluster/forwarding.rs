@@ -1,4 +1,4 @@
-//! Any member answers any request: clients that know only one of three members.
+//! Any member serves any request. The clients in these tests know only one of the three members.
 
 use crate::support::acknowledged::next;
 use crate::support::requests::produce_request;

@@ -130,7 +130,7 @@ fn batch(producer: i64, sequence: i32) -> Bytes {
 
 #[test]
 #[ignore = "needs Python, Java, apt, nftables"]
-fn a_producer_that_gave_up_a_batch_is_told_of_the_gap() {
+fn a_producer_that_gave_up_a_batch_learns_of_the_gap() {
     let mut network = Network::form();
     let port = network.cluster.nodes[0].kafka;
     // The member closes its connections when it loses or regains its majority.

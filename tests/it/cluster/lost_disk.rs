@@ -1,11 +1,11 @@
 //! Members that lose their data directory and restart with the same settings: they get their data from the other
 //! members, and never serve an empty store.
 //!
-//! In the test suite, a few data directories are deleted. By hand there can be more, and the test prints the longest
-//! pause of any partition:
+//! The test suite deletes only a few data directories. A manual run can delete more, and prints the longest pause of
+//! any partition:
 //!
 //! ```text
-//! TESSARIDB_WIPES=20 cargo test --test it -- --ignored --nocapture restore_a_lost_folder
+//! TESSARIDB_WIPES=20 cargo test --test it -- --ignored --nocapture restore_a_lost_data_dir
 //! ```
 
 use crate::support::acknowledged::Acknowledged;

@@ -34,7 +34,7 @@ fn fill(wire: &mut Wire, topic: &str, partition: i32) {
     }
 }
 
-/// A store where [`TOPIC`] has one replica, and two members have begun to fetch further ones.
+/// A store where [`TOPIC`] has one replica, and two members have begun to fetch further replicas.
 fn with_incomplete_replicas() -> (Cluster, Wire) {
     let (cluster, mut wire) = with_slow_reassignments();
     define_database(&cluster, "shop", "REPLICATION NONE");
@@ -87,7 +87,7 @@ fn a_new_topic_avoids_ranges_that_lack_voters() {
         let partitions = metadata(&mut wire, OLD).partitions;
         partitions.iter().all(|partition| partition.replica_nodes.len() == 1)
     });
-    // The former copies are not deleted yet, and would catch up regardless of the reassignment rate.
+    // The former replicas are not deleted yet, and would catch up regardless of the reassignment rate.
     cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
 
     define_database(&cluster, "shop", "");

@@ -1,4 +1,5 @@
-//! A member that is cut off from the others, but not from clients, gives no final answer from its old state.
+//! A member that is cut off from the other members, but not from clients, sends no final response based on its outdated
+//! state.
 //!
 //! A closed connection counts as a refusal.
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 const DEAD_LETTERS: &str = "tessari_connect_dead_letters_total{stage=\"deliver\"}";
 
-/// A run that answers `status` to the values below `bad`.
+/// A run that responds with `status` to the values below `bad`.
 fn firewall(status: u16, bad: usize) -> Run {
     Run::judging(move |event| {
         let is_bad = event["data"]["value"].as_u64() < Some(bad as u64);
@@ -45,7 +45,7 @@ fn more_bad_records_without_keys_than_a_commit_can_list_stop_no_others() {
     let producer: BaseProducer = broker.client().create().expect("a producer");
     for (_, value) in records(700) {
         let sent = producer.send(BaseRecord::<str, _>::to(&topic).payload(&value));
-        sent.expect("room in the queue");
+        sent.expect("space in the queue");
     }
     producer.flush(harness::wait::TIMEOUT).expect("acknowledged");
     for status in [403, 422, 500] {

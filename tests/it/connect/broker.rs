@@ -88,7 +88,7 @@ impl Broker {
         }
     }
 
-    /// Stops the test's own node in its tracks: its connections stay open, and nothing answers.
+    /// Freezes the test's own node: its connections stay open, but it never responds.
     pub fn freeze(&self) {
         self.node.as_ref().expect("a node").signal(libc::SIGSTOP);
     }
@@ -188,7 +188,7 @@ impl Broker {
         let producer: BaseProducer = self.client().create().expect("a producer");
         let record = BaseRecord::<[u8], [u8]>::to(topic).payload(value).partition(partition);
         let sent = producer.send(record.headers(headers));
-        sent.map_err(|(e, _)| e).expect("room in the queue");
+        sent.map_err(|(e, _)| e).expect("space in the queue");
         producer.flush(TIMEOUT).expect("acknowledged");
     }
 

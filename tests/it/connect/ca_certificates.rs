@@ -1,4 +1,4 @@
-//! The system's certificate authorities: used where they are needed, and not missed elsewhere.
+//! The system's CA certificates are used where they are needed, and are not required otherwise.
 
 use super::file::ConnectorFile;
 use super::{Broker, Run};

@@ -21,7 +21,7 @@ pub struct Connector {
 impl Connector {
     /// Starts a connector for `group`. `rest` is the connector file from `[source]` on. It may end with `[observe]`.
     pub fn start(broker: &Broker, group: &str, rest: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let observe = free_port();
         let observe_section = if rest.contains("[observe]") { "" } else { "[observe]" };
         // With KIP-848, the broker sets the session timeout.

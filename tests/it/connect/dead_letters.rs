@@ -34,7 +34,7 @@ impl<'a> Topics<'a> {
             .set("compression.type", "zstd")
             .set("message.max.bytes", "10000000");
         let producer: BaseProducer = client.create().expect("a producer");
-        producer.send(record).map_err(|(e, _)| e).expect("room in the queue");
+        producer.send(record).map_err(|(e, _)| e).expect("space in the queue");
         producer.flush(TIMEOUT).expect("acknowledged");
     }
 
@@ -55,7 +55,8 @@ impl<'a> Topics<'a> {
         connector
     }
 
-    /// Refuses and redrives `count` records, and compares the copies. Returns the dead letters and the copies.
+    /// Refuses and redrives `count` records, and compares the redriven copies with the originals. Returns the dead
+    /// letters and the copies.
     fn round_trip(&self, count: usize) -> (Vec<OwnedMessage>, Vec<OwnedMessage>) {
         let (status, printed) = self.refuse(count as i64).redrive();
         assert_eq!(status, Some(0), "{printed}");
@@ -104,7 +105,7 @@ pub fn large_records_block_no_key(broker: &Broker) {
     let topics = Topics::new(broker, "largest", ("max.message.bytes", "1048588"));
     // lz4 finds no repetitions in this text, but zstd and gzip save a quarter.
     let text = noise(1_200_000).iter().map(|byte| b'0' + byte % 64).collect();
-    // The third leaves no room for one more header, even in its own topic.
+    // The third value leaves no space for one more header, even in its own topic.
     for value in [noise(1_048_400), text, noise(1_048_500), noise(1)] {
         topics.write(topics.record(&value));
     }

@@ -35,7 +35,7 @@ impl ConnectorFile {
     }
 
     pub fn with_text(text: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         std::fs::write(dir.path().join("connector.toml"), text).expect("the connector file");
         let by = r#"exec "$0" "$@""#.to_owned();
         Self { dir, by }

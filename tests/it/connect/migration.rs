@@ -5,7 +5,7 @@ use harness::cluster::alone;
 use harness::{install, paths};
 use std::process::Command;
 
-/// Runs a module or a class of tests/move. `MIGRATION_CASE` selects the cases that have this text in their names.
+/// Runs a module or a class of tests/move. `MOVE_CASE` selects the cases that have this text in their names.
 fn run(cases: &str) {
     let kafka = differential::kafka::jars().expect("Kafka's jars");
     let mut command = Command::new(install::python());
@@ -30,7 +30,7 @@ fn topics_migrate_as_the_page_says() {
 
 #[test]
 #[ignore = "needs Python, Java"]
-fn records_positions_and_settings_arrive_as_they_are() {
+fn records_offsets_and_settings_arrive_unchanged() {
     run("test_records");
 }
 

@@ -34,7 +34,7 @@ fn the_commit_passes_aborted_records_and_markers(broker: &Broker) {
         producer.begin_transaction().expect("a transaction");
         for (key, value) in records(count) {
             let sent = producer.send(BaseRecord::to(&topic).key(&key).payload(&value));
-            sent.expect("room in the queue");
+            sent.expect("space in the queue");
         }
         producer.flush(TIMEOUT).expect("sent");
     };

@@ -347,7 +347,7 @@ fn aborted_transactions_start_no_run() {
             let key = format!("k{n}");
             let value = if round % 2 == 0 { "0" } else { "1" };
             let sent = producer.send(BaseRecord::to(&topic).key(&key).payload(value));
-            sent.map_err(|(e, _)| e).expect("room in the queue");
+            sent.map_err(|(e, _)| e).expect("space in the queue");
         }
         producer.flush(TIMEOUT).expect("sent");
         let ended = if round % 2 == 0 {

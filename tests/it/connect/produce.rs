@@ -19,7 +19,7 @@ struct Client {
 }
 
 impl Client {
-    /// Starts a connector that only publishes, and waits until it answers.
+    /// Starts a connector that only publishes, and waits until it responds.
     fn start(node: &Process, kafka: &str) -> (Self, super::file::Running) {
         let port = free_port();
         let settings = format!(
@@ -35,7 +35,9 @@ impl Client {
             address: format!("http://127.0.0.1:{port}/topics"),
             agent: config.into(),
         };
-        until_some("the endpoint answers", || client.agent.get(&client.address).call().ok());
+        until_some("the endpoint responds", || {
+            client.agent.get(&client.address).call().ok()
+        });
         (client, running)
     }
 
@@ -194,14 +196,14 @@ fn unknown_outcomes_are_distinguished_from_failures() {
     let stored = client.post("payments", &named, record);
     assert_eq!(stored.0, 200);
     assert_eq!(client.post("payments", &named, record), stored);
-    // The node's kernel accepts the request, but the node does not answer.
+    // The node's kernel accepts the request, but the node does not respond.
     node.signal(libc::SIGSTOP);
     until_some("the node stands still", || is_stopped(node.pid()).then_some(()));
     let (status, response) = client.post("payments", &[JSON], record);
     node.signal(libc::SIGCONT);
     assert_eq!(status, 504, "{response}");
 
-    until_some("the node answers again", || {
+    until_some("the node responds again", || {
         (client.post("payments", &[JSON], record).0 == 200).then_some(())
     });
     node.kill();

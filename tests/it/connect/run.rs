@@ -1,4 +1,4 @@
-//! An HTTP run that records its events, and answers as the test defines.
+//! An HTTP run that records its events, and responds as the test defines.
 
 use axum::Router;
 use axum::body::Bytes;
@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 pub enum Reply {
     Status(u16),
     Reset,
-    /// Answers after the connector's timeout.
+    /// Responds after the connector's timeout.
     Late,
 }
 

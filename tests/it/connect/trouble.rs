@@ -64,7 +64,8 @@ fn a_run_that_refuses_every_record_costs_none_and_fails_readiness() {
     refuse_everything(400, 200);
 }
 
-/// Lets a run answer `status` to each of `count` records, more often than `retry.attempts`. Then repairs it.
+/// Makes a run respond with `status` to each of `count` records, more often than `retry.attempts`. Then lets the run
+/// succeed again.
 fn refuse_everything(status: u16, count: usize) {
     let broker = Broker::start();
     let topic = broker.topic("refusing", 1);
@@ -75,7 +76,7 @@ fn refuse_everything(status: u16, count: usize) {
     until_some("the records are tried again", || {
         (run.book().deliveries >= 4 * count).then_some(())
     });
-    until_some("/ready names the answer", || {
+    until_some("/ready names the response", || {
         (connector.ready()).filter(|(ready, why)| *ready == 503 && why.contains(&status.to_string()))
     });
     // A refusal that is under way during the repair would count against its record.
@@ -144,7 +145,7 @@ fn the_warning_about_a_crashing_command_names_the_record() {
         Some(connector.log()).filter(|log| log.contains("started again"))
     });
     assert!(
-        log.contains(&format!("exit status: 7 with {topic}-0-0 unanswered")),
+        log.contains(&format!("exit status: 7 with {topic}-0-0 in flight")),
         "{log}"
     );
 }

@@ -245,7 +245,7 @@ fn members_go_on_where_they_were_when_the_node_restarts() {
 }
 
 #[test]
-fn a_group_and_tessariql_move_the_same_position() {
+fn a_group_and_tessariql_share_their_committed_offsets() {
     let node = node(1);
     let ledger = Ledger::new(&node.bootstrap(), "events");
     produce(&ledger, 1, 6);

@@ -214,7 +214,7 @@ fn first_uses_create_topics_up_to_the_limit() {
     assert!(node.log().contains("--kafka-auto-create-limit"), "{}", node.log());
 }
 
-/// Tools that copy or list topics leave internal ones out.
+/// Tools that copy or list topics skip the topics that are marked as internal.
 #[test]
 fn a_topic_with_one_of_kafkas_internal_names_is_marked_as_internal() {
     let node = Process::start(&[PLAIN]);
@@ -226,8 +226,8 @@ fn a_topic_with_one_of_kafkas_internal_names_is_marked_as_internal() {
     }
 }
 
-/// Regression: the name was that of the members' subscription, and the full one without members. Kafka's tool then
-/// found no offset for the short name, and `--to-current` skipped unread records.
+/// Regression: OffsetFetch named a topic as the members' subscription did, and by its full name if the group had no
+/// members. Kafka's tool then found no offset for the short name, and `--to-current` skipped unread records.
 #[test]
 fn offsets_keep_the_name_of_their_commit() {
     let mut node = Process::with_database();
@@ -266,14 +266,14 @@ fn a_pattern_picks_up_new_topics(bootstrap: &str) {
     consumer.subscribe(&[r"^orders\..*"]).expect("a subscription");
     for topic in ["orders.eu", "orders.us.v2"] {
         let record = BaseRecord::<(), _>::to(topic).payload("1");
-        producer.send(record).expect("room in the queue");
+        producer.send(record).expect("space in the queue");
         until(topic, || {
             producer.poll(Duration::ZERO);
             let polled = consumer.poll(Duration::from_millis(50));
             polled.is_some_and(|polled| polled.is_ok_and(|message| message.topic() == topic))
         });
     }
-    producer.flush(harness::wait::TIMEOUT).expect("answers");
+    producer.flush(harness::wait::TIMEOUT).expect("responses");
 }
 
 #[test]

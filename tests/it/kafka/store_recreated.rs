@@ -1,4 +1,4 @@
-//! Producers that outlive their store: the node's directory is deleted, the node restarted, and the topic declared
+//! Producers that outlive their store: the node's data directory is deleted, the node restarted, and the topic declared
 //! again. The producers keep their ids, which the new store has not issued.
 
 use harness::install;

@@ -1,7 +1,7 @@
 //! The backup and its restores. Here the bucket is a directory.
 //!
 //! * [`deletion`], [`progress`], [`lags`], [`redundancy`]: the rules of rounds and of the bucket;
-//! * [`faults`]: damaged, absent and foreign buckets, an operator's slips, and the cases from other systems;
+//! * [`faults`]: damaged, absent and foreign buckets, operator errors, and the cases from other systems;
 //! * [`restores`], [`declarations`]: a restore harms no other topic or user, and says what it does not bring back;
 //! * [`drops`], [`gaps`]: the last records of dropped topics, and offsets whose records are lost;
 //! * [`s3`]: a real S3 server, and the loss of a whole cluster.
@@ -30,7 +30,7 @@ struct DirectoryBucket(TempDir);
 
 impl DirectoryBucket {
     fn new() -> Self {
-        Self(tempfile::tempdir().expect("a temporary folder"))
+        Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
     fn url(&self) -> String {
@@ -105,7 +105,7 @@ fn a_queue_that_is_restored_into_another_database_has_its_dead_letters_there() {
 }
 
 #[test]
-fn a_dropped_topic_returns_with_its_bytes_times_id_and_positions() {
+fn a_dropped_topic_returns_with_its_bytes_times_id_and_committed_offsets() {
     let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
     let observe = |node: &Process| {

@@ -79,7 +79,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(mut command: Command, node: u16) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let port = free_port();
         let config = dir.path().join("prometheus.yml");
         let alerts = paths::root().join("deploy/alerts.yml");
@@ -101,7 +101,7 @@ impl Prometheus {
         Self { child, port, dir }
     }
 
-    /// The response in JSON; empty while Prometheus starts.
+    /// Returns Prometheus's JSON response for a metric, or an empty string while Prometheus starts.
     fn query(&self, metric: &str) -> String {
         let response = http_get(self.port, &format!("/api/v1/query?query={metric}"));
         response.map_or_else(String::new, |(_, body)| body)

@@ -16,7 +16,7 @@ fn a_panic_in_a_background_task_stops_the_node_with_its_name() {
     node.script("DEFINE NAMESPACE a; USE NAMESPACE a; DEFINE DATABASE b; USE DATABASE b; DEFINE TOPIC t RETAIN 1d");
     node.script("CREATE a.b.t = {text: 'acknowledged'}");
     node.kill();
-    let logs = tempfile::tempdir().expect("a temporary folder");
+    let logs = tempfile::tempdir().expect("a temporary directory");
     for planted in [
         "task:retention",
         "task:compaction",

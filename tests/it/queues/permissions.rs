@@ -1,4 +1,5 @@
-//! Permissions on message groups and dead letters. Those on share groups are in the matrix of all Kafka requests.
+//! Permissions on message groups and dead letters. The matrix of all Kafka requests covers the permissions on share
+//! groups.
 
 use super::node;
 use crate::resp::wire::Wire;
@@ -73,7 +74,7 @@ fn dead_letters_count_against_the_quota_of_their_database() {
     run(&node, "root", DEFINE);
     let start = "ALTER QUOTA FOR DATABASE main.main WRITE 100; ALTER GROUP 'g' ON TOPIC jobs START AT 6";
     run(&node, "root", start);
-    // The first dead letter leaves a debt of half an hour.
+    // The first dead letter uses up the write quota for half an hour.
     for position in [6, 7] {
         let reject = format!("READ FROM jobs FOR CONSUMER 'g' WAIT 30s; NACK jobs FOR CONSUMER 'g' AT {position}");
         run(&node, "root", &reject);

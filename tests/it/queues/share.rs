@@ -215,7 +215,7 @@ fn large_sessions_share_a_bounded_capacity_and_small_ones_need_none() {
     assert_eq!(open(257).0, ShareSessionLimitReached.code());
     assert_eq!(open(256).0, 0);
     large.pop();
-    until("the closed connection gives its room back", || open(10_000).0 == 0);
+    until("the closed connection gives its capacity back", || open(10_000).0 == 0);
 }
 
 /// `TESSARIDB_KILLS=30` runs it with a million records.

@@ -8,10 +8,10 @@ fn a_stop_completes_reads_that_wait_and_closes() {
     let mut node = node();
     let mut wire = Wire::connect(node.resp);
     wire.send(&["XREAD", "BLOCK", "0", "STREAMS", "t", "$"]).expect("taken");
-    // Once a later connection gets a response, the read on the first one has begun.
+    // Once a later connection gets a reply, the read on the first connection has most likely begun.
     assert_eq!(Wire::connect(node.resp).ask(&["PING"]), "+PONG");
     assert!(node.terminate().success(), "{}", node.log());
-    // If it has not, the connection is closed without a response.
+    // If the read had not begun, the connection is closed without a reply.
     let response = wire.next();
     assert!(response.is_none() || response.as_deref() == Some("*-1"), "{response:?}");
     assert!(wire.is_closed());
@@ -38,7 +38,7 @@ fn acknowledged_xadds_survive_kill_9() {
             responded.push((id, sent.pop_front().expect("sent")));
         }
         node.kill();
-        // Include the responses that arrived before the node died.
+        // Include the replies that arrived before the node died.
         while let (Some(id), Some(n)) = (wire.next(), sent.pop_front()) {
             responded.push((id, n));
         }

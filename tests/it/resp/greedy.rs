@@ -15,7 +15,7 @@ fn closed_as_slow(node: &Process) -> usize {
 #[test]
 #[ignore = "slow"]
 fn readers_that_take_no_responses_are_closed_while_others_wait_for_memory() {
-    // Here 15 MiB of the memory for responses are for large ones, enough for one of them.
+    // With these flags, large replies share 15 MiB of the response pool, which is enough for only one of them.
     let node = Process::start(&[
         "--kafka-database",
         "shop.orders",

@@ -102,7 +102,7 @@ fn a_lost_index_changes_no_id() {
 #[test]
 #[ignore = "needs faketime"]
 fn ids_grow_and_survive_a_restore_after_the_clock_was_ahead() {
-    let bucket = tempfile::tempdir().expect("a temporary folder");
+    let bucket = tempfile::tempdir().expect("a temporary directory");
     let url = format!("file://{}", bucket.path().display());
     let mut node = Process::start_by(&shifted_clock("+30d"), &["--kafka-plain-names", "--bucket", &url]);
     node.script("DEFINE TOPIC s");

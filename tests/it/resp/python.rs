@@ -35,8 +35,8 @@ impl Python {
 
     pub(crate) fn response(&mut self) -> Value {
         let mut line = String::new();
-        self.output.read_line(&mut line).expect("python answers");
-        serde_json::from_str(&line).unwrap_or_else(|_| panic!("an answer: {line:?}"))
+        self.output.read_line(&mut line).expect("python responds");
+        serde_json::from_str(&line).unwrap_or_else(|_| panic!("a response: {line:?}"))
     }
 
     pub(crate) fn ask(&mut self, task: &Value) -> Value {

@@ -200,7 +200,7 @@ fn a_read_that_waits_is_woken_by_an_append_of_any_port() {
     for (from, what) in [("resp", "XADD"), ("http", "CREATE")] {
         python.send(&wait);
         harness::wait::until("the read is under way", waits);
-        // Append until the read answers: it may not have begun yet.
+        // Keep appending until the read returns, because the read may not have begun yet.
         let response = std::thread::scope(|scope| {
             let reading = scope.spawn(|| python.response());
             while !reading.is_finished() {

@@ -155,7 +155,7 @@ fn users_that_go_take_their_connections_along_and_the_first_one_closes_the_store
     let node = node();
     let mut before = Wire::connect(node.resp);
     assert_eq!(before.ask(&["PING"]), "+PONG");
-    // The store has no users: a client that authenticates is as anonymous as the others.
+    // The store has no users, so a client stays anonymous even if it authenticates.
     assert_eq!(before.ask(&["AUTH", "anybody", "anything"]), "+OK");
     let mut waiting = Wire::connect(node.resp);
     waiting
@@ -188,7 +188,7 @@ fn users_that_go_take_their_connections_along_and_the_first_one_closes_the_store
 }
 
 #[test]
-fn wrong_passwords_make_a_name_wait_on_every_port_and_strangers_have_little_capacity() {
+fn wrong_passwords_throttle_a_name_on_every_port_and_anonymous_clients_have_small_limits() {
     let node = closed(&[]);
     let mut wire = Wire::connect(node.resp);
     let mut response = String::new();

@@ -66,7 +66,7 @@ impl<S: Read + Write> Wire<S> {
         }
     }
 
-    /// The next answer, with its parts separated by spaces; `None` if the node closed the connection.
+    /// The next reply, with its parts separated by spaces; `None` if the node closed the connection.
     pub(crate) fn next(&mut self) -> Option<String> {
         let line = self.line()?;
         let count = || line[1..].parse::<i64>().expect("a number");

@@ -205,7 +205,8 @@ fn varint(out: &mut Vec<u8>, value: i64) {
     out.push(rest as u8);
 }
 
-/// Regression: half of them were closed without a response, and later clients had to wait or were closed, too.
+/// Regression: half of the flood's connections were closed without a response, and later clients had to wait or were
+/// closed, too.
 #[test]
 #[ignore = "slow"]
 fn a_flood_of_wrong_passwords_does_not_block_other_users() {
@@ -236,12 +237,12 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
                 })
             })
             .collect();
-        begun.recv_timeout(TIMEOUT).expect("one of the flood is answered");
+        begun.recv_timeout(TIMEOUT).expect("a response to the flood");
         // From the same address: a user that authenticated before, and a new one.
         for user in ["owner", "late"] {
             let start = Instant::now();
             let mut wire = Wire::authenticated(node.kafka, user, password);
-            println!("{user} signs in among them: {:.0?}", start.elapsed());
+            println!("{user} authenticates during the flood: {:.0?}", start.elapsed());
             assert_eq!(
                 produce_one(&mut wire, "t", batch(1)).0,
                 if user == "owner" { 0 } else { 29 }

@@ -57,7 +57,8 @@ enum Caller {
     Reader,
     /// Granted write on the topic.
     Writer,
-    /// Had read and write on the topic when it authenticated on this connection; both were revoked.
+    /// A user that could read and write the topic when it authenticated on this connection. Both permissions were then
+    /// revoked.
     Revoked,
 }
 

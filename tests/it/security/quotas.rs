@@ -135,7 +135,7 @@ fn the_quota_of_a_user_holds_for_redis_clients_and_scripts() {
     assert!(start.elapsed() >= DEBT);
 }
 
-/// `kafka-configs` asks for them when it describes the quotas of users, and fails without a response.
+/// `kafka-configs` requests SCRAM credentials when it describes the quotas of users, and fails without a response.
 #[test]
 fn no_user_has_scram_credentials() {
     let (_node, mut wire) = node();

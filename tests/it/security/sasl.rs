@@ -108,7 +108,7 @@ fn another_mechanism_is_refused_with_a_list_and_closed() {
 }
 
 #[test]
-fn a_refused_token_gets_a_response_and_closed() {
+fn a_refused_token_gets_a_response_before_the_connection_closes() {
     let node = node(&[]);
     let mut said = Vec::new();
     for wrong in [
@@ -173,7 +173,7 @@ fn unknown_users_and_wrong_passwords_get_the_same_response() {
 fn before_authentication_only_api_versions_and_sasl_get_a_response() {
     let node = node(&[]);
     let versions = ApiVersionsRequest::default();
-    // An unsupported version gets the usual answer, and does not count as the request.
+    // An unsupported version gets the usual response, and does not count as the ApiVersions request.
     let mut wire = Wire::connect(node.kafka);
     let mut unknown = BytesMut::new();
     unknown.put_i16(ApiKey::ApiVersions as i16);
@@ -210,7 +210,7 @@ fn before_authentication_only_api_versions_and_sasl_get_a_response() {
 }
 
 #[test]
-fn frames_are_small_until_one_has_authenticated() {
+fn frames_are_small_until_the_client_has_authenticated() {
     let node = node(&[]);
     let mut wire = Wire::connect(node.kafka);
     // The length alone is enough to close the connection.

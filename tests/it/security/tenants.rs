@@ -60,7 +60,8 @@ impl SharedStore {
         (redis.next()? == "+OK").then_some(redis)
     }
 
-    /// Declares a user, and authenticates. `permissions`: what follows its name.
+    /// Declares a user, and authenticates as that user. `permissions` is the text that follows the user's name in the
+    /// statement.
     fn user(&self, name: &str, permissions: &str) -> Wire {
         self.own(&format!("DEFINE USER {name} {permissions} PASSWORD '{PASSWORD}'"));
         self.wire(name)
@@ -89,7 +90,7 @@ fn assert_served(wire: &mut Wire, name: &str) {
 /// The topics in which a group has offsets.
 fn committed_topics(wire: &mut Wire, id: &str) -> Vec<String> {
     let request = OffsetFetchRequest::default().with_group_id(group(id)).with_topics(None);
-    let response = harness::wait::until_some("the coordinator answers", || {
+    let response = harness::wait::until_some("the coordinator responds", || {
         Some(wire.call::<_, OffsetFetchResponse>(ApiKey::OffsetFetch, 7, &request))
             .filter(|response| response.error_code != 14)
     });

@@ -113,7 +113,7 @@ fn clients_without_tls_get_an_error_and_are_closed() {
         node.log().contains("security.protocol must be SSL")
     });
     assert_eq!(plain(node.kafka, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"), b"");
-    let (status, body) = http_get(node.http, "/script").expect("an answer in the clear");
+    let (status, body) = http_get(node.http, "/script").expect("a plain response");
     assert_eq!(status, 400);
     assert!(body.contains("https"), "{body}");
     let metrics = node.get("/metrics").expect("metrics").1;

@@ -21,7 +21,7 @@ const UNKNOWN: i64 = i64::MAX;
 
 /// The index of a complete segment whose name contains `part`.
 fn index(node: &Process, part: &str) -> Option<PathBuf> {
-    let files = std::fs::read_dir(node.data().join("topics")).expect("its folder");
+    let files = std::fs::read_dir(node.data().join("topics")).expect("a directory");
     let mut paths = files.flatten().map(|file| file.path());
     let segment = paths.find(|path| {
         path.to_str()
@@ -85,7 +85,7 @@ fn compact_with_a_cut_index(mut cluster: Cluster) -> (i64, i64) {
 }
 
 #[test]
-fn compaction_keeps_the_lost_append_times_of_a_sole_copy_unknown() {
+fn compaction_keeps_the_lost_append_times_of_a_sole_replica_unknown() {
     let (_, after) = compact_with_a_cut_index(Cluster::start_with_arguments(1, &ARGUMENTS));
     assert_eq!(after, UNKNOWN);
 }

@@ -90,7 +90,7 @@ fn a_member_with_a_file_in_place_of_a_directory_is_copied_again() {
 fn the_last_intact_batches_are_read_from_a_data_dir_that_does_not_open() {
     let mut store = Store::with_records(3).stopped(2);
     fs::remove_file(store.nodes()[2].data().join("meta.redb")).expect("the checkpoint");
-    // Otherwise one could repair its copy before the other is damaged.
+    // Pause both members. Otherwise one of them could repair its replica before the other is damaged.
     store.nodes()[..2].iter().for_each(|node| node.signal(libc::SIGSTOP));
     for member in 0..2 {
         // The first batch is in the segment. The third is large, so it is in the write-ahead log.
@@ -133,7 +133,7 @@ fn a_follower_whose_last_write_is_damaged_gets_it_again() {
     store.kill(follower);
     let data_dir = store.nodes()[follower].data();
     flip_last_write(&data_dir);
-    // It is not the last copy, so it must not forget the write.
+    // The follower does not have the last replica, so the recovery must refuse to discard the write.
     let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &data_dir);
     assert!(status == Some(2) && error.contains("not the last replica"), "{error}");
     store.restart(follower);
@@ -155,7 +155,7 @@ fn a_single_node_without_its_log_changes_nothing_and_goes_on_when_it_is_back() {
     let before: Vec<_> = segments().collect();
     // As a disk that is not mounted leaves it.
     fs::rename(&wal, &away).expect("the log");
-    fs::create_dir(&wal).expect("an empty folder");
+    fs::create_dir(&wal).expect("an empty directory");
     assert!(store.refusal(0).contains("wal has no file with segment 1"));
     assert!(segments().eq(before) && wal.read_dir().expect("a directory").count() == 0);
     fs::rename(&away, &wal).expect("the log");
@@ -246,10 +246,10 @@ fn an_operator_gives_up_the_damaged_end_of_the_last_log() {
     store.assert_whole(0);
 }
 
-/// Copies a data directory to a place beside the node's, and returns that.
+/// Copies a data directory to a sibling of the node's directory, and returns the copy's path.
 fn back_up(data_dir: &Path) -> PathBuf {
     let data = data_dir.ancestors().find(|data_dir| data_dir.ends_with("data"));
-    let backup = data.expect("a node's folder").with_file_name("backup");
+    let backup = data.expect("a data directory").with_file_name("backup");
     let copied = Command::new("cp").arg("-a").args([data_dir, &backup]).status();
     assert!(copied.expect("cp").success());
     backup

@@ -9,7 +9,8 @@ use record::{BatchBuilder, NewRecord};
 use std::fs::File;
 use std::io::Read;
 
-/// Mounts a small file system on the node's directory, visible only to the node, and runs the node.
+/// Returns a script that mounts a small file system on the node's data directory, visible only to the node, and runs
+/// the node.
 pub(crate) fn on_a_disk(mebibytes: u32) -> String {
     format!(
         r#"mkdir -p "$1" && exec unshare --mount --map-root-user \
@@ -37,9 +38,9 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
     let more = node
         .metric("tessaridb_disk_free_bytes")
         .checked_sub(LEFT)
-        .expect("a disk with room");
+        .expect("a disk with space");
     let mut file = File::create(&ballast).expect("the node's disk");
-    std::io::copy(&mut std::io::repeat(0).take(more), &mut file).expect("room");
+    std::io::copy(&mut std::io::repeat(0).take(more), &mut file).expect("space");
     until("it is seen", || node.metric("tessaridb_disk_full") == 1);
 
     let refused = send();
@@ -119,7 +120,7 @@ fn a_member_with_a_full_disk_steps_back_until_space_is_freed() {
     }
 }
 
-/// Regression: compaction had no room to make room, so writes stopped for good.
+/// Regression: compaction needed free space in order to free space, so writes stopped permanently.
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_compacted_topic_may_be_written_many_times_on_a_small_disk() {

@@ -57,7 +57,7 @@ fn a_newer_backup_is_refused_and_left_untouched() {
     let mut node = Process::start(&["--kafka-plain-names", "--bucket", &url]);
     node.script("DEFINE TOPIC paid; INSERT INTO paid (n) VALUES (1); ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
     node.terminate();
-    // The manifest has no mirror. If it counted as damaged, the backup would go on from the point before it.
+    // The manifest has no mirror. If it counted as damaged, the backup would continue from the previous restore point.
     let content = [&b"TSDB-MAN"[..], &NEXT_VERSION.to_be_bytes(), b"unknown fields"].concat();
     let manifest = [&crc32_iscsi(&content).to_be_bytes(), &content[..]].concat();
     fs::write(bucket.path().join("manifest/000000000099"), manifest).expect("a file");

@@ -24,7 +24,7 @@ struct SlowMember {
 
 impl SlowMember {
     fn form() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let library = dir.path().join("slow_sync.so");
         let delay = dir.path().join("delay");
         let source = paths::root().join("tests/it/storage/slow_sync.c");

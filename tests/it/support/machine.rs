@@ -15,7 +15,7 @@ pub fn documented(name: &str, title: &str, language: &str) -> String {
     code(section, language)
 }
 
-/// A reader's machine: a directory with the examples, and maybe a database.
+/// The machine of a person who follows the documentation: a directory with the examples, and possibly a database.
 pub struct Machine {
     pub directory: TempDir,
     pub programs: Vec<PathBuf>,
@@ -24,7 +24,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn new() -> Self {
-        let directory = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         install::run(
             Command::new("cp")
                 .arg("-r")

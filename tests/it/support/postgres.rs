@@ -16,7 +16,7 @@ const NOBODY: u32 = 65_534;
 /// A running server. Dropping it ends it.
 pub struct Postgres {
     pub port: u16,
-    /// The directory of its Unix socket, which every user may open.
+    /// The directory of the server's Unix socket, which every user may open.
     pub sockets: TempDir,
     server: Child,
     _dir: TempDir,
@@ -24,11 +24,11 @@ pub struct Postgres {
 
 impl Postgres {
     pub fn start() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let port = free_port();
         // SAFETY: the call has no arguments, and can't fail.
         let user = (unsafe { libc::geteuid() } == 0).then_some(NOBODY);
-        std::os::unix::fs::chown(&dir, user, user).expect("the folder's owner");
+        std::os::unix::fs::chown(&dir, user, user).expect("the directory's owner");
         let command = |name| {
             let mut command = Command::new(program(name));
             command.current_dir(&dir).args(["-D", "."]);
@@ -45,8 +45,8 @@ impl Postgres {
             "-E",
             "UTF8",
         ]));
-        let sockets = tempfile::tempdir().expect("a temporary folder");
-        std::fs::set_permissions(&sockets, Permissions::from_mode(0o777)).expect("the folder's mode");
+        let sockets = tempfile::tempdir().expect("a temporary directory");
+        std::fs::set_permissions(&sockets, Permissions::from_mode(0o777)).expect("the directory's mode");
         let server = command("postgres")
             .args(["-p", &port.to_string(), "-h", "127.0.0.1", "--wal_level=logical", "-k"])
             .arg(sockets.path())
@@ -59,7 +59,7 @@ impl Postgres {
             server,
             _dir: dir,
         };
-        until("PostgreSQL does not answer", || {
+        until("PostgreSQL does not respond", || {
             database
                 .psql("SELECT 1")
                 .output()

@@ -23,7 +23,7 @@ impl Sandbox {
     /// Starts a script in the source directory. It stops at the first command that fails. Programs are searched in
     /// `paths` first.
     pub fn start(script: &str, paths: &[&Path]) -> Self {
-        let directory = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let source = paths::root().display();
         let script = format!("exec 2>&1\ncd '{source}'\n. tests/sandbox/functions\n{script}\necho {DONE}");
         let system = std::env::var_os("PATH").unwrap_or_default();

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The newest point most likely depends on this many of the last manifests.
+/// The newest restore point most likely depends on this many of the last manifests.
 const RECENT_MANIFESTS: usize = 3;
 
 /// Clones are the same bucket.
@@ -41,7 +41,8 @@ pub struct BucketState {
     pub freeze: Option<Duration>,
     /// The node whose write hangs.
     pub frozen: Option<usize>,
-    /// The last manifest that a node was told it had created, although the clean-up had deleted that number before.
+    /// The last manifest whose creation the bucket confirmed to a node, although the clean-up had already deleted a
+    /// manifest with that number.
     pub revived: Option<(usize, i64)>,
     objects: Objects,
     late: Vec<(Instant, LateRequest)>,

@@ -86,7 +86,7 @@ impl Damage {
         DATA_DIR.contains(&self.suffix)
     }
 
-    /// Whether the node may have to copy everything again, without any further fault.
+    /// Whether this damage alone may force the node to empty its data directory and copy everything again.
     pub fn may_cost_data_dir(&self) -> bool {
         self.stops || self.suffix == "meta.redb"
     }
@@ -143,7 +143,8 @@ impl Damage {
     }
 }
 
-/// The first file of large batches that has these bytes, and their position in it.
+/// Finds the first extent file that contains the bytes `wanted`. Returns its path, and the position of the bytes in the
+/// file.
 pub fn find_in_extents(files: &MemoryFs, wanted: &[u8]) -> io::Result<(PathBuf, u64)> {
     let dir = Path::new("/data/wal/extents");
     for entry in files.list(dir)? {

@@ -30,7 +30,7 @@ pub struct Endpoints {
     pub history: History,
 }
 
-/// No response came.
+/// Why a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
     /// No node listened: surely not done.

@@ -1,15 +1,19 @@
-//! The network between the nodes: every call, and every piece of its bodies, is an event that comes when the seed says.
+//! The network between the nodes. Every call, and every piece of its bodies, is an event whose time the seed
+//! determines.
 //!
 //! ```text
-//!   node A, its runtime:  Carrier::call --> Open, Ask, Ask ..    --+                  +--> answered by node B's services,
+//!   node A, its runtime:  Carrier::call --> Open, Ask, Ask ..    --+                  +--> handled by node B's services,
 //!                                                                  +--> queue by time +    in B's runtime
-//!   A gets the response  <-- Head, Answer, Answer ..               --+                  +
+//!   A gets the response  <-- Head, ResponsePiece ..                --+                  +
 //! ```
 //!
-//! What a stream carries comes in order, as by TCP; calls overtake each other. A way that is held carries nothing until
-//! it is free again, or for five seconds: then what was on its way is lost with its connections, as when a keep-alive
-//! fails. So is a lost call, which is never answered: its connection breaks as late. Votes and hand-overs may come
-//! twice. When a way is free again, some of its calls resume late, also those that their caller has given up.
+//! The data of one stream arrives in order, as with TCP, but calls can overtake each other. A *way* is one direction
+//! between two nodes. A blocked way delivers nothing until it is freed. After five seconds, its data in flight is lost
+//! and its connections break, as when a keep-alive fails. A lost call never gets a response, and its connection breaks
+//! after the same delay.
+//!
+//! Votes and leadership transfers may arrive twice. When a way is freed, some of its calls resume late, even calls that
+//! their caller has given up.
 //!
 //! The connections of clients are in [`sockets`].
 
@@ -158,7 +162,8 @@ impl Net {
         self.inner.lock().ways.entry((from, to)).or_default().drops_large = true;
     }
 
-    /// All calls of `from` to `to` are lost, until the way is freed. Calls in the other direction are answered.
+    /// Loses all calls from `from` to `to` until that direction is freed. Calls in the other direction still get
+    /// responses.
     pub fn drop_connections(&self, from: NodeId, to: NodeId) {
         self.inner.lock().ways.entry((from, to)).or_default().drops_connections = true;
     }
@@ -297,7 +302,7 @@ async fn forward(body: Body, net: Net, call: u64, event: impl Fn(u64, Option<Fra
     }
 }
 
-/// Answers a call in the node's runtime.
+/// Handles a call in the runtime of the called node.
 async fn respond(net: Net, call: u64, responses: SimulatedServer, request: http::Request<Body>) {
     let (parts, body) = responses.respond(request).await.into_parts();
     net.send(Event::Head {

@@ -81,7 +81,7 @@ pub enum Launch {
     WithoutClusterFlags,
     /// After two runs of `unsafe-recover`, with all members lost but this one.
     Recovered(usize),
-    /// The same, and the data directory is damaged then.
+    /// Like `Recovered`, but the data directory is damaged afterwards.
     RecoveredAndDamaged(usize),
 }
 

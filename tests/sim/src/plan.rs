@@ -20,7 +20,7 @@ pub struct Weather {
     pub delay: (u64, u64),
     /// How many pieces take up to twenty times the most.
     pub spikes: f64,
-    /// How many calls are never answered.
+    /// The share of calls that are lost, and never get a response.
     pub loss: f64,
     /// How many votes and hand-overs come twice.
     pub twice: f64,
@@ -113,7 +113,8 @@ pub enum Fault {
     Roles {
         /// The node.
         node: usize,
-        /// Milliseconds without roles. From 12 s on, it deletes its copies meanwhile.
+        /// How many milliseconds the node has no roles. If that is 12 s or more, the node deletes its replicas
+        /// meanwhile.
         lasts: u64,
     },
     /// A node's disk is full.
@@ -163,7 +164,7 @@ pub enum Fault {
     HandOver {
         /// Which of the store's ranges, counted round.
         range: usize,
-        /// To whom.
+        /// The node that receives the leadership.
         to: usize,
     },
 }
@@ -171,13 +172,13 @@ pub enum Fault {
 /// A mistake of an operator with a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorError {
-    /// Its data directory is copied. At the end, the copy is recovered and started on a spare machine.
+    /// The member's data directory is copied. At the end, the copy is recovered and started on a spare machine.
     Drill,
-    /// A copy of its data directory is started on a spare machine as it is.
+    /// An unchanged copy of the member's data directory is started on a spare machine.
     Copy,
-    /// Its data directory is copied, and put back at the end.
+    /// The member's data directory is copied, and is replaced with that outdated copy at the end.
     OldDataDir,
-    /// Until the end, a damaged data directory of another incarnation runs at its address.
+    /// Until the end, a node with a damaged data directory of another incarnation runs at the member's address.
     ForeignDataDir,
     /// It is started without its cluster flags, and with them at the end.
     NoFlags,
@@ -237,7 +238,7 @@ pub struct Plan {
     pub grows: bool,
     /// Whether the members are in three racks.
     pub has_racks: bool,
-    /// Whether the simulation goes on until the members have deleted the copies that they gave up.
+    /// Whether the simulation goes on until the members have deleted the replicas that they gave up.
     pub awaits_removals: bool,
     /// Whether it has exactly two faults of the fault model, at the same time.
     pub is_pair: bool,
@@ -347,8 +348,8 @@ impl Plan {
             });
             at += r.random_range(100..2_500);
         }
-        // All on one node, and it loses its disk once at most: what was acknowledged is on a majority, which outlives
-        // that.
+        // All these faults hit one node, which loses its disk at most once. Acknowledged records are on a majority, so
+        // they survive that loss.
         let node = r.random_range(0..if plan.grows { FIRST_MEMBERS } else { nodes });
         let mut faults = Vec::new();
         let kind = r.random_range(0..10);
@@ -404,7 +405,7 @@ impl Plan {
         self.partitions != 4 && self.links.is_none() && self.absent.is_none() && self.backup.lasting.is_none()
     }
 
-    /// Whether a member gives up copies.
+    /// Whether the plan makes a member give up replicas.
     pub fn moves_ranges(&self) -> bool {
         self.grows
             || self.nodes > FIRST_MEMBERS
@@ -422,9 +423,9 @@ impl Plan {
         if self.absent.is_some() { 500 } else { 5_000 }
     }
 
-    /// How long a consumer surely finds the tombstone of a value that it has read. The time counts from the start of a
-    /// pass of compaction, by the clock of its member, and the value is served until the pass ends. A copy that is lost
-    /// holds no tombstone back.
+    /// How long a consumer is guaranteed to find the tombstone of a value that it has read. The time counts from the
+    /// start of a compaction pass, by the clock of the compacting member, and the value is served until the pass ends.
+    /// A lost replica does not delay the removal of tombstones.
     pub fn promised_tombstone_ms(&self) -> u64 {
         use Fault::{Clock, Damage, OperatorError, Pause, Replace, Stall, Wipe};
         let shifts_time = self.has(|fault| matches!(fault, Pause { .. } | Stall { .. } | Clock { .. }));
@@ -451,7 +452,7 @@ impl Plan {
     }
 }
 
-/// The members of a growing store when the faults begin. Each has a copy of everything.
+/// The number of members that a growing store has when the faults begin. Each has a replica of every range.
 pub const FIRST_MEMBERS: usize = 3;
 
 /// The shortest time for which a node is unplugged. It exceeds the lease: a member that never loses its lease is

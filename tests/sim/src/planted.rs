@@ -83,7 +83,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         Bug::MigratesNoOffsets => plan.has_migrators(),
         Bug::DiscardsProgress => plan.backup.lasting == Some(LastingFault::UnreadableBatch),
         Bug::SkipsFence => plan.backup.fault == Some(BucketFault::FrozenBackupLeader),
-        // While the original process answers, the members refuse its copy anyway.
+        // While the original process responds, the members refuse its copy anyway.
         Bug::KeepsIncarnation => plan.episodes.iter().any(|drill| match drill.fault {
             Fault::OperatorError {
                 node: copied,

@@ -52,7 +52,8 @@ pub fn splits(world: &World) -> usize {
     view.ranges().filter(|row| !row.ancestors.is_empty()).count()
 }
 
-/// What still changes. `None`: no range splits, moves or is due to retire, and all replicas hold as much.
+/// Describes what is still changing. Returns `None` if no range is splitting, being reassigned or due to retire, and
+/// all replicas hold the same amount.
 pub fn unsettled(world: &World, plan: &Plan) -> Option<String> {
     if open_nodes(world).count() < plan.nodes {
         return Some("a node is not open".into());

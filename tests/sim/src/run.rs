@@ -30,7 +30,7 @@ use tokio::sync::watch;
 /// Milliseconds between two looks at all replicas.
 const COMPARE: u64 = 2_000;
 
-/// Milliseconds between two looks for damage, or for copies that have not settled.
+/// Milliseconds between two checks for damage, or for replicas that have not settled.
 const INTACT_CHECK_INTERVAL: u64 = 200;
 
 /// How a simulation ended.

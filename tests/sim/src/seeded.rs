@@ -1,9 +1,9 @@
 //! Clock and randomness of the process, taken from the simulation.
 //!
-//! The standard library, and every crate, asks the C library for both. A symbol of the program goes before one of a
-//! shared library, so the two functions here answer in its place: hash maps, ids, election times and wake-up orders
-//! then come from the seed, and time passes only as the simulation says. Other systems than Linux have other
-//! sources of randomness, so the simulation does not run there.
+//! The standard library and every crate get time and randomness from the C library. A symbol of the program takes
+//! precedence over a symbol of a shared library, so the two functions here replace those of the C library. Hash maps,
+//! ids, election times and wake-up orders then come from the seed, and time passes only as the simulation says. Systems
+//! other than Linux have other sources of randomness, so the simulation does not run there.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -54,7 +54,7 @@ fn next() -> u64 {
     z ^ (z >> 31)
 }
 
-/// The C library's.
+/// Replaces the C library's `clock_gettime`, and returns the simulated time while a simulation runs.
 ///
 /// # Safety
 ///

@@ -90,8 +90,8 @@ pub struct Shared {
     pub table_end: Mutex<i64>,
     /// The copies of both topics from the backup, once they are restored.
     pub restored: Mutex<Option<Restored>>,
-    /// Once the dropped topic is restored: the end of what was acknowledged, and what the response has named as
-    /// missing.
+    /// Set once the dropped topic is restored: the end of its acknowledged records, and the offsets that the restore
+    /// reported as missing.
     pub undone_drop: Mutex<Option<(i64, Vec<LackingOffsets>)>>,
     pub drills: Mutex<Vec<Drill>>,
 }
@@ -191,7 +191,7 @@ impl Clients {
         *self.stage.borrow() >= Stage::Healed
     }
 
-    /// A response that no client may get.
+    /// Reports a violation: `client` has received a response that no client may get.
     pub fn wrong(&self, client: &str, what: String) {
         self.endpoints.history.violate(Violation {
             invariant: "answers",

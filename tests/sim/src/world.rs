@@ -41,7 +41,7 @@ pub struct World {
     pub history: History,
     pub clients: Runtime,
     plan: Arc<Plan>,
-    /// One for each member, and a spare one for copies of their data directories.
+    /// One machine for each member, and a spare machine for copies of their data directories.
     machines: Vec<Machine>,
     /// A data directory that an operator has put aside.
     aside: Option<MemoryFs>,
@@ -69,7 +69,7 @@ struct Machine {
     behind: u64,
     /// Seconds that its wall clock is ahead.
     ahead: i64,
-    /// Its data directory was damaged, or replaced by an old copy.
+    /// Whether the machine's data directory was damaged, or replaced by an old copy.
     may_be_damaged: bool,
 }
 

@@ -1,4 +1,5 @@
-//! What declarations cost. Each is charged to the database or namespace that it is in, and ends with its drop.
+//! The memory that declarations are charged for. Each declaration is charged to the database or namespace that contains
+//! it, until the declaration is dropped.
 
 use super::CatalogState;
 use crate::catalog::accounts::Charge;
@@ -8,14 +9,15 @@ use serde::Serialize;
 
 /// The limit on all declarations of a store, in bytes.
 pub const MAX_DECLARED_BYTES: u64 = 128 << 20;
-/// The memory of a row in its indexes.
+/// The memory that the indexes use for one row.
 const ROW_BYTES: u64 = 64;
-/// A partition has an entry in each response that lists its topic.
+/// The charge for a partition, which needs an entry in each response that lists its topic.
 const PARTITION_BYTES: u64 = 256;
-/// A namespace, a database or a user. Their rows are far smaller, but some requests go through all of them.
+/// The charge for a namespace, a database or a user. Their rows are far smaller, but some requests iterate over all of
+/// these rows.
 const CONTAINER_BYTES: u64 = 8 << 10;
 
-/// The size of a row in a snapshot, and its memory in the indexes.
+/// The size of a row in a snapshot, plus the row's memory in the indexes.
 pub(crate) fn row_bytes(row: &impl Serialize) -> u64 {
     // Rows have only strings and numbers, which always have an encoding.
     ROW_BYTES + serde_json::to_vec(row).map_or(0, |json| json.len() as u64)
@@ -42,12 +44,12 @@ impl CatalogState {
         (self.scope_account(user.scope), CONTAINER_BYTES + grants)
     }
 
-    /// Adds the charge for a declaration, if there is room for it.
+    /// Adds the charge for a declaration, if the account has enough capacity left.
     pub(crate) fn admit(&mut self, charge: Charge) -> Result<(), CatalogError> {
         self.charges.admit(charge, MAX_DECLARED_BYTES)
     }
 
-    /// Refuses a new or changed topic that grows by more than its database has room for.
+    /// Refuses a new or changed topic that grows by more than the remaining capacity of its database.
     pub(super) fn check_capacity_for(&self, topic: &Topic) -> Result<(), CatalogError> {
         let before = self
             .topic_by_id(topic.id)

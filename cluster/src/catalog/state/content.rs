@@ -17,15 +17,15 @@ impl CatalogState {
             is_version_held,
             reassignments,
             backup,
-            // These hold data only while there is a namespace.
+            // These fields hold data only while there is a namespace.
             databases: _,
             topics: _,
             ranges: _,
             queues: _,
-            // The caller judges the members.
+            // The caller checks the members.
             members: _,
             banned: _,
-            // The store keeps these for itself.
+            // These fields are the store's own bookkeeping, not declarations.
             store: _,
             incarnation: _,
             store_version: _,
@@ -36,7 +36,7 @@ impl CatalogState {
             first_producer_id: _,
             version: _,
             permissions_version: _,
-            // These are derived from other fields, or temporary.
+            // These fields are derived from other fields, or temporary.
             namespace_names: _,
             databases_by_id: _,
             topics_by_id: _,

@@ -1,9 +1,9 @@
 //! Dropped topics, remembered for topics that are declared again under the same name.
 //!
-//! Kafka clients address topics by name and continue with a new topic of the same name. But they ignore a leader whose
-//! epoch is below the last one they saw. A leader epoch is the term of the partition's range, and terms only grow. The
-//! partitions of the new topic therefore go to the ranges of the old one. If such a range was retired, the range that
-//! takes its place raises its term.
+//! Kafka clients address topics by name, so they continue with a new topic of the same name. But they ignore a leader
+//! whose epoch is below the last epoch that they saw. A leader epoch is the term of the partition's range, and terms
+//! only grow. The partitions of the new topic therefore go to the ranges of the dropped topic. If such a range was
+//! retired, the range that replaces it raises its term.
 
 use super::super::model::Topic;
 use super::MAX_PARTITIONS;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage::ids::{RangeId, TopicId};
 
-/// Most names remembered. The topic dropped longest ago is forgotten first.
+/// The maximum number of dropped topics that are remembered. The topic that was dropped longest ago is forgotten first.
 const MAX_NAMES: usize = 4096;
 
 /// Dropped topics, the most recent at the end.
@@ -23,7 +23,7 @@ pub(super) struct Dropped(Vector<Arc<DroppedTopic>>);
 pub(super) struct DroppedTopic {
     pub(super) id: TopicId,
     name: String,
-    /// The last range of each partition of topics with this name, by partition number.
+    /// For each partition number, the range that last held this partition of a topic with this name.
     pub(super) ranges: Vec<RangeId>,
 }
 

@@ -1,7 +1,7 @@
 //! What the catalog knows of Kafka's groups: their coordinator ranges and their settings.
 //!
-//! A group is identified by its *group scope* and its id. The group scope is a database, a namespace or the store. A
-//! group ends with its group scope.
+//! A group is identified by its *group scope* and its id. The group scope is a database, a namespace or the store.
+//! Dropping a group scope deletes its groups.
 
 use super::CatalogState;
 use super::pool::DEFAULT_REPLICAS;
@@ -12,8 +12,8 @@ use crate::catalog::model::Scope;
 use storage::ids::{DatabaseId, RangeId};
 
 impl CatalogState {
-    /// The range that has the groups and readers with this [storage id](Scope::storage_id). `None` if their group scope
-    /// is not declared, or if the store has no namespace.
+    /// The range that stores the groups and readers of the group scope with this [storage id](Scope::storage_id).
+    /// `None` if the group scope is not declared, or if the store has no namespace.
     pub fn coordinator_range(&self, storage_id: DatabaseId) -> Option<RangeId> {
         match Scope::of_storage_id(storage_id) {
             Scope::Store => self.store_coordinator(),
@@ -25,11 +25,11 @@ impl CatalogState {
         self.ranges().find(|row| row.coordinates_store).map(|row| row.id)
     }
 
-    /// Gives the store's groups a coordinator range while there are namespaces. They keep it unless all its replicas
-    /// are lost.
+    /// Gives the store-wide groups a coordinator range, as long as the store has namespaces. The groups keep this range
+    /// unless all its replicas are lost.
     ///
-    /// They share the range of a namespace that has at least the default number of replicas. Otherwise they get a new
-    /// one.
+    /// The groups share the coordinator range of a namespace that has at least the default number of replicas. If there
+    /// is no such namespace, they get a new range.
     pub(super) fn place_store_groups(&mut self) {
         let is_intact = |state: &Self, id| state.range(id).is_some_and(|row| !row.lost);
         if let Some(current) = self.store_coordinator() {
@@ -51,7 +51,8 @@ impl CatalogState {
         }
     }
 
-    /// Whether the group scope with this storage id was dropped. False for one that this state has not seen yet.
+    /// Whether the group scope with this storage id was dropped. False for a new scope that this state has not seen
+    /// yet.
     pub fn has_ended(&self, storage_id: DatabaseId) -> bool {
         let group_scope = Scope::of_storage_id(storage_id);
         let was_declared = match group_scope {
@@ -73,7 +74,7 @@ impl CatalogState {
         self.group_settings.keys()
     }
 
-    /// Settings are charged to the group's scope, like declarations.
+    /// Sets or removes settings of a group. The settings are charged to the group scope, like declarations.
     pub(super) fn alter_group(
         &mut self,
         group_scope: &ScopeName,

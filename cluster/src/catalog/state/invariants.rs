@@ -1,4 +1,4 @@
-//! What holds after every command. See [`storage::CHECKS_INVARIANTS`].
+//! The invariants that hold after every command. See [`storage::CHECKS_INVARIANTS`].
 
 use super::CatalogState;
 
@@ -6,7 +6,7 @@ use super::CatalogState;
 const CHECKED_TOPICS: usize = 8;
 
 impl CatalogState {
-    /// Panics if the command that has led from `before` to this state has a bug.
+    /// Panics if this state violates an invariant. `before` is the state before the last command.
     pub(super) fn assert_invariants(&self, before: &Self) {
         assert_eq!(
             [self.namespaces.len(), self.databases.len(), self.topics.len()],

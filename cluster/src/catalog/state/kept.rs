@@ -1,7 +1,8 @@
 //! Dropped topics whose logs are kept until the backup has saved them.
 //!
-//! Such a topic has no name any more, and no request finds it. But its partitions still count in their ranges, so those
-//! are moved and split as before, and not retired. Its tenant pays for its rows until it is released.
+//! A kept topic has no name any more, and no request finds it. But its partitions still count in their ranges, so these
+//! ranges are reassigned and split as before, and are not retired. The tenant is charged for the topic's rows until the
+//! topic is released.
 
 use super::CatalogState;
 use super::charges::row_bytes;
@@ -15,26 +16,25 @@ use std::sync::Arc;
 use storage::ids::{RangeId, TopicId};
 use storage::planted::{self, Bug};
 
-/// A dropped topic that waits for the backup. It has the rows that may be dropped before it is saved.
+/// A dropped topic that waits for the backup. It holds copies of the related rows, because they may be dropped before
+/// the backup has saved the topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KeptTopic {
-    /// Its last row. Splits still change its ranges.
+    /// The topic's row at the time of the drop. Splits still update the ranges in this row.
     pub topic: Arc<Topic>,
-    /// Its namespace.
     pub namespace: Arc<Namespace>,
-    /// Its database.
     pub database: Arc<Database>,
-    /// Its queues.
     pub queues: Vec<Arc<Queue>>,
-    /// The settings of its share groups.
+    /// The settings of the share groups that have a queue on the topic.
     pub group_settings: Vec<((Scope, String), GroupSettings)>,
-    /// The coordinator ranges of its namespace and of the store.
+    /// The coordinator ranges of the topic's namespace and of the store.
     coordinators: BTreeSet<RangeId>,
     pub(super) charge: Charge,
 }
 
 impl KeptTopic {
-    /// The ranges with its records, and with the positions of its namespace's and the store's groups.
+    /// The ranges that hold the topic's records, and the ranges that hold the committed offsets of its namespace's
+    /// groups and of the store-wide groups.
     pub fn ranges(&self) -> BTreeSet<RangeId> {
         self.topic
             .partitions
@@ -51,12 +51,12 @@ impl CatalogState {
         self.backup.kept.values()
     }
 
-    /// One of them.
+    /// Looks up a dropped topic that waits for the backup.
     pub fn kept_topic(&self, id: TopicId) -> Option<&Arc<KeptTopic>> {
         self.backup.kept.get(&id)
     }
 
-    /// A topic that is declared or kept.
+    /// Looks up a topic that is either declared, or dropped and kept for the backup.
     pub fn stored_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topic_by_id(id)
             .or_else(|| self.kept_topic(id).map(|kept| &kept.topic))
@@ -67,13 +67,15 @@ impl CatalogState {
         self.was_dropped(id) && self.kept_topic(id).is_none()
     }
 
-    /// Keeps a topic that is being dropped, if the backup can save it. Otherwise takes it out of its ranges.
+    /// Keeps a topic that is being dropped, if the backup can save it. Otherwise removes the topic's partitions from
+    /// their ranges.
     pub(super) fn keep_or_unplace(&mut self, topic: &Arc<Topic>) {
         let Some(kept) = self.row_to_keep(topic) else {
             self.unplace(topic);
             return;
         };
-        // The namespace may be dropped next, and its coordinator range would be retired with the positions.
+        // Pin the coordinator ranges. Otherwise a drop of the namespace would retire its range, and lose the committed
+        // offsets.
         for range in &kept.coordinators {
             self.change_range(*range, |row| row.coordinated_namespaces += 1);
         }
@@ -109,7 +111,7 @@ impl CatalogState {
         kept.ranges().into_iter().all(is_intact).then_some(kept)
     }
 
-    /// Gives up the kept topics that match.
+    /// Releases the kept topics for which `matches` is true, so that their logs can be deleted.
     pub(super) fn release_kept(&mut self, matches: impl Fn(&KeptTopic) -> bool) {
         let released: Vec<_> = self.kept_topics().filter(|kept| matches(kept)).cloned().collect();
         for kept in released {

@@ -14,22 +14,20 @@ use storage::ids::{BrokerId, NodeId, RangeId};
 use uuid::Uuid;
 
 impl CatalogState {
-    /// The members, by broker id.
+    /// All members, sorted by broker id.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
         self.members.values()
     }
 
-    /// The member with this node id.
     pub fn member(&self, node: NodeId) -> Option<&Arc<Member>> {
         self.members().find(|member| member.node == Some(node))
     }
 
-    /// The member with this row name.
     pub fn member_named(&self, name: &str) -> Option<&Arc<Member>> {
         self.members().find(|member| member.name.as_deref() == Some(name))
     }
 
-    /// Whether the node was dropped. Members ignore such a node.
+    /// Whether the node was dropped, and so may never join the store again.
     pub fn is_banned(&self, node: NodeId) -> bool {
         self.banned.contains(&node)
     }
@@ -139,7 +137,8 @@ impl CatalogState {
         }
     }
 
-    /// A role that no member has. Once a member has joined the store, one must be able to vote, and one to hold data.
+    /// Returns a required role that no member has. Once any member has joined, the store needs a member that can vote,
+    /// and a member that can hold data.
     fn lacking_role(&self) -> Option<&'static str> {
         let joined = || self.members().filter(|member| member.phase == MemberPhase::Joined);
         if self.members().all(|member| member.phase == MemberPhase::Declared) {
@@ -212,7 +211,8 @@ impl CatalogState {
         Ok(())
     }
 
-    /// The row that the first node of a store has before it gets a name. It keeps its broker id.
+    /// Returns the row of `node` if that row has no name yet, as for the first node of a store. The caller reuses the
+    /// row, so that the node keeps its broker id.
     fn unnamed_row(&self, node: NodeId) -> Result<Option<Member>, CatalogError> {
         self.check_ban(node)?;
         match self.member(node).map(|member| (**member).clone()) {
@@ -305,7 +305,8 @@ impl CatalogState {
             ));
         }
         let row = self.find_range(range)?;
-        // A voter that lost its disk stays in the row while the range may not move. The leader may change meanwhile.
+        // Check only the added voters. A voter that lost its disk is no member any more, but stays in the row while the
+        // range can't be reassigned. The leader may change during that time.
         let mut added = voters.iter().filter(|node| !row.voters.contains(node));
         if let Some(stranger) = added.find(|node| self.member(**node).is_none()) {
             return Err(unknown(ObjectKind::Replica, stranger));
@@ -325,7 +326,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Refuses a peer address that another row has: addresses identify peers, too.
+    /// Refuses a peer address that another member has, because peers are also identified by their addresses.
     fn check_peer_address(&self, at: &str, of: BrokerId) -> Result<(), CatalogError> {
         host_and_port(at)?;
         let others = self.members().filter(|member| member.broker != of);
@@ -377,7 +378,8 @@ fn checked_url(text: String) -> Result<String, CatalogError> {
     }
 }
 
-/// An address that other nodes can connect to: `HOST:PORT`, IPv6 in brackets, no wildcard, no port 0.
+/// Parses an address that other nodes can connect to: `HOST:PORT`, with an IPv6 host in brackets. Wildcard addresses
+/// and port 0 are refused.
 fn host_and_port(text: &str) -> Result<(String, u16), CatalogError> {
     let wrong = || CatalogError::InvalidValue(format!("{text:?} is not a usable address; expected HOST:PORT"));
     let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
@@ -387,7 +389,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), CatalogError> {
         .unwrap_or(host)
         .parse::<std::net::IpAddr>()
         .is_ok_and(|ip| ip.is_unspecified());
-    // Longer than any DNS name.
+    // No DNS name is longer than 255 bytes.
     let bad = host.is_empty() || host.len() > 255 || host.contains(char::is_whitespace);
     if bad || wildcard || port == 0 || (bracketed.is_none() && host.contains(':')) {
         return Err(wrong());

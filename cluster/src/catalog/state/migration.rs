@@ -1,4 +1,4 @@
-//! Moves from Kafka in the catalog's state. A migration changes only hidden topics that it has declared.
+//! Migrations from Kafka in the catalog's state. A migration changes only the hidden topics that it has declared.
 
 use super::CatalogState;
 use crate::catalog::backup::{Restore, RestoreSpec, RestoreState};
@@ -16,13 +16,13 @@ impl CatalogState {
         topics.filter_map(|topic| Some((topic, topic.migrated_from.as_deref()?)))
     }
 
-    /// The topic that has taken a name, even if it is hidden.
+    /// Looks up a topic by name, even if a restore or a migration still hides the topic.
     pub fn declared_topic(&self, namespace: &str, database: &str, name: &str) -> Option<&Arc<Topic>> {
         let database = self.database(namespace, database)?;
         self.topics.get(&(database.id, name.to_owned()))
     }
 
-    /// A hidden topic of a migration.
+    /// Looks up a topic that a migration still hides, and returns it with its source in Kafka.
     pub fn migrating_topic(&self, id: TopicId) -> Option<(&Arc<Topic>, &KafkaSource)> {
         let topic = self.topic_by_id(id).filter(|topic| topic.is_restoring)?;
         Some((topic, topic.migrated_from.as_deref()?))
@@ -40,7 +40,7 @@ impl CatalogState {
             MigrationCommand::Discard(id) => {
                 let (_, source) = self.copy_of_migrating(id)?;
                 self.drop_topic(id)?;
-                let why = "the mover has discarded its last topic".to_owned();
+                let why = "the migrator has discarded its last topic".to_owned();
                 self.leave_migration(&source.cluster, id, RestoreState::Failed(why));
             }
             MigrationCommand::Finish { topic: id, offsets } => {
@@ -84,7 +84,7 @@ impl CatalogState {
 
     fn add_migrating(&mut self, migrating: MigratingTopic) -> Result<(), CatalogError> {
         let [namespace, database, name] = &migrating.path;
-        // Connectors recognise a topic by its uuid.
+        // Keep Kafka's uuid if possible, because connectors recognise a topic by its uuid.
         let mut uuid = migrating.source.uuid;
         if uuid.is_nil() || self.topics_by_uuid.contains_key(&uuid) {
             uuid = migrating.spare_uuid;
@@ -121,7 +121,8 @@ impl CatalogState {
         self.put_migrating(id, migrating)
     }
 
-    /// Offsets never fall, because a write up to the earlier ones may still be on its way.
+    /// Updates a topic that is being migrated. The declared offsets never decrease, because a write up to the earlier
+    /// offsets may still be in flight.
     fn continue_migrating(
         &mut self,
         id: TopicId,
@@ -162,7 +163,8 @@ impl CatalogState {
             .map(Arc::make_mut)
     }
 
-    /// Takes a topic out of its restore. `if_last`: the state of a restore that has no other topic.
+    /// Removes a topic from the restore that tracks its migration. If no topic remains, the restore gets the state
+    /// `if_last`.
     fn leave_migration(&mut self, cluster: &str, id: TopicId, if_last: RestoreState) {
         if let Some(restore) = self.running_migration(cluster) {
             restore.topics.retain(|(_, topic)| *topic != id);
@@ -174,5 +176,5 @@ impl CatalogState {
 }
 
 fn changed() -> CatalogError {
-    CatalogError::InvalidValue("another mover or a statement has changed the topic; repeat the command".to_owned())
+    CatalogError::InvalidValue("another migrator or a statement has changed the topic; repeat the command".to_owned())
 }

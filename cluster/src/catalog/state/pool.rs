@@ -1,5 +1,5 @@
-//! The pool of data ranges. Ranges are created for the first namespace of a replication factor, and more when members
-//! join or ranges split.
+//! The pools of data ranges, one for each replication factor. The first namespace with a replication factor creates the
+//! ranges of its pool. The pool grows when members join or ranges split.
 
 use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Topic};
@@ -10,25 +10,27 @@ use storage::ids::{NodeId, RangeId};
 
 /// Each replication factor's pool has this many ranges for each member that holds data. Splits add more.
 const RANGES_PER_MEMBER: usize = 2;
-/// A pool whose ranges all lack voters gets a further one, up to this many times its usual size.
+/// If all ranges of a pool lack voters, the pool gets an extra range. This factor limits that growth, relative to the
+/// pool's usual size.
 const MAX_POOL_GROWTH: usize = 4;
 /// The replication factor of a namespace that declares none.
 pub(super) const DEFAULT_REPLICAS: u8 = 3;
-/// Most replicas of one range. More don't make writes safer in practice.
+/// The maximum number of replicas of a range. More replicas don't make writes safer in practice.
 pub const MAX_REPLICAS: u8 = 7;
 
-/// Why a range should get no new partitions. The first field weighs most.
+/// Reasons why a range should get no new partitions. Ranges are compared by the first field first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
-    /// It has no majority without the avoided members.
+    /// The range has no majority without the avoided members.
     is_down: bool,
-    /// It has fewer voters than its pool's replication factor gives. New ones must first copy all its records.
+    /// The range has fewer voters than its replication factor requires. New voters must first copy all its records.
     lacks_voters: bool,
 }
 
 impl CatalogState {
-    /// The number of replicas that each range should have: the highest factor among the namespaces that use it, else
-    /// the factor it was created for. At most the number of members that hold data.
+    /// The number of replicas that each range should have. This is the highest replication factor among the namespaces
+    /// that use the range. An unused range has the factor that it was created for. The number never exceeds the number
+    /// of members that hold data.
     pub fn replicas_wanted(&self) -> BTreeMap<RangeId, usize> {
         let mut wanted: BTreeMap<RangeId, usize> = BTreeMap::new();
         let mut want = |range: RangeId, replicas: usize| {
@@ -55,15 +57,16 @@ impl CatalogState {
         wanted
     }
 
-    /// The number of replicas that a replication factor gives with the present members.
+    /// The number of replicas for a replication factor, limited by the current number of members that hold data.
     pub fn replicas(&self, replication: Option<u8>) -> usize {
         usize::from(replication.unwrap_or(DEFAULT_REPLICAS))
             .min(self.holders().count())
             .max(1)
     }
 
-    /// The number of replicas that must have a topic's record before it is acknowledged: its `min.insync.replicas`, up
-    /// to a majority of the replicas that it should have. `None` if the topic does not ask for several.
+    /// The number of replicas that must have a topic's record before it is acknowledged. This is the topic's
+    /// `min.insync.replicas`, limited to a majority of the replicas that the topic should have. `None` if the setting
+    /// is unset or at most 1.
     pub fn min_in_sync(&self, topic: &Topic) -> Option<u32> {
         let requested = topic.min_in_sync.filter(|count| *count > 1)?;
         let replicas = self.replicas(self.namespace(&topic.namespace_name)?.replication);
@@ -75,7 +78,6 @@ impl CatalogState {
         row.ok_or_else(|| CatalogError::InvalidValue(format!("there is no range {id}")))
     }
 
-    /// One data range.
     pub fn range(&self, id: RangeId) -> Option<&Arc<RangeRow>> {
         self.ranges.get(&id)
     }
@@ -116,7 +118,7 @@ impl CatalogState {
         id.0 >= self.next.range
     }
 
-    /// Removes a range that holds nothing. The pool gets a new one when it is needed.
+    /// Removes an empty range. The pool creates a new range when it needs one.
     pub(super) fn remove_range(&mut self, id: RangeId) -> Result<(), CatalogError> {
         if self
             .range(id)
@@ -130,7 +132,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// The ranges that hold nothing, and that their pools don't need for new partitions. The newest first.
+    /// The empty ranges that their pools don't need for new partitions, the newest first.
     pub(crate) fn spare_ranges(&self) -> Vec<RangeId> {
         let factors: BTreeSet<Option<u8>> = self.ranges().map(|row| row.replication).collect();
         let mut spare = Vec::new();
@@ -164,7 +166,8 @@ impl CatalogState {
         if founders.is_empty() {
             return;
         }
-        // A new range has all its voters at once. That helps only if they exist, and a majority of them runs.
+        // A new range starts with all its voters. So an extra range helps only if there are enough members, and a
+        // majority of the voters is running.
         let replicas = self.replicas(replication);
         let running = founders.iter().filter(|node| !self.avoided.contains(node)).count();
         let would_be_complete = founders.len() >= replicas && running > replicas / 2;
@@ -198,7 +201,7 @@ impl CatalogState {
         }))
     }
 
-    /// Adds a row under the next id, and returns that.
+    /// Adds a range under the next free id, and returns the id.
     pub(super) fn add_range(&mut self, row: RangeRow) -> RangeId {
         let id = RangeId(self.next.range);
         self.next.range += 1;
@@ -206,8 +209,9 @@ impl CatalogState {
         id
     }
 
-    /// Places new partitions until the topic has `wanted`. If the topic continues a dropped one, its partitions go to
-    /// the same ranges; others to the least used range of the pool with the least [`Drawbacks`].
+    /// Places new partitions until the topic has `wanted` partitions. If the topic continues a dropped topic, each
+    /// partition goes to the range that it had there. Every other partition goes to the least used range among those
+    /// with the fewest [`Drawbacks`].
     pub(super) fn place_partitions(&mut self, topic: &mut Topic, wanted: u32) {
         let replication = self.namespace_by_id(topic.namespace).and_then(|row| row.replication);
         self.grow_pool(replication);
@@ -219,16 +223,17 @@ impl CatalogState {
         let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
-            // A restore raises the terms anyway, and may be needed because the earlier range is down.
+            // A restored topic avoids an earlier range that is down. A restore raises the terms anyway, and the outage
+            // may be the reason for the restore.
             let is_usable = |drawbacks: &Drawbacks| !topic.is_restoring || !drawbacks.is_down;
-            let place = match load
+            let target = match load
                 .iter()
                 .position(|(drawbacks, _, id)| Some(id) == earlier && is_usable(drawbacks))
             {
                 Some(at) => load.get_mut(at),
                 None => load.iter_mut().min(),
             };
-            let Some((_, count, id)) = place else { return };
+            let Some((_, count, id)) = target else { return };
             if earlier.is_some_and(|earlier| self.was_removed(*earlier)) {
                 successors.insert(*id);
             }

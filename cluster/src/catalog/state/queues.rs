@@ -17,13 +17,14 @@ use storage::ids::{QueueId, TopicId};
 /// The limit on the declarations of all queues, in bytes.
 const MAX_QUEUE_BYTES: u64 = 64 << 20;
 
-/// Lists and the backup have an entry for each partition of a queue.
+/// The charge for each partition of a queue, because listings and the backup have an entry for each partition.
 const PARTITION_BYTES: u64 = 256;
 
-/// A topic remembers so many dropped message groups, in eight bytes each.
+/// The number of dropped message groups that each topic remembers. Each takes eight bytes.
 const MAX_DROPPED_GROUPS: usize = 64;
 
-/// The group scope of a share group, the group, the topic, and the only partition.
+/// Identifies a queue by name: the group scope (only for a share group), the group's name, the topic, and the partition
+/// (only for a queue of one partition).
 type NameKey = (Option<Scope>, Arc<str>, TopicId, Option<u32>);
 
 /// The declared queues.
@@ -86,7 +87,7 @@ fn charge(queue: &Queue) -> Charge {
 }
 
 impl DeclaredQueues {
-    /// Adds a queue with a new id, unless one has the same name.
+    /// Adds a queue with a new id, unless a queue with the same name exists.
     pub(super) fn add(&mut self, queue: Queue) {
         if !self.by_name.contains_key(&name_key(&queue)) {
             self.last_id.0 += 1;
@@ -104,7 +105,8 @@ impl DeclaredQueues {
         Ok(())
     }
 
-    /// A copy in which some of the queues are changed, if their accounts have room for that.
+    /// Returns a copy in which `change` is applied to each of `queues`. Fails if an account lacks the capacity for the
+    /// change.
     fn with_changed<'q>(
         &self,
         queues: impl Iterator<Item = &'q Arc<Queue>>,
@@ -139,7 +141,7 @@ impl DeclaredQueues {
 }
 
 impl CatalogState {
-    /// All queues, by topic.
+    /// All queues, sorted by topic.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.queues.by_id.values()
     }
@@ -150,23 +152,24 @@ impl CatalogState {
         self.queues.by_id.range(all).map(|(_, queue)| queue)
     }
 
-    /// One queue.
     pub fn queue(&self, topic: TopicId, id: QueueId) -> Option<&Arc<Queue>> {
         self.queues.by_id.get(&(topic, id))
     }
 
-    /// Whether the queue existed and was dropped. False for one that this state has not seen yet.
+    /// Whether the queue existed and was dropped. False for a new queue that this state has not seen yet.
     pub fn was_queue_dropped(&self, topic: TopicId, id: QueueId) -> bool {
         id <= self.queues.last_id && self.queue(topic, id).is_none()
     }
 
-    /// Whether this is the name of one of the topic's last dropped message groups. It may have been declared again.
+    /// Whether a message group with this name was recently dropped from the topic. The group may have been declared
+    /// again since.
     pub fn was_message_group(&self, topic: TopicId, group: &str) -> bool {
         let dropped = self.queues.dropped.get(&topic);
         dropped.is_some_and(|hashes| hashes.contains(&name_hash(group)))
     }
 
-    /// The message groups of this name: one for the whole topic, or one for each of some partitions.
+    /// The queues of the message group with this name: either one queue for the whole topic, or separate queues for
+    /// single partitions.
     pub fn message_queues(&self, topic: TopicId, group: &str) -> impl Iterator<Item = &Arc<Queue>> + use<'_> {
         let key = |partition| (None, Arc::from(group), topic, partition);
         self.queues
@@ -186,7 +189,7 @@ impl CatalogState {
             .take_while(move |queue| *queue.group == *group)
     }
 
-    /// The queues of a group scope's share groups, from a group id on.
+    /// The queues of the share groups in a group scope, sorted by group id and starting at `group`.
     pub fn share_queues_from(&self, group_scope: Scope, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
         let later = self
             .queues
@@ -197,7 +200,7 @@ impl CatalogState {
             .take_while(move |queue| queue.share_group_scope() == Some(group_scope))
     }
 
-    /// The rules that a queue has now.
+    /// The current rules of a queue. For a share group, they are derived from the group's settings.
     pub fn queue_rules(&self, queue: &Queue) -> QueueRules {
         match &queue.kind {
             QueueKind::Share(group_scope) => self.group_settings(*group_scope, &queue.group).share_rules(),
@@ -241,13 +244,15 @@ impl CatalogState {
         Ok(CatalogReply::Done)
     }
 
-    /// The queues once a topic has gained these partitions, if their accounts have room for that.
+    /// Returns a copy of the queues that covers the `added` partitions of a topic. Fails if an account lacks the
+    /// capacity.
     fn grown_queues(&self, topic: TopicId, added: Range<u32>) -> Result<DeclaredQueues, CatalogError> {
         let whole = self.queues_of(topic).filter(|queue| queue.only_partition().is_none());
         let mut grown = self
             .queues
             .with_changed(whole, |queue| queue.starts.resize(added.end as usize, 0))?;
-        // Redis clients declare a group in each partition. One that has them all gets the new ones, too.
+        // Redis clients declare a separate queue for each partition. A group that has queues for all existing
+        // partitions gets queues for the new partitions, too.
         for first in self.queues_of(topic).filter(|queue| queue.only_partition() == Some(0)) {
             if self.message_queues(topic, &first.group).count() < added.start as usize {
                 continue;
@@ -297,7 +302,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Removes all that is known of a topic's queues.
+    /// Drops a topic's queues, and forgets its dropped message groups.
     pub(super) fn drop_queues_of(&mut self, topic: TopicId) {
         self.drop_queues(self.queues_of(topic).map(|queue| (topic, queue.id)).collect());
         self.queues.dropped.remove(&topic);

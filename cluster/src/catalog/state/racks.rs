@@ -3,10 +3,10 @@
 use super::CatalogState;
 use storage::ids::NodeId;
 
-/// A member that may get a copy or a vote. `rank` decides among those in equally used racks: the least one first.
+/// A member that may get a replica or a vote. Among candidates in equally used racks, the lowest `rank` wins.
 pub struct Candidate<Rank> {
     pub node: NodeId,
-    /// It is chosen only if there is no other, whatever its rack.
+    /// Whether to choose this member only if no other candidate is left, regardless of racks.
     pub is_last_resort: bool,
     pub rank: Rank,
 }
@@ -24,13 +24,13 @@ impl CatalogState {
         nodes.iter().filter(is_near).count()
     }
 
-    /// A rack with several of these voters, whose failure would leave no majority.
+    /// Finds a rack that has several of these voters, and whose failure would leave no majority.
     pub fn crowded_rack(&self, voters: &[NodeId]) -> Option<&str> {
         let is_crowded = |count: usize| count > 1 && count * 2 >= voters.len();
         self.rack(*voters.iter().find(|node| is_crowded(self.in_rack_of(**node, voters)))?)
     }
 
-    /// Chooses up to `count` candidates, as evenly over the racks as possible. Returns the best one first.
+    /// Chooses up to `count` candidates, spread as evenly over the racks as possible. The best candidate comes first.
     pub(crate) fn choose<Rank: Ord + Copy>(&self, mut candidates: Vec<Candidate<Rank>>, count: usize) -> Vec<NodeId> {
         let mut chosen = Vec::new();
         while chosen.len() < count {

@@ -1,8 +1,8 @@
-//! Restores in the catalog's state. Everything is matched by name, and gets new ids. What exists already stays as it
-//! is.
+//! Restores in the catalog's state. Saved objects are matched with existing objects by name. A missing object is
+//! created with a new id, and an existing object is not changed.
 //!
-//! Restored topics, users and groups are charged, but never refused for lack of room: they did fit when they were
-//! saved.
+//! Restored topics, users and groups are charged, but never refused for lack of capacity, because they did fit when
+//! they were saved.
 
 use super::CatalogState;
 use crate::catalog::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use storage::ids::{TopicId, UserId};
 use uuid::Uuid;
 
-/// Most restores that the catalog lists. A new one replaces the oldest that has ended.
+/// The maximum number of restores that the catalog lists. A new restore replaces the oldest restore that has ended.
 const MAX_RESTORES: usize = 32;
 
 impl CatalogState {
@@ -36,7 +36,8 @@ impl CatalogState {
             BackupCommand::BeginRestore { spec, saved, report } => self.begin_restore(spec, &saved, report)?,
             BackupCommand::SkipDamaged { id, report } => {
                 if let Some(restore) = self.add_to_report(id, report) {
-                    // The backup must not continue with objects that the topics do not match.
+                    // The restored topics now differ from the saved objects, so the backup must not reuse those
+                    // objects.
                     self.change_restored(&restore, |topic| topic.restored_from = None)?;
                 }
             }
@@ -164,7 +165,8 @@ impl CatalogState {
             ..saved.clone()
         };
         self.next.topic += 1;
-        // Connectors recognise a topic by its uuid. A copy under another name leaves it to the original.
+        // Connectors recognise a topic by its uuid. A topic that is restored under another name therefore gets a new
+        // uuid, and the original keeps its own.
         let is_copy = spec
             .topic
             .as_ref()
@@ -184,14 +186,15 @@ impl CatalogState {
         restores.find(|restore| restore.spec.id == id && restore.state == RestoreState::Running)
     }
 
-    /// Returns the restore. `None` if it does not run.
+    /// Adds entries to the report of a running restore, and returns the restore. `None` if no such restore is running.
     fn add_to_report(&mut self, id: Uuid, report: RestoreReport) -> Option<Arc<Restore>> {
         let restore = self.running_restore(id)?;
         Arc::make_mut(restore).report.add(report);
         Some(restore.clone())
     }
 
-    /// Returns the restore as it was. `None` if it does not run.
+    /// Ends a running restore with `state`, and returns the restore as it was before. `None` if no such restore is
+    /// running.
     fn end_restore(&mut self, id: Uuid, state: RestoreState) -> Option<Arc<Restore>> {
         let restore = self.running_restore(id)?;
         let ended = Restore {
@@ -212,7 +215,8 @@ impl CatalogState {
         Ok(())
     }
 
-    /// A group scope that was dropped since the command was proposed takes its groups with it.
+    /// Adds the restored group settings and queues. Skips the groups whose group scope was dropped after the command
+    /// was proposed.
     fn restore_groups(&mut self, groups: Vec<((Scope, String), GroupSettings)>, queues: Vec<Queue>) {
         for (key, settings) in groups {
             if self.has_scope(key.0) && !self.group_settings.contains_key(&key) {
@@ -256,7 +260,7 @@ impl CatalogState {
         let Self {
             default_retain_ms,
             quotas,
-            // Other steps of the restore use these.
+            // Other steps of the restore use these fields.
             store: _,
             namespaces: _,
             databases: _,
@@ -265,7 +269,7 @@ impl CatalogState {
             queues: _,
             users: _,
             next: _,
-            // A backup does not hold these.
+            // A backup does not hold these fields.
             incarnation: _,
             store_version: _,
             is_version_held: _,
@@ -281,7 +285,7 @@ impl CatalogState {
             first_producer_id: _,
             version: _,
             permissions_version: _,
-            // These are derived from other fields, or temporary.
+            // These fields are derived from other fields, or temporary.
             namespace_names: _,
             databases_by_id: _,
             topics_by_id: _,

@@ -1,17 +1,18 @@
-//! The default retention. A topic takes it when it is declared, so a later change of the default deletes nothing.
+//! The default retention. A topic copies the default when it is declared, so a later change of the default deletes
+//! nothing.
 
 use super::CatalogState;
 use crate::catalog::{CatalogError, CleanupPolicy, TopicSpec};
 use std::sync::Arc;
 
 impl CatalogState {
-    /// The store's default, in milliseconds.
+    /// The store's default retention for new topics, in milliseconds.
     pub fn default_retain_ms(&self) -> Option<u64> {
         self.default_retain_ms
     }
 
-    /// The milliseconds for which a new topic keeps its records; `None`: for ever. Compacted topics take no default,
-    /// because it would delete the newest record of a key.
+    /// The retention of a new topic in milliseconds. `None` keeps records for ever. The default does not apply to
+    /// compacted topics, because retention would delete the newest record of a key.
     pub fn retain_ms_for(&self, namespace: &str, spec: &TopicSpec) -> Option<u64> {
         // A Kafka client asks for no limit with -1, which leaves `retain_ms` unset.
         let has_own = spec.retain_ms.is_some() || spec.kafka_configs.contains_key("retention.ms");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use storage::ids::RangeId;
 use uuid::Uuid;
 
-/// The declarations of a store, without its members, ranges and authentications. Cheap to clone.
+/// The declarations of a store, without its members, ranges and authentication history. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, derive_more::Deref)]
 #[serde(from = "Rows", into = "Rows")]
 #[deref(forward)]
@@ -18,7 +18,6 @@ pub struct SavedCatalog(Arc<CatalogState>);
 
 /// The content of a [`SavedCatalog`], without indexes.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct SavedRows {
     pub store: Option<Uuid>,
     pub default_retain_ms: Option<u64>,
@@ -33,7 +32,8 @@ pub struct SavedRows {
     pub next_producer_id: i64,
 }
 
-/// Clears the fields that only the saved store can use, such as its ranges. So a split changes no saved declaration.
+/// Clears the fields that have a meaning only in the saved store, such as range ids. A split therefore changes no saved
+/// declaration.
 impl From<SavedRows> for SavedCatalog {
     fn from(rows: SavedRows) -> Self {
         let mut state = CatalogState {
@@ -68,7 +68,7 @@ impl From<SavedRows> for SavedCatalog {
         for row in rows.users {
             state.users.insert(row.name.clone(), Arc::new(row));
         }
-        // This builds the indexes.
+        // The conversion through `Rows` builds the indexes.
         Rows::from(&state).into()
     }
 }
@@ -90,7 +90,7 @@ impl From<SavedCatalog> for Rows {
 }
 
 impl SavedCatalog {
-    /// The same with these topics in place of its own, and without queues.
+    /// Returns a copy whose topics are replaced by `topics`, and which has no queues.
     pub fn with_topics(&self, topics: impl Iterator<Item = Topic>) -> Self {
         let mut state = CatalogState::clone(self);
         state.topics.clear();
@@ -103,7 +103,7 @@ impl SavedCatalog {
         Self(Arc::new(state))
     }
 
-    /// Only the store's id, and the namespace with this name if it has one.
+    /// Returns a catalog with only the store's id and the namespace `name`, if that namespace exists.
     pub fn only_namespace(&self, name: &str) -> Self {
         let namespace = self.namespace(name).map(|row| (name.to_owned(), row.clone()));
         Self(Arc::new(CatalogState {
@@ -115,7 +115,7 @@ impl SavedCatalog {
 }
 
 impl CatalogState {
-    /// What a backup holds of this state.
+    /// The part of this state that a backup holds.
     pub fn to_saved(&self) -> SavedCatalog {
         self.saved_rows().into()
     }
@@ -132,7 +132,7 @@ impl CatalogState {
             users,
             quotas,
             next,
-            // Their accessors list these.
+            // Topics and queues are read through their accessor methods below.
             topics: _,
             queues: _,
             // A restored store has its own members, ranges, backup and history.
@@ -151,7 +151,7 @@ impl CatalogState {
             first_producer_id: _,
             version: _,
             permissions_version: _,
-            // These are derived from other fields, or temporary.
+            // These fields are derived from other fields, or temporary.
             namespace_names: _,
             databases_by_id: _,
             topics_by_id: _,
@@ -176,14 +176,14 @@ impl CatalogState {
         }
     }
 
-    /// Whether this state can have followed `earlier`. That is false for a store that was set back to an old data
+    /// Whether this state can be a later version of `earlier`. It can't if the store was rolled back to an old data
     /// directory.
     pub fn follows(&self, earlier: &Self) -> bool {
         let is_same = |old: &Arc<Topic>| self.topic_by_id(old.id).is_none_or(|now| now.uuid == old.uuid);
         self.next.topic >= earlier.next.topic && earlier.topics().all(is_same)
     }
 
-    /// The scope that has the same name here as `scope` has in `other`.
+    /// Translates a scope of the state `other` to the scope with the same name in this state.
     pub fn same_scope(&self, other: &Self, scope: Scope) -> Option<Scope> {
         Some(match scope {
             Scope::Store => Scope::Store,

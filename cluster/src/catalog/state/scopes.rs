@@ -6,7 +6,7 @@ use crate::catalog::model::Scope;
 use storage::ids::NamespaceId;
 
 impl CatalogState {
-    /// The store, its namespaces and their databases.
+    /// All scopes: the store, its namespaces and their databases.
     pub fn scopes(&self) -> impl Iterator<Item = Scope> {
         let namespaces = self.namespace_names.keys().copied().map(Scope::Namespace);
         let databases = self.databases_by_id.keys().copied().map(Scope::Database);
@@ -35,7 +35,7 @@ impl CatalogState {
         }
     }
 
-    /// The namespace that a scope is, or is in.
+    /// The namespace of a namespace scope or a database scope. `None` for the store, or for an unknown database.
     pub fn namespace_of(&self, scope: Scope) -> Option<NamespaceId> {
         match scope {
             Scope::Store => None,
@@ -57,7 +57,7 @@ impl CatalogState {
         self.scopes_around(inner).any(|around| around == outer)
     }
 
-    /// How the full names of the topics in a declared scope begin, such as `shop.orders.`.
+    /// The common prefix of the full topic names in a declared scope, such as `shop.orders.`.
     pub fn name_prefix(&self, scope: Scope) -> String {
         let namespace = self.namespace_of(scope).and_then(|id| self.namespace_by_id(id));
         let database = scope.database().and_then(|id| self.database_by_id(id));

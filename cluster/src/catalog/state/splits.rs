@@ -19,8 +19,9 @@ impl CatalogState {
         parent.is_some_and(|parent| parent.split.as_ref().is_some_and(|split| split.child == row.id))
     }
 
-    /// Demands a term above `term` of a range, and keeps its descendants ahead of it. A member that has missed a split
-    /// reports the parent's term as the leader epoch of the child's partitions, and clients ignore lower ones from then on.
+    /// Requires the term of a range to exceed `term`, and the terms of its descendants to be higher still. A member
+    /// that has missed a split reports the parent's term as the leader epoch of the child's partitions, and clients
+    /// then ignore lower epochs.
     pub(super) fn raise_min_term(&mut self, range: RangeId, term: u64) {
         if self.range(range).is_none_or(|row| row.min_term >= term) {
             return;
@@ -49,7 +50,7 @@ impl CatalogState {
             let indexes = (0..).zip(&topic.partitions).filter(|(_, of)| **of == range);
             indexes.map(|(index, _)| PartitionId { topic: topic.id, index })
         });
-        // At even distances, so that the child gets the same share of each large topic.
+        // Choose the partitions at even intervals, so that the child gets the same share of each large topic.
         let due = |seen: u64| seen * u64::from(count) / u64::from(parent.partitions);
         let chosen = (0..).zip(of_range).filter(|(seen, _)| due(seen + 1) > due(*seen));
         let partitions = chosen.map(|(_, id)| id).collect();
@@ -66,7 +67,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Does nothing if the split is complete already.
+    /// Gives the chosen partitions to the child. Does nothing if the split is complete already.
     pub(super) fn finish_split(&mut self, range: RangeId, child: RangeId, index: LogIndex) {
         let split = self.range(range).and_then(|row| row.split.clone());
         let Some(split) = split.filter(|split| split.child == child) else {

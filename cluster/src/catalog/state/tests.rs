@@ -92,8 +92,8 @@ fn a_recreated_topic_is_another_incarnation() {
     assert!(s.topic("shop", "orders", "a").unwrap().id > first.id);
 }
 
-/// librdkafka ignores a leader whose epoch is below the last one it saw, and an epoch is the term of the partition's
-/// range.
+/// librdkafka ignores a leader whose epoch is below the last epoch that it saw. The epoch is the term of the
+/// partition's range.
 #[test]
 fn a_topic_declared_again_keeps_its_ranges() {
     let mut s = with_database();
@@ -336,7 +336,7 @@ fn every_command_reads_as_it_was_written() {
     }
 }
 
-/// An older member that ignored an unknown field would hold another catalog than the others.
+/// An older member that ignored an unknown field would end up with a different catalog than the other members.
 #[test]
 fn commands_with_unknown_fields_are_refused() {
     let newer = [

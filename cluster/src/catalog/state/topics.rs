@@ -11,7 +11,7 @@ use storage::ids::TopicId;
 use uuid::Uuid;
 
 impl CatalogState {
-    /// Applies a command, unless it adds a topic to a database that then has more than `max`.
+    /// Applies a command, unless it adds a topic to a database that then has more than `max` topics.
     pub(super) fn apply_with_topic_limit(
         &mut self,
         max: u32,
@@ -76,7 +76,8 @@ impl CatalogState {
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }
 
-    /// Gives a new topic its partitions. It continues the last dropped topic of its name.
+    /// Places the partitions of a new topic. The topic continues the last dropped topic with the same name, if there is
+    /// one.
     pub(super) fn place_new_topic(&mut self, topic: &mut Topic, partitions: u32) {
         topic.previous = self.dropped.last(&topic.full_name()).map(|dropped| PreviousTopic {
             topic: dropped.id,
@@ -101,7 +102,7 @@ impl CatalogState {
         let needs_capacity = changes
             .iter()
             .any(|change| !is_of_retention(change) && differs(&topic, change));
-        // Check these first: placing partitions changes the state.
+        // Check the cleanup settings first, because placing partitions changes the state.
         for change in &changes {
             if let TopicChange::Cleanup(change) = change {
                 topic.cleanup.apply(*change);
@@ -148,7 +149,8 @@ impl CatalogState {
     }
 }
 
-/// Whether a change has an effect. Members propose what clients ask for, because their own view may be outdated.
+/// Whether a change would alter the topic. Members also propose changes without effect, because their own view may be
+/// outdated.
 fn differs(topic: &Topic, change: &TopicChange) -> bool {
     match change {
         TopicChange::Partitions(count) => topic.partitions.len() != *count as usize,
@@ -164,7 +166,8 @@ fn differs(topic: &Topic, change: &TopicChange) -> bool {
     }
 }
 
-/// A tenant without room in the catalog must still be able to free its disk space. These changes add a few bytes.
+/// Whether a change sets the retention, or removes a Kafka setting. Such a change adds a few bytes at most, and needs
+/// no capacity: a tenant that has used up its share of the catalog must still be able to free disk space.
 fn is_of_retention(change: &TopicChange) -> bool {
     const MAX_DIGITS: usize = 20;
     match change {

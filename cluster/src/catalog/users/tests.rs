@@ -255,7 +255,8 @@ fn the_last_owner_of_the_store_stays_while_it_has_users() {
     assert!(s.is_open(), "without the last user the store is open");
 }
 
-/// Nothing is lost there: the operator of the data directory can still declare an owner.
+/// A store that never had an owner loses nothing: an operator with access to the data directory can still declare an
+/// owner.
 #[test]
 fn a_store_may_begin_with_users_without_an_owner() {
     let mut s = with_topics();

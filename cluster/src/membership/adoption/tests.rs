@@ -42,7 +42,7 @@ fn greeting(node: u128, store: Option<u128>, occupied: bool) -> Greeting {
     }
 }
 
-/// The finding for node 2 at the address of a row that names `row`.
+/// The finding when node 2 is at the address of a member whose row names the node `row`.
 fn finding(row: Option<u128>, store: Option<u128>, occupied: bool) -> Result<Finding, String> {
     let state = state(row);
     let greeting = greeting(2, store, occupied);
@@ -83,7 +83,8 @@ fn a_node_that_is_too_old_for_the_store_is_not_adopted() {
     assert!(why.contains("version 2") && why.contains("upgrade that node"), "{why}");
 }
 
-/// The finding for another node at the address of member `two`, which is node 2 and silent.
+/// The finding when the node of `greeting` is at the address of member `two`. That member is bound to node 2, and is
+/// silent.
 fn in_its_place(may: Result<(), String>, greeting: &Greeting) -> Result<Finding, String> {
     let mut state = state(Some(2));
     let joined = MemberCommand::Joined { node: NodeId(2) };
@@ -101,13 +102,13 @@ fn a_silent_member_is_replaced_by_an_empty_node_with_another_id_only() {
         let refused = in_its_place(Err("range 1 has no leader".into()), &blank);
         assert!(matches!(refused, Err(why) if why.contains("range 1")));
     }
-    // Silent for this member, but alive.
+    // Node 2 seems silent to this member, but it is alive and responds to Hello.
     assert_eq!(
         in_its_place(Ok(()), &greeting(2, Some(1), true)),
         Ok(Finding::Met(NodeId(2)))
     );
     for other in [
-        // With its old id, or that of another member.
+        // An empty node must not use the member's old id, or the id of another member.
         greeting(2, None, false),
         greeting(1, None, false),
         greeting(3, Some(5), true),

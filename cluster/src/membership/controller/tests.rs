@@ -6,7 +6,7 @@ use crate::catalog::{Acknowledge, CatalogCommand, MemberSpec, ReportedAddresses,
 use std::collections::BTreeMap;
 use storage::ids::RangeId;
 
-/// A store as its members see it: the catalog, and the members of each range. All members that are not away hear each
+/// A model of a store: the catalog, and the members of each range. All members that are not in `away` can reach each
 /// other.
 struct Cluster {
     state: CatalogState,
@@ -241,7 +241,7 @@ fn a_dropped_member_is_emptied_and_then_goes() {
 }
 
 /// Regression test: a dropped member that led a range lost its replica of the catalog before it had transferred the
-/// leadership. It then did not know the range's new leader, and never left.
+/// leadership. The member then did not know the range's new leader, and never left.
 #[test]
 fn a_leaving_member_keeps_the_catalog_until_no_range_reports_it() {
     let mut cluster = Cluster::with(3);
@@ -270,7 +270,7 @@ fn a_member_that_lost_its_disk_is_filled_again_as_another_node() {
     let node = NodeId(4);
     let lost = NodeId(3);
     cluster.apply(CatalogCommand::Member(MemberCommand::Unbind { broker, node: lost }));
-    // The new node is there at once, before any range has noticed the loss.
+    // The new node appears at once, before any range has noticed the loss of the disk.
     cluster.apply(CatalogCommand::Member(MemberCommand::Bind { broker, node }));
     cluster.nodes.insert(node);
     while cluster.round() {
@@ -340,7 +340,7 @@ fn an_empty_range_that_was_about_to_move_does_not_keep_a_dead_member() {
     cluster.apply(CatalogCommand::DropNamespace { name: "single".into() });
     cluster.settle();
     cluster.drop(2);
-    // Its death is not known yet, so its ranges get other voters.
+    // The dropped member is not yet known to be dead, so its ranges are assigned to other voters.
     for command in commands(&cluster.state, &cluster.seen()) {
         cluster.apply(CatalogCommand::Member(command));
     }
@@ -349,7 +349,7 @@ fn an_empty_range_that_was_about_to_move_does_not_keep_a_dead_member() {
     assert_eq!(cluster.member_phase(2), None);
 }
 
-/// Regression test: topics declared anew to replace lost ones were placed on the lost ranges again.
+/// Regression test: topics that were declared again to replace lost topics were placed on the lost ranges again.
 #[test]
 fn lost_ranges_get_no_new_partitions() {
     let mut cluster = Cluster::with(3);

@@ -31,7 +31,7 @@ fn store(voters: &[NodeId]) -> (CatalogState, RangeId) {
     (state, range)
 }
 
-/// Member 4 reports that the nodes in `running` answer. A range without `voters` has no leader.
+/// A view in which member 4 reports that the nodes in `running` respond. A range without `voters` has no leader.
 fn seen(running: &[NodeId], range: RangeId, voters: &[NodeId]) -> ClusterView {
     let replica = |node: &NodeId| ReplicaReport {
         voter: true,

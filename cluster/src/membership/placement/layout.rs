@@ -9,25 +9,28 @@ use std::collections::BTreeSet;
 use storage::ids::NodeId;
 use storage::machine::RangeUsage;
 
-/// A difference of so many stored bytes between a member and its even share is not worth a reassignment.
+/// If a member's stored bytes differ from its even share by no more than this, a reassignment is not worth its cost.
 const BYTES_SLACK: u64 = 32 << 20;
-/// A member is relieved if it has 1.5 times the average traffic, and at least this many bytes per second more.
+/// A member is relieved if its traffic is 1.5 times the average, and at least this many bytes per second above the
+/// average.
 const TRAFFIC_SLACK: u64 = 1_000_000;
-/// Leaderships move for free, so a member may pass one on to make room for another.
+/// The maximum number of leader transfers in a chain. Transfers are cheap, so a member may pass on one leadership in
+/// order to take another.
 const MAX_CHAIN_LENGTH: usize = 4;
 
-/// A member that has a node.
+/// A member in the placement model. Only members that are bound to a node are included.
 #[derive(Clone, Copy)]
 struct Site<'s> {
     node: NodeId,
     row: &'s Member,
     is_live: bool,
     is_absent: bool,
-    /// The bytes that it can take on top of what it was given. `None`: it takes no new replicas.
+    /// The bytes that the member can take in addition to its assigned replicas. `None` if the member takes no new
+    /// replicas.
     capacity: Option<u64>,
 }
 
-/// A range, and where it should be. Members are indexes of sites.
+/// A range and its planned placement. `voters` and `leader` are indexes into `Layout::sites`.
 #[derive(Clone)]
 pub(super) struct Placed<'s> {
     pub row: &'s RangeRow,
@@ -36,11 +39,11 @@ pub(super) struct Placed<'s> {
     pub usage: RangeUsage,
     voters: Vec<usize>,
     leader: Option<usize>,
-    /// Whether its voters may change.
+    /// Whether the range's voters may change.
     pub may_reassign: bool,
 }
 
-/// What a split can even out.
+/// A kind of load that a split can help to balance.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Measure {
     Bytes,
@@ -48,7 +51,7 @@ pub(super) enum Measure {
     Traffic,
 }
 
-/// The members and the ranges.
+/// A candidate placement of all ranges on the members.
 #[derive(Clone)]
 pub(super) struct Layout<'s> {
     state: &'s CatalogState,
@@ -60,7 +63,7 @@ pub(super) struct Layout<'s> {
 }
 
 impl Placed<'_> {
-    /// Its weight, and that of its heaviest partition.
+    /// The weight of the range, and the weight of its heaviest partition.
     pub fn weight(&self, measure: Measure) -> (u64, u64) {
         match measure {
             Measure::Bytes => (self.usage.bytes, self.usage.largest_bytes),
@@ -70,7 +73,8 @@ impl Placed<'_> {
     }
 }
 
-/// The bytes that a member can take, without those of the reassignments to it that have begun.
+/// The free disk space of a member, minus its headroom and the bytes that running reassignments will still copy to it.
+/// `None` if the member can take no replicas.
 fn remaining_capacity(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Option<u64> {
     let report = seen
         .recent(node)
@@ -84,7 +88,7 @@ fn remaining_capacity(state: &CatalogState, seen: &ClusterView, node: NodeId) ->
 }
 
 impl<'s> Layout<'s> {
-    /// The placement that the catalog has.
+    /// Builds the layout of the catalog's current placement.
     pub fn new(state: &'s CatalogState, seen: &ClusterView) -> Self {
         let site = |row: &'s Member| {
             let node = row.node?;
@@ -108,7 +112,8 @@ impl<'s> Layout<'s> {
             may_reassign: seen.range(row.id).is_some() && !state.is_splitting(row) && !state.reassignments().is_paused,
         };
         let ranges: Vec<Placed> = state.ranges().map(|row| placed(row)).collect();
-        // The others have no leader for longer than an election takes.
+        // Ignore empty ranges and ranges without a live majority, which may have no leader to report on them for a long
+        // time.
         let working = || {
             state
                 .ranges()
@@ -123,7 +128,7 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The voters of a range, in order, and its leader.
+    /// The planned voters of a range, sorted by node id, and its planned leader.
     pub fn nodes(&self, range: &Placed) -> (Vec<NodeId>, Option<NodeId>) {
         let mut voters: Vec<NodeId> = range.voters.iter().map(|site| self.sites[*site].node).collect();
         voters.sort_unstable();
@@ -141,7 +146,8 @@ impl<'s> Layout<'s> {
         replicas / self.state.holders().count().max(1)
     }
 
-    /// Even shares for the members that count. What the others have is left out.
+    /// Builds a spread with even shares for the members that `counts` selects. The load of all other members is left
+    /// out of the totals.
     fn spread<const D: usize>(
         &self,
         members: impl Fn(&Placed) -> Vec<usize>,
@@ -168,7 +174,7 @@ impl<'s> Layout<'s> {
         Spread::new(members, weights, shares.collect())
     }
 
-    /// Dimensions: bytes, partitions, ranges.
+    /// The spread of the replicas. Its dimensions are bytes, partitions and ranges.
     fn replicas(&self) -> Spread<3> {
         self.spread(
             |range| range.voters.clone(),
@@ -183,7 +189,8 @@ impl<'s> Layout<'s> {
         )
     }
 
-    /// Dimensions: `LEADS`, partitions, namespaces whose groups are coordinated, traffic, ranges.
+    /// The spread of the leaderships. Its dimensions are the number that `LEADS` declares, partitions, coordinated
+    /// namespaces, traffic and ranges.
     fn leaders(&self) -> Spread<5> {
         self.spread(
             |range| Vec::from_iter(range.leader),
@@ -213,7 +220,8 @@ impl<'s> Layout<'s> {
         )
     }
 
-    /// Whether a member has room for a replica, besides those that `now` has added since `before`.
+    /// Whether a member has the disk space for a replica of `range`, in addition to the replicas that `now` has added
+    /// since `before`.
     fn has_capacity(&self, site: usize, range: usize, before: &Spread<3>, now: &Spread<3>) -> bool {
         let added = now.loads[site][0].saturating_sub(before.loads[site][0]);
         self.sites[site]
@@ -233,7 +241,7 @@ impl<'s> Layout<'s> {
         self.fill_leaders();
     }
 
-    /// Gives each range as many voters as it should have, in different racks. Voters stay where they may.
+    /// Gives each range as many voters as it should have, in different racks. Existing voters are kept where possible.
     pub fn fill_replicas(&mut self, seen: &ClusterView) {
         let wanted = self.state.replicas_wanted();
         let before = self.replicas();
@@ -248,7 +256,8 @@ impl<'s> Layout<'s> {
                 } else {
                     site.row.holds_data()
                 };
-                // If a range needs fewer voters, its incomplete copies go first. That ends their moves.
+                // If a range needs fewer voters, its incomplete replicas are removed first. That cancels their
+                // reassignments.
                 let votes = seen
                     .replica(placed.row.id, site.node)
                     .is_some_and(|replica| replica.voter);
@@ -271,19 +280,20 @@ impl<'s> Layout<'s> {
         self.set_replicas(&before, now);
     }
 
-    /// Moves copies to even out the members.
+    /// Reassigns replicas to balance the members.
     pub fn balance_replicas(&mut self) {
         self.reassign_replicas(self.replicas());
     }
 
-    /// The same, until all members hold equally many partitions.
+    /// Like [`Self::balance_replicas`], but continues until all members hold the same number of partitions.
     pub fn level_partitions(&mut self) {
         let mut replicas = self.replicas();
         replicas.tighten(1);
         self.reassign_replicas(replicas);
     }
 
-    /// No reassignment crowds a rack, or begins while a replica of its range is away.
+    /// Reassigns replicas to improve the spread `before`. No reassignment puts more replicas of a range into one rack,
+    /// or begins while a voter of the range is silent.
     fn reassign_replicas(&mut self, before: Spread<3>) {
         let targets = |now: &Spread<3>, range: usize, from: usize| {
             let voters = &now.members[range];
@@ -314,7 +324,7 @@ impl<'s> Layout<'s> {
         voters.filter(|site| self.sites[*site].row.coordinates() && !self.sites[*site].is_absent)
     }
 
-    /// Keeps the leaders that may lead, and chooses the missing ones.
+    /// Keeps each leader that may still lead its range, and chooses a leader for every other range.
     fn fill_leaders(&mut self) {
         let mut now = self.leaders();
         for range in 0..self.ranges.len() {
@@ -332,7 +342,7 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// Moves leaderships to even out the members.
+    /// Moves leaderships to balance the members.
     pub fn balance_leaders(&mut self) {
         let targets = |_: &Spread<5>, range: usize, from: usize| {
             self.may_lead(range)
@@ -352,7 +362,7 @@ impl<'s> Layout<'s> {
         [self.replicas().cost()[0], leaders[1], leaders[3]]
     }
 
-    /// The load of each member that has a share of it.
+    /// The load of each member in `measure`; `None` for a member that has no share to carry.
     fn loads(&self, measure: Measure) -> Vec<Option<u64>> {
         match measure {
             Measure::Bytes => self.replicas().shared_loads(0),
@@ -361,8 +371,9 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The ranges whose splits are most likely to help: the `count` largest of the busiest members, and as many of
-    /// those that the least busy members have a replica of. Each has more than `percent` of a member's share.
+    /// The ranges whose splits are most likely to help. These are the `count` largest ranges of the busiest members,
+    /// and `count` ranges that have a replica on the least busy members. Each range has more than `percent` percent of
+    /// a member's share.
     pub fn split_candidates(
         &self,
         measure: Measure,
@@ -387,7 +398,8 @@ impl<'s> Layout<'s> {
         chosen
     }
 
-    /// Splits off so many partitions of a range, which are taken to be of average weight.
+    /// Simulates a split that moves `partitions` partitions of a range to a new child. The partitions are assumed to
+    /// have average weight.
     pub fn split(&mut self, range: usize, partitions: u64) {
         let parent = &mut self.ranges[range];
         let share = |weight: u64| (u128::from(weight) * u128::from(partitions) / u128::from(parent.partitions)) as u64;

@@ -1,25 +1,27 @@
-//! Spreads weights over members by a local search. Copies and leaders both use it.
+//! Spreads weights over members by a local search. It balances both replicas and leaderships.
 //!
-//! A range has a weight in each of several dimensions, and counts on each of its members. A member should carry an
-//! even share of each dimension, within a tolerance. The dimensions are in order of priority.
+//! A range has a weight in each of several dimensions, and adds that weight to the load of each of its members. A
+//! member should carry an even share of each dimension, within a tolerance. The dimensions are in order of priority.
 
 /// A store is balanced while each member is within this percentage of its even share.
 const TOLERANCE_PERCENT: u64 = 20;
-/// Once it is not, the search aims at this percentage. So a small change does not start it again.
+/// Once a store is unbalanced, the search aims at this tighter percentage. A small change then does not start the
+/// search again.
 const TARGET_PERCENT: u64 = 10;
-/// Most steps that one search for a chain tries.
+/// The maximum number of shifts that one search for a chain tries.
 const CHAIN_BUDGET: usize = 10_000;
 
-/// For each dimension, the sum of the squares by which members miss their bounds. Less is better.
+/// For each dimension, the sum of the squared amounts by which the members' loads lie outside their bounds. Less is
+/// better.
 pub(super) type Cost<const D: usize> = [u128; D];
 
 /// What a member should carry in one dimension.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Share {
     Any,
-    /// The least and the most.
+    /// The minimum and the maximum load.
     Between(u64, u64),
-    /// `total / members`. A difference of up to `slack` never matters.
+    /// A load of `total / members`. A difference of up to `slack` is always tolerated.
     Even {
         total: u64,
         members: u64,
@@ -28,7 +30,7 @@ pub(super) enum Share {
 }
 
 impl Share {
-    /// The least and the most, with a tolerance in percent.
+    /// The minimum and the maximum load, for a `tolerance` in percent.
     fn bounds(self, tolerance: u64) -> (u64, u64) {
         match self {
             Self::Any => (0, u64::MAX),
@@ -44,7 +46,7 @@ impl Share {
     }
 }
 
-/// A range goes from one member to another. All three are indexes.
+/// The move of a range from one member to another. All three fields are indexes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shift {
     pub range: usize,
@@ -52,23 +54,23 @@ pub(super) struct Shift {
     pub to: usize,
 }
 
-/// Lists the members that a range may go to from one of its members.
+/// Given the spread, a range and one of its members, lists the members that the range may be shifted to.
 pub(super) type Targets<'t, const D: usize> = &'t dyn Fn(&Spread<D>, usize, usize) -> Vec<usize>;
 
-/// Ranges on members.
+/// An assignment of weighted ranges to members, and the resulting loads.
 #[derive(Clone)]
 pub(super) struct Spread<const D: usize> {
-    /// By range.
+    /// The members of each range, indexed by range.
     pub members: Vec<Vec<usize>>,
     pub weights: Vec<[u64; D]>,
-    /// By member.
+    /// The load in each dimension, indexed by member.
     pub loads: Vec<[u64; D]>,
     shares: Vec<[Share; D]>,
     bounds: Vec<[(u64, u64); D]>,
 }
 
 impl<const D: usize> Spread<D> {
-    /// `members` and `weights`: for each range. `shares`: for each member.
+    /// `members` and `weights` have an entry for each range, and `shares` has an entry for each member.
     pub fn new(members: Vec<Vec<usize>>, weights: Vec<[u64; D]>, shares: Vec<[Share; D]>) -> Self {
         let mut spread = Self {
             members: vec![Vec::new(); weights.len()],
@@ -129,7 +131,7 @@ impl<const D: usize> Spread<D> {
         std::array::from_fn(|d| (0..self.loads.len()).map(|member| self.cost_of(member, d)).sum())
     }
 
-    /// Makes a shift, and returns what becomes of `cost`.
+    /// Applies a shift, and returns the new cost. `cost` is the cost before the shift.
     fn shift(&mut self, Shift { range, from, to }: Shift, cost: Cost<D>) -> Cost<D> {
         let others: Cost<D> = std::array::from_fn(|d| cost[d] - self.cost_of(from, d) - self.cost_of(to, d));
         self.remove(range, from);
@@ -154,8 +156,8 @@ impl<const D: usize> Spread<D> {
         shifts
     }
 
-    /// Shifts ranges if the members are not balanced, and if that helps. A chain has up to `longest_chain` shifts, each
-    /// from the member that the one before went to.
+    /// Shifts ranges if the members are unbalanced and the shifts lower the cost. The search also tries chains of up to
+    /// `longest_chain` shifts, in which each shift starts at the target of the previous shift.
     pub fn balance(&mut self, targets: Targets<'_, D>, longest_chain: usize) {
         if self.cost() == [0; D] {
             return;
@@ -171,13 +173,14 @@ impl<const D: usize> Spread<D> {
         }
     }
 
-    /// Makes the best shift that lowers the cost, or else one of the shortest such chains. False if it finds none.
+    /// Applies the single shift that lowers the cost most. If no single shift helps, applies a shortest chain that
+    /// does. Returns false if nothing lowers the cost.
     fn improve(&mut self, targets: Targets<'_, D>, longest_chain: usize) -> bool {
         let cost = self.cost();
         let outcomes = self.shifts(None, targets).into_iter().map(|shift| {
             let after = self.shift(shift, cost);
             self.undo(shift);
-            // Of equal ones, the lightest range goes to the emptiest member.
+            // Among shifts of equal cost, prefer the lightest range, and then the least loaded target.
             let Shift { range, from, to } = shift;
             ((after, self.weights[range], self.loads[to], range, from), shift)
         });

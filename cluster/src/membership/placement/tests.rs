@@ -17,7 +17,7 @@ fn member(command: MemberCommand) -> CatalogCommand {
     CatalogCommand::Member(command)
 }
 
-/// Members 1 to `count`, all joined.
+/// A store with the members 1 to `count`, which have all joined.
 fn store(count: u128) -> CatalogState {
     let mut state = CatalogState::default();
     state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
@@ -62,7 +62,8 @@ fn nodes(nodes: impl IntoIterator<Item = u128>) -> BTreeSet<NodeId> {
     nodes.into_iter().map(NodeId).collect()
 }
 
-/// The reports of the live members, if every range has settled on its voters. The first member reports them all.
+/// The reports of the live members, as if every range had settled on its voters. The first member reports on all
+/// ranges.
 fn reports(state: &CatalogState, live: &BTreeSet<NodeId>) -> BTreeMap<NodeId, StatusReport> {
     let report = |row: &Arc<RangeRow>| {
         let replica = |node: &NodeId| {

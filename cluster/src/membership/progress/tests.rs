@@ -9,7 +9,8 @@ const TWO: NodeId = NodeId(2);
 const REASSIGNED: RangeId = RangeId(1);
 const SPLITTING: RangeId = RangeId(2);
 
-/// Member one is dropped. One of its ranges moves to two, and the other is split. Three never starts.
+/// A store in which member `one` is dropped. One of its ranges is reassigned to member `two`, and the other range is
+/// split. Member `three` never starts.
 fn busy_store() -> CatalogState {
     let mut state = CatalogState::default();
     let declarations = [
@@ -70,7 +71,8 @@ fn busy_store() -> CatalogState {
     state
 }
 
-/// The reports after clients have `written` entries, and member two has `done` steps of its snapshot and its repair.
+/// The reports after clients have written `written` entries, and member `two` has completed `done` steps of its
+/// snapshot and its repair.
 fn reports(written: u64, done: u64) -> ClusterView {
     let leader = ReplicaReport {
         voter: true,
@@ -101,7 +103,7 @@ fn reports(written: u64, done: u64) -> ClusterView {
     ClusterView::new([(ONE, Arc::new(one)), (TWO, Arc::new(two))].into(), [ONE, TWO].into())
 }
 
-/// What is stuck after `time`. `seen` gives the reports of each second.
+/// The operations that are stuck after `time`. `seen` returns the reports for each second.
 async fn after(watch: &ProgressWatch, time: Duration, seen: impl Fn(u64) -> ClusterView) -> Vec<Operation> {
     let state = busy_store();
     let mut stuck = BTreeMap::new();

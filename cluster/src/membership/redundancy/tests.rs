@@ -42,7 +42,7 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
     }
 }
 
-/// Whether most voters are well. `None` stands for a voter that is gone.
+/// Whether `is_well` is true for most voters. `None` stands for a voter that is gone.
 fn has_majority(voters: &[Option<Replica>], is_well: fn(&Replica) -> bool) -> bool {
     voters.iter().flatten().filter(|replica| is_well(replica)).count() * 2 > voters.len()
 }
@@ -59,7 +59,7 @@ fn a_replica_is_given_up_exactly_if_the_range_stays_safe_without_it() {
         let survives_restarts = has_majority(&voters, |replica| replica.ready() && !replica.has_damaged_data_dir);
         let has_all_records = voters.iter().flatten().all(|replica| !replica.has_damaged_records);
         let is_safe = match loss {
-            // Waiting could save nothing.
+            // The data is gone already or unreachable, so waiting could save nothing.
             Loss::Id => elects,
             Loss::Vote if !own.heard => elects,
             Loss::Vote | Loss::Files => survives_restarts && has_all_records,

@@ -1,8 +1,9 @@
-//! Lets the next entries of a busy range carry its commit index.
+//! Saves messages in a busy range: the next request with entries carries the commit index, instead of a separate
+//! request.
 //!
 //! After each commit, openraft sends a request without entries. Such requests would be half of a range's messages.
-//! A follower's readers get their own notices, and every later request has the commit index. openraft matches answers
-//! by their log ids, so a request without entries may be left out.
+//! Leaving them out is safe: consumers on a follower learn of commits through separate notices, every later request has
+//! the commit index, and openraft matches responses to requests by their log ids.
 
 use super::super::Types;
 use futures::stream::{self, Stream, StreamExt};
@@ -10,12 +11,13 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// A request without entries waits until this long after the one before was made. That of a quiet range never waits.
+/// A request without entries waits until this long after the previous such request was made. In a quiet range, that
+/// time has already passed, so nothing waits.
 const MAX_DELAY: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<Types>;
 
-/// The requests of one session, except for those without entries that another one follows soon.
+/// Passes on the requests of one session, but drops a request without entries if another request soon follows it.
 pub(super) fn delay_commits(requests: impl Stream<Item = Request> + Unpin) -> impl Stream<Item = Request> {
     stream::unfold((requests.fuse(), None), |(mut requests, mut last_commit)| async move {
         let mut request = requests.next().await?;

@@ -1,4 +1,4 @@
-//! Fetches the record data that snapshots leave out from any member that has it.
+//! Fetches the record data that a snapshot leaves out. Any member that has the data can serve it.
 
 use super::super::checkpoint::ReplicaState;
 use super::super::down::DownMembers;
@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 /// Time limit for one chunk.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause after no member had the chunk: the first, and the longest.
+/// The first and the longest pause after a round in which no member had the chunk.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// Fetches chunks of one range.
@@ -36,13 +36,13 @@ pub(in crate::raft) struct Fetcher {
     runtime: Handle,
     /// The last entry of the snapshot.
     committed: Option<LogId>,
-    /// The vote of the snapshot's sender, or a later one.
+    /// The vote of the leader that sent the snapshot, or a later vote.
     leader: Option<Vote>,
-    /// Whether the records are for a reassignment, and are fetched at its pace.
+    /// Whether the records are fetched for a reassignment, so that the reassignment rate limits them.
     is_reassignment: bool,
-    /// The first one gets the next request.
+    /// The members to fetch from. The member at the front gets the next request.
     members: VecDeque<NodeId>,
-    /// Consecutive failures.
+    /// The number of requests that have failed in a row.
     failures: usize,
 }
 
@@ -74,8 +74,8 @@ impl Fetcher {
 
     /// A fetcher for a snapshot. It tries the snapshot's members first. Use it on a thread that may block.
     ///
-    /// Only the first snapshot of a learner is a reassignment. Later ones bring what was written meanwhile: at the pace
-    /// of a move, a replica of a busy range would never catch up.
+    /// Only the first snapshot of a learner counts as a reassignment. Later snapshots bring what was written meanwhile.
+    /// If the reassignment rate limited them, too, a replica of a busy range would never catch up.
     pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
         let me = self.peers.as_ref().map(Peers::node);
@@ -87,7 +87,7 @@ impl Fetcher {
         Box::new(fetcher)
     }
 
-    /// Adds other nodes that are not yet among the members.
+    /// Adds `nodes` to the members to fetch from, except for this node and for duplicates.
     fn add(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let me = self.peers.as_ref().map(Peers::node);
         for node in nodes.filter(|node| Some(*node) != me) {
@@ -119,7 +119,7 @@ impl Fetcher {
         Ok(response.into_inner().data)
     }
 
-    /// Waits, unless the range stops first.
+    /// Blocks until the future completes. Fails with `Interrupted` if the range stops first.
     fn wait<T>(&self, until: impl Future<Output = T>) -> io::Result<T> {
         self.state.awaits_chunk.send_replace(true);
         let done = threads::wait(&self.runtime, self.state.stop.run_until_cancelled(until));
@@ -127,7 +127,7 @@ impl Fetcher {
         done.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, "the range is stopping"))
     }
 
-    /// Moves on to the next member. Pauses after each round, each time for longer.
+    /// Switches to the next member. Once all members have failed, pauses for a time that grows with each round.
     fn next_member(&mut self) -> io::Result<()> {
         self.members.rotate_left(1.min(self.members.len()));
         self.failures += 1;
@@ -135,7 +135,8 @@ impl Fetcher {
         if self.failures.is_multiple_of(members) {
             let rounds = (self.failures / members) as u32;
             self.wait(sleep(BACKOFF.0.saturating_mul(rounds).min(BACKOFF.1)))?;
-            // The range may have moved since the snapshot was taken. A node that never had it answers so.
+            // The range may have been reassigned since the snapshot was taken, so all known nodes are tried. A node
+            // that never had the range just responds with an error.
             let known = self.peers.as_ref().map(Peers::known).unwrap_or_default();
             self.add(known.into_iter());
         }

@@ -1,8 +1,8 @@
-//! One stream to each member carries the heartbeats of all ranges. A call for each would cost several times the CPU
-//! time.
+//! Sends the heartbeats of all ranges to a member over one gRPC stream. A separate call for each heartbeat would cost
+//! several times the CPU time.
 //!
-//! Answers come in any order, so a busy range delays no other. A heartbeat is a call of its own while the stream opens,
-//! and if the member's build has no such stream.
+//! Responses come in any order, so a busy range delays no other range. A heartbeat is sent as a separate call while the
+//! stream is opening, and if the member's build does not support the stream.
 
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::proto::{AppendRequest, AppendResponse, NumberedHeartbeat};
@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-/// Most heartbeats that wait to be sent to a member, and most that the member handles at once.
+/// The most heartbeats that may wait to be sent to a member, and the most that the member handles at once.
 pub(super) const MAX_HEARTBEATS: usize = 4096;
 /// A stream ends after this time without a response: it is unused, or its connection is dead.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ type Queue = mpsc::Sender<(AppendRequest, HeartbeatWaiter)>;
 /// The heartbeat streams of a node. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::raft) struct HeartbeatStreams {
-    /// `None` while the stream opens or pauses.
+    /// The send queue of each member's stream. `None` while the stream is opening, or pausing before it reopens.
     queues: Arc<Mutex<BTreeMap<NodeId, Option<Queue>>>>,
     stop: CancellationToken,
 }
@@ -50,15 +50,15 @@ impl HeartbeatStreams {
             let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
             return Ok(client.heartbeat(request).await?.into_inner());
         };
-        let (response, responded) = oneshot::channel();
-        let sent = queue.try_send((request, response));
+        let (waiter, result) = oneshot::channel();
+        let sent = queue.try_send((request, waiter));
         sent.map_err(|_| unreachable("the heartbeat stream is full or has ended"))?;
-        responded
+        result
             .await
             .map_err(|_| unreachable("the heartbeat stream has ended"))?
     }
 
-    /// The queue of a member's stream, if that is open. Opens a missing stream.
+    /// The send queue of a member's stream, if the stream is open. Starts to open the stream if there is none.
     fn queue(&self, peers: &Peers, to: NodeId) -> Option<Queue> {
         let mut queues = self.queues.lock();
         let queue = queues.entry(to).or_insert_with(|| {
@@ -77,21 +77,21 @@ impl HeartbeatStreams {
         self.queues.lock().remove(&to);
     }
 
-    /// Opens a stream, and hands out its responses until it ends.
+    /// Opens a stream to a member, and passes each response to its waiting caller until the stream ends.
     async fn carry(&self, peers: &Peers, to: NodeId) -> Result<(), PeerError> {
         let in_flight = Arc::new(Mutex::new(BTreeMap::<u64, HeartbeatWaiter>::new()));
         let (queue, queued) = mpsc::channel(MAX_HEARTBEATS);
         let sent = Arc::downgrade(&in_flight);
         let mut number = 0;
-        let heartbeats = ReceiverStream::new(queued).map(move |(request, response)| {
+        let heartbeats = ReceiverStream::new(queued).map(move |(request, waiter)| {
             number += 1;
             if let Some(in_flight) = sent.upgrade() {
                 let mut in_flight = in_flight.lock();
-                // Forgets those whose sender has given up.
+                // Drops the oldest heartbeats in flight whose callers have stopped waiting.
                 while let Some(oldest) = in_flight.first_entry().filter(|oldest| oldest.get().is_closed()) {
                     oldest.remove();
                 }
-                in_flight.insert(number, response);
+                in_flight.insert(number, waiter);
             }
             let request = Some(request);
             NumberedHeartbeat { number, request }
@@ -104,7 +104,7 @@ impl HeartbeatStreams {
         self.queues.lock().insert(to, Some(queue));
         while let Some(response) = timeout(IDLE_TIMEOUT, responses.message()).await.map_err(silent)?? {
             if let Some(waiter) = in_flight.lock().remove(&response.number) {
-                // Its sender may have given up.
+                // The caller may have stopped waiting for this response.
                 let _ = waiter.send(response.response.ok_or(PeerError::Unreachable(response.error)));
             }
         }

@@ -19,7 +19,7 @@ use storage::machine::{BulkSource, Payload};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Chunks of record data read from disk concurrently.
+/// The most chunks of record data that this node reads from disk at once for other members.
 const MAX_CHUNK_READS: usize = 4;
 
 struct Service {
@@ -76,7 +76,8 @@ fn command(entry: &Entry) -> Option<&Payload> {
     }
 }
 
-/// The requests of one session, up to the first that is invalid, or that a full disk refuses.
+/// Decodes the requests of one replication session. The stream ends before the first request that is invalid, or that a
+/// full disk refuses.
 fn requests(
     host: RangeHost,
     first: proto::AppendRequest,
@@ -94,7 +95,8 @@ fn requests(
             if request.prev_log_id.is_none() && !request.entries.is_empty() && host.needs_snapshot(RangeId(range)) {
                 return Err(predates_split());
             }
-            // A new leader sends old entries while it looks for the end of this log. They take no space.
+            // A new leader resends old entries while it looks for the end of this log. Such entries take no space, so
+            // only unapplied entries are checked.
             let applied = running(&host, range)?.state().next.load(Relaxed);
             let new = request.entries.iter().filter(|entry| entry.log_id.index >= applied);
             if !host.admit_as_follower(RangeId(range), new.filter_map(command)) {
@@ -198,7 +200,8 @@ impl RaftRpc for Service {
     ) -> Result<Response<proto::SnapshotResponse>, Status> {
         let from = request.extensions().get::<CallingNode>().map(|CallingNode(node)| *node);
         let request = request.into_inner();
-        // A member does not vote while it installs a snapshot, and can't finish without space for the records.
+        // A full disk refuses the snapshot: without space for the records the installation could not finish, and a
+        // member does not vote during an installation.
         if self.host.bulk(RangeId(request.range)).is_some() && self.host.space().full {
             return Err(disk_is_full());
         }

@@ -1,4 +1,5 @@
-//! A replication session: pipelined requests of one range to one follower, answered in order.
+//! A replication session: the pipelined requests of one range to one follower. Responses arrive in the order of the
+//! requests.
 
 use super::super::Types;
 use super::{convert, invalid_message, unreachable};
@@ -18,14 +19,15 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// Bytes of unanswered entries to one follower of one range. The next request is sent once the total is below.
+/// The limit on the bytes of entries in flight to one follower of one range. The next request is sent once the total is
+/// below this limit.
 const WINDOW_BYTES: usize = 8 << 20;
-/// Most unanswered requests.
+/// The most requests that one session has in flight.
 const MAX_IN_FLIGHT: usize = 64;
 /// Time limit for opening the session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-/// A session ends if the follower answers nothing for this time while requests are unanswered. The time is long
-/// compared to the sync of a slow disk and to a long entry on a slow link.
+/// A session ends if requests are in flight and the follower sends no response for this time. The time is long compared
+/// to the sync of a slow disk, and to the transfer of a large entry on a slow link.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Session<S> {
@@ -39,19 +41,21 @@ struct Session<S> {
     input: Option<S>,
     out: mpsc::Sender<AppendRequest>,
     responses: Streaming<AppendResponse>,
-    /// Size of each unanswered request.
+    /// The size in bytes of each request in flight, oldest first.
     in_flight: VecDeque<usize>,
-    /// Most unanswered requests: one until the first response. Only a response ends openraft's backoff, so a second
-    /// request that was taken earlier would be delayed by up to a second, and all others behind it.
+    /// The most requests in flight. It is 1 until the first response, because only a response ends openraft's backoff.
+    /// A second request that was taken before that would be delayed by up to a second, and so would all later requests.
     max_in_flight: usize,
     /// Time of the last response, or of the first request after a pause.
     last_response: Instant,
 }
 
-/// Opens a session. The stream of responses drives it: dropped, the session ends and `input` with it.
+/// Opens a session. Polling the returned stream of responses drives the session. Dropping the stream ends the session,
+/// and drops `input`.
 ///
-/// Errors are returned in the stream, after the first request was taken from `input`: openraft waits out its backoff
-/// while it makes that request. An error before it, even that a peer has no address, would be retried without a pause.
+/// Errors are returned in the stream, and only after the first request was taken from `input`, because openraft waits
+/// out its backoff while it makes that request. An earlier error, even a peer's missing address, would be retried
+/// without a pause.
 pub(super) fn open<'s, S>(
     client: Result<RaftClient<PeerChannel>, RPCError<Types>>,
     range: RangeId,
@@ -97,8 +101,8 @@ impl<S> Session<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
-    /// Sends while the window allows, until a response arrives. `None` once all requests are answered and no more will
-    /// come.
+    /// Sends requests while the window allows, and returns the next response. `None` once the input has ended and no
+    /// request is in flight.
     async fn next(&mut self) -> Result<Option<StreamAppendResult<Types>>, RPCError<Types>> {
         let Self {
             range,
@@ -116,7 +120,8 @@ where
                 return Ok(None);
             }
             let has_capacity = in_flight.len() < *max_in_flight && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
-            // Cancel-safe: a permit is returned, and the input keeps its position.
+            // Cancel-safe: if this future is dropped, the channel gets its permit back, and no request of the input is
+            // lost.
             let request = async {
                 let input = input.as_mut()?;
                 // If the connection is closed, its error arrives with the responses.
@@ -148,9 +153,10 @@ where
                     }
                     None => *input = None,
                 },
-                // The floor never changes once the range has stopped.
+                // `wait_for` fails once the range has stopped. The floor then never changes again, so the error is
+                // ignored.
                 Ok(_) = floor.wait_for(|floor| *match_index < *floor) => {
-                    let why = "the log no longer has the entries that it lacks; it needs a snapshot";
+                    let why = "the entries that the follower lacks were purged; it needs a snapshot";
                     // `Unreachable` would start the backoff, during which the follower falls behind again.
                     return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());
                 }
@@ -164,7 +170,7 @@ fn silent(time: Duration) -> RPCError<Types> {
     unreachable(PeerError::Unreachable(format!("no response for {time:?}")))
 }
 
-/// Bytes of the entries.
+/// The total bytes of the entries in a request.
 fn size(request: &AppendRequest) -> usize {
     let body = |body: &Body| match body {
         Body::Blank(_) => 0,

@@ -4,9 +4,9 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes count less and less towards the recent rate, with this time constant.
+/// The time constant, in seconds, of the exponential decay that weights fetched bytes in the recent rate.
 const RECENT_SECONDS: f64 = 3.0;
-/// A fetch that waits asks again after this time, as the settings may have changed.
+/// A throttled fetch checks the limits again after at most this time, because the settings may have changed.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
 /// Limits and measures the fetches of a node.
@@ -17,10 +17,11 @@ struct Fetches {
     rate: Option<u64>,
     /// The limit on the fetches for new replicas. 0 while reassignments are paused.
     reassignment_rate: Option<u64>,
-    /// Bytes that were fetched ahead of each limit.
+    /// Bytes that were fetched in excess of `rate`. Fetches wait until this debt is paid off.
     debt: f64,
+    /// Bytes that were fetched in excess of `reassignment_rate`.
     reassignment_debt: f64,
-    /// Bytes per second.
+    /// The recent fetch rate in bytes per second, as an exponentially weighted average.
     recent: f64,
     updated: Instant,
 }
@@ -54,7 +55,7 @@ impl FetchThrottle {
         self.0.lock().update().reassignment_rate = rate;
     }
 
-    /// Counts fetched bytes. `is_reassignment`: they are for a new replica.
+    /// Charges fetched bytes to the limits. `is_reassignment` says whether the bytes are for a new replica.
     pub fn count(&self, bytes: usize, is_reassignment: bool) {
         let mut fetches = self.0.lock();
         let fetches = fetches.update();
@@ -64,7 +65,7 @@ impl FetchThrottle {
         fetches.recent += bytes / RECENT_SECONDS;
     }
 
-    /// How long a fetch must wait before it asks again. `None`: it may begin.
+    /// How long a fetch must wait before it calls this again. `None` if the fetch may begin.
     pub fn delay(&self, is_reassignment: bool) -> Option<Duration> {
         let mut fetches = self.0.lock();
         let fetches = fetches.update();
@@ -82,7 +83,7 @@ impl FetchThrottle {
         (seconds > 0.0).then(|| Duration::from_secs_f64(seconds))
     }
 
-    /// Bytes per second in the last seconds.
+    /// The average fetch rate of the last few seconds, in bytes per second.
     pub fn recent_rate(&self) -> u64 {
         self.0.lock().update().recent as u64
     }
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_move_rate_limits_only_new_copies() {
+    async fn the_reassignment_rate_limits_only_new_replicas() {
         let throttle = FetchThrottle::new(Some(20_000_000));
         throttle.set_reassignment_rate(Some(5_000_000));
         assert_eq!(seconds(&throttle, false).await, 5);
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_pause_stops_only_new_copies() {
+    async fn a_pause_stops_only_new_replicas() {
         let throttle = FetchThrottle::new(None);
         throttle.set_reassignment_rate(Some(0));
         assert_eq!(

@@ -27,7 +27,7 @@ pub(crate) enum Way {
     Open,
     /// Existing and new connections break.
     Cut,
-    /// Bulk traffic is no longer read.
+    /// Bulk traffic is no longer read, as if the link had almost no bandwidth.
     Narrow,
 }
 
@@ -179,7 +179,7 @@ impl RaftCluster {
         }
     }
 
-    /// Members 1 to `count`, all voters.
+    /// Forms a cluster of the members 1 to `count`, which are all voters.
     pub async fn formed(count: u128, config: HostConfig, ca: Option<CertificateAuthority>) -> Self {
         let mut cluster = Self::new(count, config, ca).await;
         cluster.start(1, Start::Bootstrap).await;
@@ -188,7 +188,7 @@ impl RaftCluster {
             cluster.host(1).add_learner(RANGE, NodeId(id)).await.unwrap();
         }
         let voters = (1..=count).map(NodeId).collect();
-        // On a busy machine the leader may have lost its lease and refuse at first.
+        // On a busy machine the leader may have lost its lease, and may refuse the change at first.
         let voters: BTreeSet<NodeId> = voters;
         let formed = tokio::time::timeout(Duration::from_secs(60), async {
             while let Err(error) = cluster.host(1).change_voters(RANGE, voters.clone()).await {
@@ -286,7 +286,7 @@ impl RaftCluster {
         members.filter_map(|(id, member)| Some((id.0, member.running.as_ref()?)))
     }
 
-    /// A member that reports to lead, in the latest term.
+    /// The member that reports itself as the leader of the latest term, and that term.
     pub fn leader(&self) -> Option<(u128, u64)> {
         let leaders = self.alive().filter_map(|(id, alive)| {
             let leadership = *alive.host.range(RANGE)?.leadership().borrow();
@@ -300,7 +300,8 @@ impl RaftCluster {
         self.leader().unwrap()
     }
 
-    /// Proposes new numbers at the current leader until this many more are acknowledged.
+    /// Proposes numbered commands with `bulk` bytes of records at the current leader, until `count` more are
+    /// acknowledged.
     pub async fn write(&mut self, count: usize, bulk: usize) {
         let goal = self.acknowledged.len() + count;
         let wait = tokio::time::timeout(Duration::from_secs(120), async {
@@ -320,8 +321,8 @@ impl RaftCluster {
         assert!(wait.await.is_ok(), "writes stand still");
     }
 
-    /// Writes a little at a time until the leader, which is not `other`, has purged its log up to `index`. A later
-    /// checkpoint makes up for a purge that Raft postponed.
+    /// Writes small commands until a leader other than `other` has purged its log beyond `index`. The writes cause
+    /// further checkpoints, which repeat a purge that Raft has postponed.
     pub async fn dropped(&mut self, other: u128, index: u64) {
         let wait = tokio::time::timeout(Duration::from_secs(120), async {
             loop {
@@ -340,7 +341,8 @@ impl RaftCluster {
         assert!(wait.await.is_ok(), "the log up to {index} stays");
     }
 
-    /// All running members hold the same commands, among them all acknowledged ones, once and in order.
+    /// Checks that all running members hold the same commands, and that these include each acknowledged command once
+    /// and in order.
     pub async fn agree(&self) {
         let last = *self.acknowledged.last().unwrap();
         for (id, _) in self.alive() {

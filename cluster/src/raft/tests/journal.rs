@@ -17,20 +17,20 @@ pub(crate) struct Saved {
     pub installed: usize,
     /// Whether an installation waits for a member that serves the snapshot's commands, as if they were records.
     pub fetches: bool,
-    /// Whether it serves the commands that it has applied.
+    /// Whether this machine serves the commands that it has applied to members that install a snapshot.
     pub serves: bool,
     /// Number of chunks that other members have requested.
     pub requested_chunks: usize,
-    /// Whether it can read commands that begin with [`NEWER`].
+    /// Whether this machine can read commands that begin with [`NEWER`].
     pub upgraded: bool,
-    /// The next snapshot lasts until another task of the runtime has run.
+    /// If set, taking the next snapshot blocks until another task of the runtime has run.
     pub snapshot_blocks: bool,
 }
 
 /// Prefix of a newer version's commands.
 pub(super) const NEWER: &[u8] = b"newer";
 
-/// A machine that keeps every command in order. It answers with their number.
+/// A machine that keeps every command in order. Its response to a command is the number of commands so far.
 struct Journal {
     commands: Vec<Vec<u8>>,
     seen: Arc<Mutex<Vec<Vec<u8>>>>,
@@ -63,7 +63,7 @@ impl MachineHistory {
     }
 }
 
-/// A chunk names a number of commands.
+/// A chunk names a number of commands. Reading it succeeds only once this machine has applied that many.
 impl BulkSource for MachineHistory {
     fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
         self.saved.lock().requested_chunks += 1;

@@ -1,4 +1,4 @@
-//! The log store alone, also under openraft's own test suite.
+//! Tests of the log store on its own, including openraft's test suite for stores.
 
 use super::super::store::{self, LogStore};
 use super::*;

@@ -11,7 +11,7 @@ use storage::ids::{NodeId, RangeId};
 use storage::machine::Payload;
 use uuid::Uuid;
 
-/// Three members with 70 commands. The third is stopped, and will need a snapshot.
+/// A cluster of three members with 70 commands. The third member is stopped, and will need a snapshot.
 async fn with_third_behind_the_log() -> RaftCluster {
     let config = HostConfig {
         keep_bytes: 64 << 10,
@@ -95,7 +95,7 @@ async fn a_follower_that_was_down_catches_up_from_the_log() {
     let (leader, _) = cluster.led().await;
     let follower = leader % 3 + 1;
     cluster.kill(follower).await;
-    // More than several checkpoints cover.
+    // Writes enough data for several checkpoints.
     cluster.write(60, 8000).await;
     cluster.start(follower, Start::Restart).await;
     cluster.agree().await;
@@ -126,9 +126,10 @@ async fn a_follower_further_behind_than_the_log_begins_from_a_snapshot() {
     cluster.agree().await;
 }
 
-/// Regression test: the log was sent instead, and the reassignment rate did not limit that.
+/// Regression test: a new replica was sent the log instead of a snapshot, so the reassignment rate did not limit the
+/// transfer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_copy_of_a_young_range_begins_from_a_snapshot() {
+async fn a_new_replica_of_a_young_range_begins_from_a_snapshot() {
     let mut cluster = RaftCluster::new(2, HostConfig::default(), None).await;
     cluster.start(1, Start::Bootstrap).await;
     cluster.write(3, 500_000).await;
@@ -138,13 +139,14 @@ async fn a_new_copy_of_a_young_range_begins_from_a_snapshot() {
     assert!(cluster.history(2).saved.lock().installed > 0);
 }
 
-/// The sender of a snapshot dies. The member with the records is in the sender's term plus `later_terms`.
+/// Kills the sender of a snapshot while the receiver fetches its records. The remaining member that has the records is
+/// `later_terms` terms ahead of the sender.
 async fn lose_the_sender_of_a_snapshot(later_terms: u64) {
     let mut cluster = with_third_behind_the_log().await;
     cluster.write(1, 10).await;
     let (sender, term) = cluster.led().await;
     let other = 3 - sender;
-    // It keeps the last entry, but forgets that the entry is committed.
+    // The killed member keeps the last entry, but forgets that the entry is committed.
     cluster.kill(other).await;
     cluster.history(other).saved.lock().serves = true;
     cluster.history(3).saved.lock().fetches = true;
@@ -179,7 +181,7 @@ async fn a_snapshot_is_installed_although_only_a_former_leader_has_its_records()
     let sender = 3 - former;
     let applied = |id| cluster.history(id).seen.lock().len();
     until("both know the commit", || applied(sender) == applied(former)).await;
-    // It forgets that the last entry is committed, and never hears from the next leader.
+    // The former leader forgets that the last entry is committed, and never hears from the next leader.
     cluster.kill(former).await;
     cluster.history(former).saved.lock().serves = true;
     cluster.history(3).saved.lock().fetches = true;
@@ -214,7 +216,8 @@ async fn a_full_disk_purges_the_log_kept_for_a_lagging_follower() {
     let (leader, _) = cluster.led().await;
     let follower = leader % 3 + 1;
     cluster.kill(follower).await;
-    // The log is kept for the follower, though little of it. Then the other members run out of space.
+    // The log is kept for the stopped follower, though only a small part of it. Then the other members run out of
+    // space.
     cluster.write(60, 8000).await;
     for (_, member) in cluster.members.iter().filter(|(id, _)| id.0 != follower) {
         member.files.set_capacity(member.files.used() + (16 << 10));
@@ -253,7 +256,7 @@ async fn leadership_is_transferred_and_back() {
     for _ in 0..3 {
         let to = leader % 3 + 1;
         let handed = async {
-            // Repeated if a busy machine was too slow.
+            // The transfer is repeated if a busy machine was too slow for it.
             while leader != to {
                 let outcome = cluster.host(leader).transfer_leader(RANGE, NodeId(to)).await;
                 assert!(
@@ -264,7 +267,7 @@ async fn leadership_is_transferred_and_back() {
             }
         };
         let handed = tokio::time::timeout(Duration::from_secs(90), handed).await;
-        assert!(handed.is_ok(), "the lead was not handed over");
+        assert!(handed.is_ok(), "leadership was not transferred");
         cluster.write(20, 100).await;
     }
     cluster.agree().await;
@@ -287,12 +290,13 @@ async fn writes_continue_after_a_failed_leader_transfer() {
     cluster.agree().await;
 }
 
-/// Regression test: the vote named the former leader. It kept its old lead, and stood for no further election.
+/// Regression test: the forged vote named the former leader, which then kept its old leadership, and stood for no
+/// further election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_leader_steps_down_when_it_sees_the_vote_of_one_that_has_resigned() {
     let mut cluster = RaftCluster::formed(2, config(), None).await;
     let (leader, term) = cluster.led().await;
-    // The other one is where it would be after it had led the next term, and resigned.
+    // Puts the other member into the state that it would have after leading the next term and resigning.
     let other = cluster.range(leader % 2 + 1);
     crate::raft::synthetic::skip_to_term(other.raft(), term + 2)
         .await
@@ -346,7 +350,7 @@ async fn a_follower_that_takes_no_bulk_still_hears_the_leader() {
     let host = cluster.host(leader);
     let member = |host: &RangeHost| host.progress(RANGE).unwrap().members[&NodeId(slow)];
     assert!(member(host).lag_bytes > 1 << 20, "{:?}", member(host));
-    // Longer than the election timeout of a follower.
+    // Waits longer than the election timeout of a follower.
     tokio::time::sleep(Duration::from_secs(6)).await;
     let seen = *cluster.range(slow).leadership().borrow();
     assert_eq!((seen.leader, seen.term), (Some(NodeId(leader)), term));
@@ -381,8 +385,8 @@ async fn a_follower_that_can_not_keep_up_does_not_make_the_log_grow_for_ever() {
     assert!(cluster.history(slow).saved.lock().installed > 0);
 }
 
-/// Regression: followers kept the last entries of each range, however old. Beside a busy range, a slow one then held
-/// the whole log.
+/// Regression test: followers kept the last entries of each range, however old. Beside a busy range, a range with few
+/// writes then kept the whole write-ahead log from being released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_range_with_few_writes_does_not_make_the_log_grow_for_ever() {
     const SLOW: RangeId = RangeId(2);
@@ -428,7 +432,7 @@ async fn a_member_of_another_store_gets_no_data() {
         cluster.host(1).progress(RANGE).unwrap().members[&NodeId(2)].matched,
         None
     );
-    // In the right store, the member gets the data.
+    // Once the member belongs to the correct store, it gets the data.
     cluster.kill(2).await;
     cluster.store = store;
     cluster.start(2, Start::Join).await;

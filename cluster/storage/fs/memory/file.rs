@@ -25,7 +25,7 @@ pub(super) struct Content {
     unsynced: Vec<Change>,
     /// Pages that take no space.
     holes: BTreeSet<usize>,
-    /// Cached pages; `None` for all.
+    /// The numbers of the pages in the simulated page cache. `None` means that all pages are cached.
     pub cached: Option<BTreeSet<usize>>,
 }
 
@@ -39,11 +39,11 @@ pub(super) struct MemoryFile {
     pub fs: MemoryFs,
     pub content: Arc<Mutex<Content>>,
     pub life: u64,
-    /// Where it was opened.
+    /// The path under which the file was opened.
     pub path: PathBuf,
 }
 
-/// Like `Vec::resize`, which sets one byte at a time in a test build.
+/// A faster `Vec::resize` with zeros. `Vec::resize` itself sets one byte at a time in a test build.
 fn resize(file: &mut Vec<u8>, len: usize) {
     file.truncate(len);
     file.extend_from_slice(&vec![0; len - file.len()]);
@@ -87,7 +87,8 @@ impl Content {
         self.bytes.clone_from(&self.durable);
     }
 
-    /// Ends a sync. As on Linux, the pages count as clean even if it failed, although they never reached the disk.
+    /// Completes a sync. As on Linux, the pages count as clean even after a failed sync, although they never reached
+    /// the disk.
     pub fn end_sync(&mut self, succeeded: bool) {
         for change in self.unsynced.drain(..).filter(|_| succeeded) {
             match change {
@@ -114,7 +115,7 @@ impl MemoryFile {
         state.alive()
     }
 
-    /// Checks that the file system has room for this file to have `len` bytes.
+    /// Checks that the file system has space for this file to have `len` bytes.
     fn check_capacity(&self, state: &State, len: usize) -> io::Result<()> {
         let more = len.saturating_sub(self.content.lock().bytes.len()) as u64;
         if more > 0 && state.used() + more > state.capacity {
@@ -124,7 +125,7 @@ impl MemoryFile {
     }
 }
 
-/// The numbers of the cached pages that these bytes lie in.
+/// The numbers of the cache pages that the bytes `offset .. offset + len` lie in.
 fn pages_of(offset: u64, len: u64) -> std::ops::Range<usize> {
     offset as usize / CACHE_PAGE..((offset + len) as usize).div_ceil(CACHE_PAGE)
 }
@@ -232,7 +233,7 @@ impl File for MemoryFile {
         Ok(self.content.lock().allocated())
     }
 
-    /// Durable at once, which is the worst case for data that is still needed after a crash.
+    /// The hole is durable at once, which is the worst case for data that is still needed after a crash.
     fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
         self.alive(&self.fs.state.lock())?;
         let content = &mut *self.content.lock();

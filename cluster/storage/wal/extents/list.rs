@@ -1,6 +1,7 @@
-//! The list of a segment's extents. docs/internals/formats.md has the drawing.
+//! The file that lists a segment's extents. docs/internals/formats.md shows its layout.
 //!
-//! Whatever a list leaves out is freed, so a list counts only if it matches a [`ListSum`] that is kept elsewhere.
+//! The sweeper frees every byte that a list leaves out. A list is therefore trusted only if it matches a [`ListSum`]
+//! that is stored outside of the list.
 
 use super::ExtentError;
 use crate::fs::{self, File, FileSystem};
@@ -11,25 +12,25 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Divides a disk sector, so an interrupted write leaves each row old or new.
+/// The bytes per row. This divides the size of a disk sector, so an interrupted write leaves each row either old or
+/// new.
 const ROW_LEN: usize = 32;
 
 /// The first row: the magic, and zeros.
 const HEADER: &[u8; ROW_LEN] = b"TSDB-EXT\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
-/// A longer file is damaged.
+/// The size limit of a list, in bytes. A longer file counts as damaged.
 const MAX_LEN: u64 = 64 << 20;
 
 /// An extent, and the batch that it holds.
 #[derive(Clone, Copy, Debug)]
 pub struct Claim {
-    /// The batch's partition.
     pub partition: PartitionId,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: i64,
     /// Position of the extent's first byte in its segment.
     pub position: u32,
-    /// Number of bytes.
+    /// The length of the extent, in bytes.
     pub len: u32,
 }
 
@@ -41,7 +42,8 @@ pub(super) struct ListSum {
 }
 
 impl ListSum {
-    /// Counts the next row of a segment's list. Returns the row's checksum, which covers its place.
+    /// Adds the next row of a segment's list to this sum. Returns the row's checksum, which also covers the segment's
+    /// sequence number and the row's number.
     fn add(&mut self, seq: u64, fields: &[u8]) -> u32 {
         let checksum = crc([&seq.to_le_bytes()[..], &self.rows.to_le_bytes(), fields]);
         self.rows += 1;
@@ -50,8 +52,8 @@ impl ListSum {
     }
 }
 
-/// Writes claims behind the rows that `sum` counts, and counts them. The list is created if it is missing. The caller
-/// syncs the returned file. A replay adds its claims a second time, which does no harm.
+/// Writes claims after the rows that `sum` counts, and adds them to `sum`. The list is created if it is missing. The
+/// caller syncs the returned file. A replay of the log adds its claims a second time, which does no harm.
 pub(super) fn append(
     fs: &dyn FileSystem,
     path: &Path,
@@ -77,12 +79,12 @@ pub(super) fn append(
         rows.put_u32_le(sum.add(seq, &rows[begin..]));
     }
     file.write_all_at(&rows, at)?;
-    // The syncs of several lists then share one commit of the file system's journal.
+    // Starting the write-back now lets the later syncs of several lists share one commit of the file system's journal.
     file.write_back(at, rows.len() as u64);
     Ok(file)
 }
 
-/// Reads the claims that `expected` counts, and the valid ones behind them. A missing list is empty.
+/// Reads the claims that `expected` counts, and any valid claims after them. A missing list counts as empty.
 ///
 /// # Errors
 /// `Damaged` if the list does not match `expected`.

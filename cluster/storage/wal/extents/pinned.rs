@@ -1,27 +1,31 @@
-//! Finds the extents that keep files alive which had better go: those that are mostly holes, and the oldest of too many.
-//! Their partitions can copy the batches into their own segments.
+//! Finds the extents that pin files which should be deleted: files that are mostly holes, and the oldest files if there
+//! are too many. The partitions of these extents can then copy the batches into their own segments.
 
 use super::Extents;
 use crate::ids::PartitionId;
 use std::collections::BTreeMap;
 
-/// Beyond this number of files, the oldest are given up. With segments of 16 MiB, they hold 512 GiB.
+/// If there are more files than this, the oldest files are to be deleted. With segments of 16 MiB, this many files hold
+/// 512 GiB.
 const MAX_FILES: usize = 32_768;
 
-/// Lists that one call reads, of each of the two kinds.
+/// The most lists that one call reads of sparse files, and the most that it reads of surplus files.
 const LISTS_PER_CALL: usize = 256;
 
-/// The files that a partition keeps alive.
+/// The extents of one partition in files that should be deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pinned {
-    /// The last offset that it has in them.
+    /// The partition's last offset in these files.
     pub last_offset: i64,
-    /// Its share of their lengths. `u64::MAX` if they must go at any price.
+    /// The partition's share of the lengths of these files. `u64::MAX` if there are too many files, so that they must
+    /// go at any cost.
     pub bytes: u64,
 }
 
 impl Extents {
-    /// Looks at some of these files; the next call looks at others. `first_needed` is as for the sweeper. Blocks.
+    /// Returns the partitions that pin sparse or surplus files. Each call examines only some of these files, and the
+    /// next call continues with others. `first_needed` returns the offset below which a partition needs no extents.
+    /// Blocks.
     pub fn pinned(&self, first_needed: &dyn Fn(PartitionId) -> i64) -> BTreeMap<PartitionId, Pinned> {
         let files: BTreeMap<u64, Option<u64>> = {
             let state = &mut *self.state.lock();
@@ -35,7 +39,7 @@ impl Extents {
         };
         let mut pinned: BTreeMap<PartitionId, Pinned> = BTreeMap::new();
         for (seq, len) in files {
-            // The scrubber reports a damaged list.
+            // A damaged list is skipped here, because the scrubber reports it.
             let mut claims = self.claims(seq).unwrap_or_default();
             claims.retain(|claim| claim.last_offset >= first_needed(claim.partition));
             let needed: u64 = claims.iter().map(|claim| u64::from(claim.len)).sum();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 impl Extents {
-    /// Reads all lists, and returns what is wrong with them, by segment. Blocks.
+    /// Reads the lists of all segments, and returns the error of each damaged list by its segment. Blocks.
     pub fn verify_lists(&self) -> BTreeMap<u64, io::Error> {
         let segments: Vec<u64> = self.state.lock().files.keys().copied().collect();
         self.damaged_among(segments)
@@ -28,7 +28,7 @@ impl Extents {
         is_damaged
     }
 
-    /// What is wrong with the lists that may still grow, by segment. Blocks.
+    /// Verifies the lists that may still grow, and returns the error of each damaged list by its segment. Blocks.
     pub(in crate::wal) fn verify_open_lists(&self) -> BTreeMap<u64, io::Error> {
         let open = self
             .state
@@ -52,8 +52,8 @@ impl Extents {
         self.damaged_among(closed).into_keys().collect()
     }
 
-    /// Replaces the list of one of [`Self::lists_to_rebuild`]. **Whatever `claims` leave out is freed.** Call
-    /// [`Self::sync`] next; neither call may overlap with another sync.
+    /// Replaces the list of a segment that [`Self::lists_to_rebuild`] has returned. **Every extent that `claims` leave
+    /// out is freed.** Call [`Self::sync`] next; neither call may overlap with another sync.
     pub fn rebuild_list(&self, seq: u64, claims: Vec<Claim>) {
         let state = &mut *self.state.lock();
         let Some(file) = state.files.get_mut(&seq) else { return };
@@ -67,7 +67,8 @@ impl Extents {
         }
     }
 
-    /// Writes the new list of a moved file, and then renames the file after its sum. Only for the sweeper.
+    /// Writes the new list of a released file, and then renames the file, because its name contains the list's sum.
+    /// Only the sweeper may call this.
     pub(super) fn write_rebuilt(&self, seq: u64, claims: &[Claim]) -> io::Result<()> {
         let path = self.list_path(seq);
         let mut sum = ListSum::default();

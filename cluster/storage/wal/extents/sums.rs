@@ -1,5 +1,5 @@
-//! Where the [`ListSum`] of each list is kept: in the file `sums` while the segment is in the log's directory and its
-//! list may grow, and afterwards in the name of the segment's file. docs/internals/formats.md has the drawing.
+//! Stores the [`ListSum`] of each list. The sum is in the file `sums` while the segment is in the log's directory and
+//! its list may grow. Afterwards it is in the name of the segment's file. docs/internals/formats.md shows the layout.
 
 use super::ExtentError;
 use super::list::ListSum;
@@ -14,18 +14,20 @@ const FILE: &str = "sums";
 const MAGIC: &[u8; 8] = b"TSDB-SUM";
 const ROW_LEN: usize = 16;
 
-/// A longer file is damaged.
+/// The size limit of the file `sums`, in bytes. A longer file counts as damaged.
 const MAX_LEN: u64 = 64 << 20;
 
-/// By seq. `None`: the list is damaged, so the whole segment is kept.
+/// The sum of each segment's list, by sequence number. `None` means that the list is damaged, so the whole segment is
+/// kept.
 pub(super) type Sums = BTreeMap<u64, Option<ListSum>>;
 
-/// A damaged list is stored like an empty one. A list without claims is never stored.
+/// Decodes a stored sum: zero rows stand for a damaged list. That is unambiguous, because a list without claims is
+/// never stored.
 fn known(sum: ListSum) -> Option<ListSum> {
     (sum.rows > 0).then_some(sum)
 }
 
-/// Replaces the file in `dir`, durably.
+/// Replaces the file `sums` in `dir`, durably.
 pub(super) fn write(fs: &dyn FileSystem, dir: &Path, sums: &Sums) -> io::Result<()> {
     let mut bytes = MAGIC.to_vec();
     for (seq, sum) in sums {
@@ -38,10 +40,10 @@ pub(super) fn write(fs: &dyn FileSystem, dir: &Path, sums: &Sums) -> io::Result<
     fs::replace(fs, &dir.join(FILE), &bytes)
 }
 
-/// Reads the file in `dir`.
+/// Reads the file `sums` in `dir`.
 ///
 /// # Errors
-/// `Damaged` if it is damaged or missing.
+/// `Damaged` if the file is damaged or missing.
 pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Sums, ExtentError> {
     let path = dir.join(FILE);
     let bytes = fs::read(fs, &path, MAX_LEN).map_err(|e| ExtentError::of(&path, e))?;

@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 /// Pause between two rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Holes are punched once a file takes more space than its needed pages plus this fraction of them.
+/// Holes are punched once a file wastes more than the size of its needed pages divided by this number.
 const WASTE_DIVISOR: u64 = 16;
 
-/// A file is sparse if it is this many times as long as its needed pages.
+/// A file is sparse if it is more than this many times as long as its needed pages.
 const SPARSE_RATIO: u64 = 4;
 
 struct Sweeper<'a> {
@@ -29,14 +29,14 @@ struct Sweeper<'a> {
     first_needed: &'a dyn Fn(PartitionId) -> i64,
     /// For each partition, the first and the last file with needed extents.
     spans: BTreeMap<PartitionId, RangeInclusive<u64>>,
-    /// Files to sweep in any case.
+    /// Files that the next round sweeps even if none of their partitions was trimmed.
     unswept: BTreeSet<u64>,
     can_punch: bool,
 }
 
 impl Extents {
-    /// Frees space until [`Self::stop_sweeper`]. `first_needed` returns the offset below which a partition needs no
-    /// extents; report its changes with [`Self::trimmed`].
+    /// Frees space until [`Self::stop_sweeper`] is called. `first_needed` returns the offset below which a partition
+    /// needs no extents. Report changes of that offset with [`Self::trimmed`].
     ///
     /// # Errors
     /// Fatal: a file could not be moved durably.
@@ -62,7 +62,7 @@ impl Extents {
 }
 
 impl ExtentState {
-    /// The files that have left the log's directory, from seq `from` on.
+    /// The sequence numbers of the files that have left the log's directory, from `from` on.
     pub(super) fn moved(&self, from: u64) -> impl Iterator<Item = u64> {
         let files = self.files.range(from..);
         files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
@@ -97,7 +97,8 @@ impl Sweeper<'_> {
         self.write_rebuilt_lists();
         let mut from = 0;
         loop {
-            // Also within a long round: a start reads all segments that are still in the log's directory.
+            // Released segments are moved during a long round, too, because a restart must read every segment that is
+            // still in the log's directory.
             self.move_released()?;
             let starts = due.values().filter(|span| *span.end() >= from).map(|span| span.start());
             let wanted = starts.chain(self.unswept.range(from..).next()).min();
@@ -115,8 +116,8 @@ impl Sweeper<'_> {
         }
     }
 
-    /// Moves released segments out of the log's directory. That is durable before they get holes, because recovery
-    /// would take a segment without a header for an unused one.
+    /// Moves released segments out of the log's directory. The move must be durable before holes are punched, because
+    /// recovery would mistake a segment without a header for an unused segment.
     fn move_released(&mut self) -> io::Result<()> {
         let extents = self.extents;
         let movable = extents.state.lock().movable();
@@ -125,7 +126,7 @@ impl Sweeper<'_> {
             let path = extents.wal_dir.join(name);
             match extents.fs.rename(&path, &extents.moved_path(seq)) {
                 Err(error) if fs::is_full(&error) => break,
-                // Reads notice the loss, and the extents are repaired like any damaged records.
+                // The file is lost. Reads will notice that, and its extents are then repaired like any damaged records.
                 Err(error) if error.kind() == ErrorKind::NotFound && !fs::exists(&*extents.fs, &path)? => {}
                 renamed => renamed?,
             }
@@ -142,7 +143,7 @@ impl Sweeper<'_> {
         Ok(())
     }
 
-    /// After an error the list stays damaged, and is rebuilt again.
+    /// Writes the rebuilt lists of released files. After an error, a list stays damaged, and is rebuilt again later.
     fn write_rebuilt_lists(&mut self) {
         let extents = self.extents;
         let rebuilt = std::mem::take(&mut extents.state.lock().rebuilt);
@@ -204,12 +205,12 @@ impl Sweeper<'_> {
             state.sparse.remove(&seq);
             handle
         };
-        // The next start deletes a list that is left.
+        // If this removal fails, the next start deletes the list.
         let _ = extents.fs.remove(&extents.list_path(seq));
         Ok(())
     }
 
-    /// Frees the pages between the needed extents. `was_served`: clients may have read from these pages.
+    /// Frees the pages between the needed extents. `was_served` says whether clients may have read from these pages.
     fn punch(&mut self, seq: u64, needed: &[Claim], was_served: bool) -> Result<(), ExtentError> {
         let path = self.extents.moved_path(seq);
         let file = self.extents.fs.open(&path).map_err(|e| ExtentError::of(&path, e))?;
@@ -227,7 +228,8 @@ impl Sweeper<'_> {
             state.open.retain(|(open, _)| *open != seq);
             state.files.get(&seq).is_some_and(|file| file.handle().is_some())
         };
-        // A socket keeps the pages that `sendfile` gave it, and a hole may fill them with zeros.
+        // A socket still refers to the cached pages that `sendfile` gave it, and punching a hole could zero them before
+        // they are sent.
         if has_readers || was_served && !file.evict() {
             self.unswept.insert(seq);
             return Ok(());
@@ -244,7 +246,7 @@ impl Sweeper<'_> {
     }
 }
 
-/// The whole pages of a file that none of the extents touches. They are sorted by position.
+/// The ranges of whole pages in a file that no extent touches. `extents` must be sorted by position.
 fn holes(extents: &[Claim], file_len: u64) -> Vec<Range<u64>> {
     let mut holes = Vec::new();
     let mut from = 0;

@@ -1,19 +1,20 @@
-//! Keeps a least interval between small writes. Each costs a page and several requests to the device.
+//! Keeps a minimum interval between small writes, because each write costs a page and several requests to the device.
 //!
-//! That helps only if appends arrive independently of the responses. Producers that wait for their responses send their
-//! next records right after a write, and then nothing. So gathering goes on only while jobs arrive late in the waits.
+//! Waiting helps only if appends arrive independently of the responses. Producers that wait for their responses send
+//! their next records right after a write, and then send nothing. So gathering continues only while jobs arrive in the
+//! second half of the waits.
 
 use std::time::{Duration, Instant};
 
-/// From the begin of one write to that of the next.
+/// The minimum time from the start of one write to the start of the next, while gathering is on.
 const INTERVAL: Duration = Duration::from_micros(1500);
-/// Gathering pauses after this many waits in vain. Each useful wait makes up for two.
+/// Gathering pauses after this many useless waits. Each useful wait cancels two useless ones.
 const PATIENCE: u32 = 8;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Gather {
-    /// How many more waits may be in vain; 0 while gathering is off.
+    /// How many more waits may be useless before gathering pauses. 0 while gathering is off.
     credit: u32,
     paused_until: Option<Instant>,
     last_begun: Option<Instant>,
@@ -28,7 +29,8 @@ impl Gather {
         self.credit = 0;
     }
 
-    /// A lone producer that waits never has two entries in a write, so it never starts the gathering.
+    /// Notes a small write, and turns gathering on if writes are frequent and have several entries. A lone producer
+    /// that waits for its responses never has two entries in a write, so it never turns gathering on.
     pub fn note_small_write(&mut self, entries: usize, begun: Instant) {
         let is_frequent = self
             .last_begun
@@ -47,7 +49,7 @@ impl Gather {
         }
     }
 
-    /// `late_jobs`: those that arrived in the second half of the wait.
+    /// Notes the outcome of a wait. `late_jobs` is the number of jobs that arrived in the second half of the wait.
     pub fn note_wait(&mut self, late_jobs: usize, now: Instant) {
         self.credit = if late_jobs > 0 {
             PATIENCE.min(self.credit + 2)

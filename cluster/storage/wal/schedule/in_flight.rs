@@ -11,22 +11,23 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// After this time a command goes on without a turn. The disk may hang.
+/// After waiting this long, a command proceeds without a permit, because the disk may hang.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
-/// The latest end of a turn, and its number.
+/// The time at which a permit expires, and a unique number.
 type PermitKey = (Instant, u64);
 
 pub(super) struct InFlightLimit {
-    /// Commands enter in the order of their arrival.
+    /// The wait queue. It lets commands get their permits in the order of their arrival.
     first_in_line: Semaphore,
-    /// The bytes of each turn.
+    /// The bytes of each current permit.
     permits: Mutex<BTreeMap<PermitKey, usize>>,
     next_number: AtomicU64,
     ended: Notify,
 }
 
-/// A large command's share of the limit. It ends when this is dropped, or when its time is over.
+/// A large command's share of the in-flight limit. The share is freed when the permit is dropped, or when the permit
+/// expires.
 pub struct WritePermit {
     in_flight: Arc<InFlightLimit>,
     key: PermitKey,
@@ -51,12 +52,13 @@ impl Default for InFlightLimit {
 }
 
 impl InFlightLimit {
-    /// Waits until nothing is in flight, or at most `limit` bytes with these. Cancel-safe.
+    /// Waits until `bytes` more fit within `limit`, or until nothing is in flight. Returns a permit that expires after
+    /// `lasts`, or `None` if the wait timed out. Cancel-safe.
     pub async fn enter(self: &Arc<Self>, bytes: usize, limit: usize, lasts: Duration) -> Option<WritePermit> {
         let entered = async {
             let _first = self.first_in_line.acquire().await;
             while let Some(next_end) = self.next_end_if_above(limit.saturating_sub(bytes)) {
-                // Either way, a turn has ended.
+                // Whether this is notified or times out, a permit has ended.
                 let _ = timeout_at(next_end, self.ended.notified()).await;
             }
             let key = (Instant::now() + lasts, self.next_number.fetch_add(1, Relaxed));
@@ -85,7 +87,7 @@ mod tests {
 
     const LASTS: Duration = Duration::from_millis(10);
 
-    /// The commands that pass a limit of 100 bytes without a wait.
+    /// Takes permits of `bytes` each, as many as a limit of 100 bytes grants without a wait.
     fn fill(in_flight: &Arc<InFlightLimit>, bytes: usize, lasts: Duration) -> Vec<WritePermit> {
         std::iter::from_fn(|| in_flight.enter(bytes, 100, lasts).now_or_never()?).collect()
     }

@@ -1,14 +1,14 @@
 //! Lets small appends overtake the large ones of other groups in the queue.
 //!
-//! Each group's jobs keep their order. So do all jobs that are not appends of records, such as votes and splits: one
-//! range's may depend on another's.
+//! Each group's jobs keep their order. Jobs that are not appends of records, such as votes and splits, are never
+//! reordered, because such a job of one range may depend on a job of another range.
 
 use crate::wal::Body;
 use crate::wal::queue::{Job, LogOperation};
 use smallvec::SmallVec;
 
-/// Removes the small appends that get a write of their own before the other jobs, and returns them. Appends from
-/// `large` bytes on are large. Returns none if no large one is queued.
+/// Removes and returns the small appends that are written separately, before the other jobs. An append of `large` bytes
+/// or more is large. Returns no jobs if no large append is queued.
 pub(super) fn take_small_appends(jobs: &mut Vec<Job>, large: usize) -> Vec<Job> {
     let is_large = |job: &Job| record_bytes(job).is_some_and(|bytes| bytes >= large);
     if !jobs.iter().any(is_large) {
@@ -25,7 +25,7 @@ pub(super) fn take_small_appends(jobs: &mut Vec<Job>, large: usize) -> Vec<Job> 
     small.collect()
 }
 
-/// The size of a job that appends only commands with records; `None` for any other.
+/// The size in bytes of a job that appends only commands with records. `None` for any other job.
 fn record_bytes(job: &Job) -> Option<usize> {
     let LogOperation::Append(entries) = &job.operation else {
         return None;

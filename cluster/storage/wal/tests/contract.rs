@@ -23,7 +23,7 @@ fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
     assert_eq!(one.term_ends(10, 99), [id(2, 19)]);
     assert_eq!((one.term(9), one.term(10), one.term(20)), (Some(1), Some(2), None));
 
-    // Reads are limited alike from memory and from disk.
+    // The limit on bytes applies to reads from disk just as to reads from memory.
     one.applied(20);
     assert!(!one.is_cached(19));
     assert_eq!(all(&one), expected);
@@ -60,7 +60,7 @@ fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
     assert_eq!((two.state().vote, all(&two)), (Some(vote(8)), vec![entry(1, 0, 5)]));
     assert_eq!(wal.groups(), [RangeId(1), RangeId(2)]);
 
-    // Purged completely and beyond the end, as after a snapshot of another member.
+    // Purges the whole log and beyond its end, as the installation of a snapshot does.
     one.purge(id(9, 100));
     assert_eq!(all(&one), []);
     append(&one, vec![entry(9, 101, 50)]).unwrap();
@@ -73,7 +73,7 @@ fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
     assert_eq!(all(&wal.group(RangeId(1))), [entry(9, 101, 50)]);
     assert_eq!(wal.group(RangeId(1)).state().purged, Some(id(9, 100)));
 
-    // A record longer than a segment, and many segments that are reused repeatedly.
+    // Writes a record that is longer than a segment, and then enough data to reuse many segments repeatedly.
     let one = wal.group(RangeId(1));
     append(&one, vec![entry(9, 102, 300 << 10)]).unwrap();
     for n in 103..400 {
@@ -113,7 +113,7 @@ fn the_log_keeps_the_contract_with_short_writes() {
 fn a_log_may_begin_at_any_index() {
     let files = Arc::new(MemoryFs::new(1));
     let wal = Wal::open(files.clone(), Path::new("/wal"), small()).unwrap();
-    // More than a segment, so that the state in the next one says where the log began.
+    // Writes more than a segment, so that the state record in the next segment says where the log began.
     let entries: Vec<_> = (100..130).map(|n| entry(1, n, 5000)).collect();
     append(&wal.group(RangeId(1)), entries.clone()).unwrap();
     drop(wal);
@@ -131,7 +131,7 @@ fn entries_are_kept_if_they_are_in_the_last_part_of_the_log() {
     let busy = wal.group(RangeId(2));
     append(&idle, (0..3).map(|n| entry(1, n, 100)).collect()).unwrap();
     assert_eq!(idle.first_of_last(u64::MAX, 1), 0);
-    // Three segments or more.
+    // Fills three segments or more.
     append(&busy, (0..30).map(|n| entry(1, n, 5000)).collect()).unwrap();
     assert_eq!(idle.first_of_last(u64::MAX, 1), 3);
     assert_eq!(idle.first_of_last(u64::MAX, u64::MAX), 0);
@@ -172,7 +172,7 @@ fn writes_of_several_threads_are_all_durable() {
                     let reported = Box::new(move |r: Result<(), WalError>| reported.send((index, r.is_ok())).unwrap());
                     let entries = vec![entry(n.into(), index, 900)];
                     group.append(entries, reported).unwrap();
-                    // One of them never waits; the others wait more or less often.
+                    // Group 1 never waits for a vote. The other groups wait at different intervals.
                     if index % u64::from(n) == 1 {
                         save_vote(&group, vote(index)).unwrap();
                     }

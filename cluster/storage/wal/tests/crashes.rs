@@ -7,12 +7,12 @@ use std::ops::Range;
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// Group, number of entries, size.
+    /// Appends entries: the group, the number of entries, and the size of each.
     Append(u32, u64, usize),
     Vote(u32),
     Truncate(u32, u64),
     Purge(u32, u64),
-    /// Waits for all operations before.
+    /// Waits until all earlier operations are durable.
     Wait,
 }
 
@@ -49,7 +49,8 @@ fn observed(wal: &Wal) -> Models {
 }
 
 /// Runs operations until the power fails. Returns the states after each step, and for each group the last step that
-/// must have survived. An append may overtake those of other groups, so its acknowledgement counts for its own only.
+/// must have survived. An append may overtake the appends of other groups, so its acknowledgement counts only for its
+/// own group.
 fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, [usize; 3]) {
     let mut models = start;
     let mut history = vec![models.clone()];
@@ -173,7 +174,7 @@ proptest! {
             files.power_off_at_sync(power);
             let (history, acked) = drive(&wal, now, &ops, life as u64 + 1);
             if seed % 2 == 0 {
-                // Without a clean end.
+                // Crashes before the log is dropped, so that it can't end cleanly.
                 files.crash();
             }
             drop(wal);

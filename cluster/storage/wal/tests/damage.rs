@@ -41,8 +41,8 @@ fn a_damaged_log_keeps_its_files_on_a_full_disk() {
     assert_eq!(names(), before);
 }
 
-/// A forged record, as any reader of the source could make it: without a body, and claiming that everything before it
-/// is durable.
+/// A record as an attacker who knows the source code could forge it: it has no body, and claims that everything before
+/// it is durable.
 fn forged_record(seq: u64) -> [u8; 40] {
     let mut head = [0; 40];
     head[..4].copy_from_slice(&0x5EED_0A17_u32.to_le_bytes());
@@ -56,7 +56,8 @@ fn forged_record(seq: u64) -> [u8; 40] {
 
 #[test]
 fn a_payload_cannot_look_like_a_record_to_recovery() {
-    // At every alignment, because a client does not know the position of its bytes.
+    // The forged record is repeated at every alignment, because a client does not know where its bytes land in the
+    // file.
     let forged: Vec<u8> = (0..700).flat_map(|_| [&forged_record(1)[..], &[0]].concat()).collect();
     let payload = Payload::new(Bytes::new(), [Bytes::from(forged)]);
     for seed in 0..40 {
@@ -166,7 +167,7 @@ fn an_open_log_notices_damage_to_its_files_and_restores_its_anchor() {
         }
     }
     files.remove(Path::new("/wal.anchor")).unwrap();
-    // It does nothing until the writer has finished its last write.
+    // `restore_anchor` does nothing until the writer has finished its last write.
     while files.open(Path::new("/wal.anchor")).is_err() {
         wal.restore_anchor().unwrap();
     }

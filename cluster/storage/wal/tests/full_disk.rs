@@ -45,7 +45,7 @@ fn an_append_that_meets_a_full_disk_waits_for_space() {
             .append(vec![entry(1, n, 20_000)], Box::new(move |r| reported.send(r).unwrap()))
             .unwrap();
     }
-    // Wait until the log has noticed the full disk, which `admits` shows.
+    // Waits until the log has noticed the full disk.
     while wal.admits_records() {
         std::thread::yield_now();
     }

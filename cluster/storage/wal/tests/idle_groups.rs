@@ -62,7 +62,8 @@ fn a_group_that_is_copied_in_pieces_stays_idle() {
     append(&idle, entries[..20].to_vec()).unwrap();
     run(50);
     append(&idle, entries[20..].to_vec()).unwrap();
-    // Its two pieces are copied in turn. An earlier version moved them ever further apart.
+    // The idle group's entries lie in two segments, which are copied one after the other. An earlier version moved the
+    // two pieces ever further apart.
     run(3000);
     assert_eq!(all(&idle), entries);
     wal.close();

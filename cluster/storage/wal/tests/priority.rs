@@ -7,7 +7,8 @@ const SMALL: Option<usize> = Some(10);
 const LARGE: Option<usize> = Some(8000);
 const NO_RECORDS: Option<usize> = None;
 
-/// Queues commands together, each with its group and its bytes of records. Returns their numbers, grouped by syncs.
+/// Queues commands together, each given as its group and its bytes of records. Returns the commands' numbers, grouped
+/// by the sync that made them durable.
 fn syncs(commands: &[(u32, Option<usize>)], quickest_write: Duration) -> Vec<Vec<usize>> {
     let files = MemoryFs::new(1);
     let wal = Wal::open(files.for_process(), Path::new("/wal"), without_spares()).unwrap();

@@ -1,4 +1,5 @@
-//! Groups that rarely write must not keep old segments from being reused.
+//! Copies the entries of idle groups forward, so that groups that rarely write don't keep old segments from being
+//! reused.
 
 use super::Writer;
 use crate::wal::format::RecordKind;
@@ -6,9 +7,11 @@ use crate::wal::memory_log::{EntryRecord, MemoryLog};
 use crate::wal::read::{StoredEntry, read_bodies};
 use std::io;
 
-/// Groups with more in one segment were busy a moment ago. Their next checkpoints purge these entries without a copy.
+/// Entries are not copied if the idle groups have more bytes than this in the oldest segment. Such groups were busy a
+/// moment ago, so their next checkpoints will purge these entries.
 const MAX_COPY_BYTES: u64 = 1 << 20;
-/// They are copied only once the log is this many times as long as it should be. They may lack a majority.
+/// Once the log has this many times its `live_segments`, entries are copied whatever their size. Their groups may lack
+/// a majority, and so be unable to purge them.
 const OVERLONG: usize = 4;
 
 impl Writer {
@@ -27,8 +30,8 @@ impl Writer {
         let holders: Vec<_> = holders
             .map(|(id, group)| (*id, group.log.clone(), group.state))
             .collect();
-        let held: u64 = holders.iter().map(|(_, log, _)| bytes_in(&log.lock(), oldest)).sum();
-        if held > MAX_COPY_BYTES && !is_overlong {
+        let bytes_to_copy: u64 = holders.iter().map(|(_, log, _)| bytes_in(&log.lock(), oldest)).sum();
+        if bytes_to_copy > MAX_COPY_BYTES && !is_overlong {
             return Ok(());
         }
         for (id, log, on_disk) in holders {
@@ -36,14 +39,15 @@ impl Writer {
                 let log = log.lock();
                 let is_same = (log.state.first, log.state.last) == (on_disk.first, on_disk.last);
                 if !is_same || log.records_from(0).any(|record| !record.is_written()) {
-                    // Jobs are queued. Until they are written, the disk may need entries that the memory has dropped.
+                    // This group has queued jobs. Until they are written, the log on disk may need entries that the log
+                    // in memory has dropped.
                     continue;
                 }
                 let records = log.records_from(0).filter(|record| record.seq == oldest);
                 let entries = records.map(|record| StoredEntry::new(record, &self.shared.segments));
                 entries.collect::<Result<_, _>>()?
             };
-            // The segment is now marked as damaged, so the group purges these entries.
+            // A failed read marks the segment as damaged, so the group will purge these entries.
             let Ok(bodies) = read_bodies(&self.shared.segments, id, &entries) else {
                 continue;
             };

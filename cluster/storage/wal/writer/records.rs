@@ -18,7 +18,8 @@ const FAST_SEGMENT: Duration = Duration::from_secs(1);
 /// write, and units of 2 MiB are expensive in virtual machines.
 const LARGE_STEP: u64 = 256 << 10;
 
-/// Large parts below this size are copied, so that they share a system call. A call for each costs more than the copy.
+/// Large parts below this size are copied into the buffer, so that they share a system call. A call for each part costs
+/// more than the copy.
 const MIN_UNCOPIED: usize = 32 << 10;
 
 static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
@@ -42,27 +43,29 @@ impl Writer {
         })
     }
 
-    /// Returns the offset of the record.
+    /// Adds a record to the batch, in the next segment if the current one is full. Returns the record's offset in its
+    /// segment.
     pub(super) fn add_record(&mut self, group: RangeId, kind: RecordKind, body: &[u8]) -> io::Result<u32> {
         self.roll_if_full(body.len())?;
         self.put_record(group, kind, body)
     }
 
-    /// Begins the next segment if this one has no space for a body of `len` bytes. A record longer than a segment gets
-    /// its own.
+    /// Begins the next segment if the current segment has no space for a body of `len` bytes. A record that is longer
+    /// than a segment gets a segment of its own.
     pub(super) fn roll_if_full(&mut self, len: usize) -> io::Result<()> {
         let end = format::align(self.end()) + (RECORD_HEADER_LEN + len) as u64;
         if end <= self.shared.config.segment_bytes {
             return Ok(());
         }
-        // A segment is durable before the next one is written. If a next one exists, this one is therefore complete.
+        // A segment is made durable before the next one is written. Recovery can thus rely on a segment being complete
+        // if it has a successor.
         self.flush()?;
         self.shared.timer.begin();
         let next = self.retry_while_full(|writer| writer.next_segment())?;
         self.continue_in(next)
     }
 
-    /// Begins the next segment if this one is damaged, and the disk has space for that.
+    /// Begins the next segment if the current segment is damaged, and if the disk has space for another segment.
     pub(super) fn leave_damaged_segment(&mut self) -> io::Result<()> {
         if !self.shared.segments.damaged.borrow().contains(&self.tail.seq) {
             return Ok(());
@@ -83,7 +86,7 @@ impl Writer {
     fn continue_in(&mut self, next: WalTail) -> io::Result<()> {
         self.tail = next;
         self.pages_at = 0;
-        // A segment with extents is not reused, so zero-filling would write each of them twice.
+        // A segment with extents is never reused, so zero-filling each new segment would write every byte twice.
         let was_large = std::mem::take(&mut self.large_bytes) > self.shared.config.segment_bytes / 2;
         self.put_beginning()?;
         let lasted = std::mem::replace(&mut self.segment_begun, Instant::now()).elapsed();
@@ -93,7 +96,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds the header of a new segment, and the state of every group, so that no older segment is needed for it.
+    /// Adds the header of a new segment, and the state of every group, so that recovery needs no older segment for
+    /// these states.
     pub(super) fn put_beginning(&mut self) -> io::Result<()> {
         if self.tail.synced == 0 {
             let WalTail { seq, chain, salt, .. } = self.tail;
@@ -138,12 +142,13 @@ impl Writer {
         Ok(offset)
     }
 
-    /// Adds zeros up to an offset, less than a page away.
+    /// Adds zeros up to the offset `to`, which must be less than a page away.
     pub(super) fn pad(&mut self, to: u64) -> io::Result<()> {
         self.put(&ZEROS[..(to - self.end()) as usize])
     }
 
-    /// Adds bytes to the batch, and copies only those in their last page. See [`MIN_UNCOPIED`] for short ones.
+    /// Adds a large part to the batch. Only the bytes in its last page are copied into the buffer, and the rest is
+    /// written directly. Parts below [`MIN_UNCOPIED`] are mostly copied.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.large_bytes += bytes.len() as u64;
         let unit = if bytes.len() < MIN_UNCOPIED { LARGE_STEP } else { PAGE };

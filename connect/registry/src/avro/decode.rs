@@ -1,4 +1,4 @@
-//! Binary data -> JSON.
+//! Decodes Avro's binary data into typed JSON.
 
 use super::Fault;
 use super::schema::{AvroSchema, Field, SchemaNode, SchemaNodeId};
@@ -31,7 +31,8 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Confluent's serializers write a schema that is nothing but `bytes` without the length in front.
+    /// Decodes the top-level value. If the whole schema is just `bytes`, Confluent's serializers write the value
+    /// without its length.
     fn datum(&mut self, root: SchemaNodeId) -> Result<Value, Fault> {
         let whole = self.rest;
         let value = match &self.nodes[root] {
@@ -135,7 +136,8 @@ impl<'a> Reader<'a> {
     }
 
     fn array_of(&mut self, items: SchemaNodeId) -> Result<Value, Fault> {
-        // It grows with what is read. Items may take no bytes at all, so that only the budget limits their number.
+        // The array is not preallocated, because the count is untrusted. Items may take no bytes at all, so only the
+        // budget limits their number.
         let mut array = Vec::new();
         while let Some(count) = self.block()? {
             for _ in 0..count {
@@ -161,7 +163,8 @@ impl<'a> Reader<'a> {
     fn block(&mut self) -> Result<Option<u64>, Fault> {
         let count = self.long()?;
         if count < 0 {
-            // The block's length in bytes, for those who skip it.
+            // A negative count is followed by the block's length in bytes, which only a reader that skips the block
+            // needs.
             self.long()?;
         }
         Ok((count != 0).then_some(count.unsigned_abs()))
@@ -196,7 +199,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map_err(|e| format!("not valid UTF-8: {e}").into())
     }
 
-    /// Bytes behind their length.
+    /// Reads an Avro `bytes` value: a length, and then that many bytes.
     fn bytes(&mut self) -> Result<&'a [u8], Fault> {
         let len = self.long()?;
         self.take(usize::try_from(len).map_err(|_| format!("{len} is not a valid length"))?)

@@ -1,4 +1,5 @@
-//! Typed JSON -> binary data. A value that its type cannot hold exactly is refused; only floating point is rounded.
+//! Encodes typed JSON as Avro's binary data. A value that its type cannot hold exactly is refused; only floating point
+//! is rounded.
 
 use super::Fault;
 use super::schema::{AvroSchema, Field, SchemaNode, SchemaNodeId};
@@ -9,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 
 impl AvroSchema {
-    /// Appends the datum that decodes to `value`.
+    /// Appends the binary encoding of `value` to `out`.
     pub(crate) fn encode(&self, value: &RawValue, out: &mut Vec<u8>) -> Result<(), String> {
         let mut writer = Writer {
             nodes: &self.nodes,
@@ -17,7 +18,7 @@ impl AvroSchema {
             notation: Notation::Typed,
             budget: json::Budget::new(value.get().len()),
         };
-        // Confluent's serializers write a schema that is nothing but `bytes` without the length in front.
+        // If the whole schema is just `bytes`, Confluent's serializers write the value without its length.
         let written = match &self.nodes[self.root] {
             node @ (SchemaNode::Bytes | SchemaNode::Decimal { size: None, .. } | SchemaNode::BigDecimal) => {
                 (writer.content(node, value)).map(|bytes| writer.out.extend(bytes))
@@ -28,12 +29,13 @@ impl AvroSchema {
     }
 }
 
-/// How JSON stands for a value.
+/// The convention by which JSON represents an Avro value.
 #[derive(Clone, Copy, PartialEq)]
 enum Notation {
-    /// As in events.
+    /// The typed JSON that decoding produces, and that events contain.
     Typed,
-    /// As in the `default` of a field: bytes are code points, unions name no branch, and logical types do not count.
+    /// The notation of a field's `default`: bytes are code points, unions name no branch, and logical types do not
+    /// count.
     Default,
 }
 
@@ -41,7 +43,7 @@ struct Writer<'a> {
     nodes: &'a [SchemaNode],
     out: &'a mut Vec<u8>,
     notation: Notation,
-    /// Defaults may refer to each other.
+    /// Limits the size and depth of the output, because defaults may refer to each other without end.
     budget: json::Budget,
 }
 
@@ -126,7 +128,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes the first branch that takes the value.
+    /// Writes the value as the first branch of the union that accepts it.
     fn union(&mut self, branches: &[(Option<String>, SchemaNodeId)], value: &RawValue) -> Result<(), Fault> {
         let wrapper = json::members(value).ok().filter(|members| members.len() == 1);
         let start = self.out.len();
@@ -149,7 +151,7 @@ impl Writer<'_> {
         Err(fault.unwrap_or_else(|| format!("expected an object with one of the members {names:?}").into()))
     }
 
-    /// An array or a map, in one block.
+    /// Writes the items of an array or a map as a single block.
     fn block<T>(
         &mut self,
         mut items: impl ExactSizeIterator<Item = T>,
@@ -214,7 +216,7 @@ impl Writer<'_> {
     }
 }
 
-/// A decimal, given as text or as a number.
+/// The text of a decimal that is given as a JSON string or as a JSON number.
 fn digits(value: &RawValue) -> String {
     json::string(value).unwrap_or_else(|_| value.get().to_owned())
 }
@@ -227,7 +229,7 @@ fn float<F: std::str::FromStr + Into<f64> + Copy>(json: &str) -> Result<F, Fault
     number.ok_or_else(|| "expected a number within the range of the type".into())
 }
 
-/// Months, days and milliseconds.
+/// Encodes text such as `P1M2DT3.004S` as an Avro duration: months, days and milliseconds.
 fn duration(text: &str) -> Option<Vec<u8>> {
     let (months, rest) = text.strip_prefix('P')?.strip_suffix('S')?.split_once('M')?;
     let (days, seconds) = rest.split_once("DT")?;

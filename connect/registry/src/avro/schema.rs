@@ -1,4 +1,4 @@
-//! Schema text -> nodes.
+//! Compiles the text of an Avro schema into a list of nodes.
 
 use crate::connect_json;
 use crate::json::without_bom;
@@ -7,10 +7,10 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
-/// Position of a node in its schema.
+/// The index of a node in its schema's list of nodes.
 pub(super) type SchemaNodeId = usize;
 
-/// A type, and what its binary form needs to be read.
+/// An Avro type, with the details that are needed to read its binary form.
 #[derive(Debug)]
 pub(super) enum SchemaNode {
     Null,
@@ -21,26 +21,27 @@ pub(super) enum SchemaNode {
     Double,
     Bytes,
     String,
-    /// Its length in bytes.
+    /// A `fixed` of this many bytes.
     Fixed(usize),
     Enum(Vec<String>),
     Array(SchemaNodeId),
     Map(SchemaNodeId),
-    /// Its branches, each with the name that JSON gives it. Null has none, nor has the only other branch.
+    /// The union's branches, each with the name that wraps its values in JSON. The null branch has no name, and neither
+    /// does a branch that is the only one besides null.
     Union(Vec<(Option<String>, SchemaNodeId)>),
     Record(Vec<Field>),
     Decimal {
-        /// Digits behind the point.
+        /// The number of digits after the decimal point.
         scale: i64,
-        /// Most digits in all.
+        /// The most digits that a value may have in total.
         precision: Option<usize>,
-        /// The length of the fixed that holds it, if it is no `bytes`.
+        /// The length of the `fixed` that holds the decimal. `None` if the decimal is stored as `bytes`.
         size: Option<usize>,
     },
     /// Debezium's record of a scale and an unscaled value.
     VariableDecimal,
     BigDecimal,
-    /// In a fixed of 16 bytes. One in a string is like any other string.
+    /// A UUID in a `fixed` of 16 bytes. A UUID in a string is treated like any other string.
     Uuid,
     Duration,
 }
@@ -58,12 +59,13 @@ pub(super) struct Field {
 pub(crate) struct AvroSchema {
     pub(super) nodes: Vec<SchemaNode>,
     pub(super) root: SchemaNodeId,
-    /// Full name of the record, enum or fixed, if it is one.
+    /// The full name of the root type, if that is a record, an enum or a `fixed`.
     pub(crate) name: Option<String>,
 }
 
 impl AvroSchema {
-    /// Compiles `text`. `references` define types that it uses; each stands behind those that it uses itself.
+    /// Compiles the schema in `text`. `references` are the schemas that define the types it uses. Each reference must
+    /// come after the references that it uses itself.
     pub(crate) fn parse<'a>(text: &str, references: impl Iterator<Item = &'a str>) -> Result<Self, String> {
         let mut parser = Parser::default();
         for reference in references {
@@ -81,7 +83,7 @@ impl AvroSchema {
 }
 
 fn json(text: &str) -> Result<Value, String> {
-    // A registry may answer a primitive type without its quotes.
+    // A registry may return the schema of a primitive type without its quotes.
     match json_tree::parse(without_bom(text.as_bytes())) {
         Err(_) if primitive(text.trim()).is_some() => Ok(text.trim().into()),
         parsed => parsed.map_err(|e| format!("not valid JSON: {e}")),
@@ -105,7 +107,8 @@ fn primitive(name: &str) -> Option<SchemaNode> {
 #[derive(Default)]
 struct Parser {
     nodes: Vec<SchemaNode>,
-    /// For each node, the full name of a named type, or else the name of the type below any logical type.
+    /// The type name of each node: the full name of a named type, or else the name of the Avro type, ignoring any
+    /// logical type.
     type_names: Vec<String>,
     /// Named types by their full names.
     names: HashMap<String, SchemaNodeId>,
@@ -118,7 +121,7 @@ impl Parser {
         self.nodes.len() - 1
     }
 
-    /// `namespace` is that of the enclosing named type.
+    /// Compiles a schema, and returns its node. `namespace` is the namespace of the enclosing named type.
     fn parse(&mut self, schema: &Value, namespace: &str) -> Result<SchemaNodeId, String> {
         match schema {
             Value::String(name) => match primitive(name) {
@@ -145,7 +148,7 @@ impl Parser {
     }
 
     fn named(&self, name: &str, namespace: &str) -> Result<SchemaNodeId, String> {
-        // As in Java: first in the namespace around it, then without one.
+        // As in Java's client, the name is looked up first in the enclosing namespace, and then without a namespace.
         let near = self.names.get(&full_name(name, namespace));
         near.or_else(|| self.names.get(name))
             .copied()
@@ -193,7 +196,8 @@ impl Parser {
     }
 
     fn record(&mut self, object: &Map<String, Value>, namespace: &str) -> Result<SchemaNodeId, String> {
-        // The name must be known before the fields are read: they may use it.
+        // The record's name must be defined before its fields are parsed, because a field may refer to the record
+        // itself.
         let id = self.define(object, namespace, SchemaNode::Null)?;
         let name = self.type_names[id].clone();
         let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
@@ -233,8 +237,8 @@ fn full_name(name: &str, namespace: &str) -> String {
     }
 }
 
-/// The logical type of a primitive one, or else its type in Kafka Connect. Nothing if that is unknown or does not fit:
-/// then the primitive type counts.
+/// The node for a primitive type's logical type, or else for its Kafka Connect type. If that type is unknown or does
+/// not fit, the value is read as the plain primitive type.
 fn logical_type(primitive: &str, object: &Map<String, Value>) -> Option<SchemaNode> {
     let attribute = |name| object.get(name).and_then(Value::as_str).unwrap_or_default();
     let logical = attribute("logicalType");

@@ -1,5 +1,5 @@
-//! Java's serializers write `null` for an unset field, whatever its schema says. The check counts such a member as
-//! absent.
+//! Java's serializers write `null` for an unset field, even if the schema forbids `null`. Validation treats such a
+//! member as absent.
 
 use jsonschema::error::ValidationErrorKind::{AnyOf, OneOfNotValid};
 use jsonschema::{ValidationError, Validator};
@@ -7,13 +7,13 @@ use serde_json::Value;
 
 /// `value` without the members that are `null` although the schema does not allow it.
 pub(super) fn without_unset(validator: &Validator, mut value: Value) -> Value {
-    // This settles most records, and costs much less than a list of errors.
+    // Removing all null members makes most records valid, and is much cheaper than listing the validation errors.
     let mut without_any = value.clone();
     remove_all(&mut without_any);
     if without_any == value || validator.is_valid(&without_any) {
         return without_any;
     }
-    // A member that is required and may be null must stay.
+    // Remove only the nulls that the schema refuses: a required, nullable member must stay.
     let errors = validator.iter_errors(&value);
     let pointers: Vec<String> = errors.filter_map(|error| refused_nulls(&error)).flatten().collect();
     for (parent, name) in pointers.iter().filter_map(|pointer| pointer.rsplit_once('/')) {
@@ -35,7 +35,7 @@ fn remove_all(value: &mut Value) {
     }
 }
 
-/// JSON pointers to the nulls that cause `error`. `None` if it has another cause, too.
+/// JSON pointers to the nulls that cause `error`. `None` if the error also has a cause other than nulls.
 fn refused_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
     match error.kind() {
         _ if error.instance().is_null() => Some(vec![error.instance_path().as_str().to_owned()]),

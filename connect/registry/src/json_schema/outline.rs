@@ -1,8 +1,9 @@
 //! A schema reduced to its types and required members.
 //!
 //! Registries accept schemas that the validator refuses: with Java's regular expressions, with keywords of another
-//! draft, or with a `$ref` to a host. Removing only that keyword could refuse valid records, for example below `not` or
-//! `oneOf`. The outline has only keywords that accept more when their subschemas do.
+//! draft, or with a `$ref` to a remote host. Removing only the offending keyword could make the schema refuse valid
+//! records, for example below `not` or `oneOf`. The outline therefore keeps only keywords for which a looser subschema
+//! gives a looser schema.
 
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ pub(super) fn outline(schema: &Value) -> Value {
             }
             // Older drafts ignore the keywords beside a reference.
             _ if schema.get("$ref").is_some() => continue,
-            // An address is the base of the references within its schema.
+            // Keep the id: it is the base URI of the references within its schema.
             ("$id" | "id", Value::String(address)) if !address.trim_end_matches('#').contains(['#', ' ']) => {
                 value.clone()
             }

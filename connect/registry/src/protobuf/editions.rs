@@ -1,16 +1,16 @@
 //! Files with `edition = "2023"` and later, lowered to proto2. `prost-reflect` knows only proto2 and proto3.
 //!
 //! Two features change which bytes are valid: delimited messages become groups, and required fields get their label.
-//! The others need no counterpart. Readers take packed and expanded lists alike, and writers leave out the zero of a
-//! field with implicit presence. <https://protobuf.dev/editions/features/>
+//! Other features need no translation: decoders accept both packed and expanded lists, and encoders omit the zero value
+//! of a field with implicit presence. <https://protobuf.dev/editions/features/>
 
 use super::is_map_entry;
 use prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption};
 
-/// Applies the features of a file. `encoded` is the serialized descriptor, if the file came as one: `prost-types` drops
-/// its features.
+/// Rewrites `file` as proto2, applying its features. `encoded` is the serialized descriptor, or empty for a text file.
+/// It is decoded again here because `prost-types` drops the features.
 pub(super) fn lower(file: &mut FileDescriptorProto, encoded: &[u8]) -> Result<(), prost::DecodeError> {
     let encoded = EncodedFile::decode(encoded)?;
     let own = encoded.options.and_then(|options| options.features).unwrap_or_default();
@@ -37,7 +37,7 @@ fn lower_messages(messages: &mut [DescriptorProto], encoded: &[EncodedMessage], 
     }
 }
 
-/// `maps` names the entries of map fields, which are never delimited.
+/// Applies the features to `fields`. `maps` names the entry types of map fields, which are never delimited.
 fn lower_fields(fields: &mut [FieldDescriptorProto], encoded: &[EncodedField], defaults: Features, maps: &[&str]) {
     for (index, field) in fields.iter_mut().enumerate() {
         let own = encoded.get(index).and_then(|field| field.options?.features);
@@ -51,7 +51,7 @@ fn lower_fields(fields: &mut [FieldDescriptorProto], encoded: &[EncodedField], d
             .next()
             .is_some_and(|name| maps.contains(&name));
         let is_delimited = own.message_encoding.or(defaults.message_encoding) == Some(DELIMITED);
-        // The pool corrects the type if the name turns out to be an enum's.
+        // If the type name turns out to be an enum, the descriptor pool corrects the field's type.
         if is_delimited && field.type_name.is_some() && !is_map {
             field.set_type(Type::Group);
         }
@@ -62,7 +62,8 @@ const LEGACY_REQUIRED: i32 = 3;
 const LENGTH_PREFIXED: i32 = 1;
 const DELIMITED: i32 = 2;
 
-/// This type and the following ones are the parts of `descriptor.proto` that lead to features.
+/// The relevant fields of `FeatureSet` in `descriptor.proto`. The `Encoded*` types below mirror the messages that
+/// contain it.
 #[derive(Clone, Copy, Message)]
 struct Features {
     #[prost(int32, optional, tag = "1")]
@@ -72,7 +73,8 @@ struct Features {
 }
 
 impl Features {
-    /// Adds the features among options in text form. No two features have a value of the same name.
+    /// Overrides `self` with the features that `options` set in text form. A search for the value's name suffices,
+    /// because no two features share a value name.
     fn with(self, options: Option<&Vec<UninterpretedOption>>) -> Self {
         let values: String = options
             .into_iter()

@@ -1,4 +1,4 @@
-//! Typed JSON -> messages.
+//! Encodes typed JSON as Protobuf messages.
 
 use super::json::is_decimal;
 use super::link::declared_name;
@@ -8,7 +8,7 @@ use prost_reflect::{Cardinality, DynamicMessage, MessageDescriptor};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-/// Appends the message that decodes to `value`.
+/// Appends the Protobuf encoding of `value` to `out`.
 pub(super) fn encode(descriptor: &MessageDescriptor, value: &RawValue, out: &mut Vec<u8>) -> Result<(), String> {
     let mut value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
     make_canonical(descriptor, &mut value)?;
@@ -16,7 +16,7 @@ pub(super) fn encode(descriptor: &MessageDescriptor, value: &RawValue, out: &mut
     message.encode(out).map_err(|e| e.to_string())
 }
 
-/// Turns decimals into their messages. Also checks required fields, which `prost-reflect` does not.
+/// Converts decimal strings into their message form. Also checks required fields, which `prost-reflect` does not.
 fn make_canonical(descriptor: &MessageDescriptor, value: &mut Value) -> Result<(), String> {
     if let Some(text) = value.as_str().filter(|_| is_decimal(descriptor)) {
         let (unscaled, scale) = decimal::parse(text)?;

@@ -1,7 +1,7 @@
 //! Canonical JSON of Protobuf messages: <https://protobuf.dev/programming-guides/json/>.
 //!
-//! Not the serializer of `prost-reflect`: that one follows an `Any` in an `Any` without a limit, which ends in a stack
-//! overflow, and fails for an `Any` of a type that the schema does not import.
+//! The serializer of `prost-reflect` is not used. It follows nested `Any` messages until the stack overflows, and it
+//! fails for an `Any` whose type the schema does not import.
 
 use crate::decimal;
 use crate::json::{self, Budget};
@@ -32,7 +32,7 @@ impl Writer {
             None if is_decimal(&descriptor) => self.decimal(message)?,
             None => None,
         };
-        // What the special form cannot express is written like any other message.
+        // A value that its special JSON form cannot express is written field by field, like an ordinary message.
         let value = match special {
             Some(value) => value,
             None => self.fields(message)?.into(),
@@ -117,8 +117,8 @@ impl Writer {
         })
     }
 
-    /// The JSON of types that have a form of their own. None if `name` has none, or if the form cannot express the
-    /// value.
+    /// The special JSON form of a well-known type. `None` if the type `name` has no special form, or if that form
+    /// cannot express the value.
     fn special(&mut self, name: &str, message: &DynamicMessage) -> Result<Option<Value>, String> {
         Ok(match name {
             "Any" => self.any(message)?,
@@ -133,7 +133,7 @@ impl Writer {
                 }
             }
             "Value" => match message.fields().next() {
-                // JSON that was put into a Protobuf message: there, a whole number has no point.
+                // `Value` stores every JSON number as a double. Write whole numbers without a decimal point.
                 Some((_, Field::F64(number))) if number.fract() == 0.0 && number.abs() < 9e15 => {
                     Some((*number as i64).into())
                 }
@@ -184,7 +184,7 @@ impl Writer {
     }
 }
 
-/// Of several names for a number, the first declared one counts. `prost-reflect` would return any of them.
+/// The first declared name of an enum value. If the value has aliases, `prost-reflect` would return an arbitrary one.
 fn enum_name(descriptor: &EnumDescriptor, number: i32) -> Option<&str> {
     let values = &descriptor.enum_descriptor_proto().value;
     Some(values.iter().find(|value| value.number() == number)?.name())
@@ -196,7 +196,8 @@ pub(super) fn is_decimal(message: &MessageDescriptor) -> bool {
         || (message.full_name().rsplit('.').next() == Some("VariableScaleDecimal") && message.fields().len() == 2)
 }
 
-/// `prost-reflect` takes -0.0 for the default of a field without presence, and reports the field as absent.
+/// Whether a field without presence holds -0.0. `prost-reflect` treats that as the default value, and reports the field
+/// as absent.
 fn is_negative_zero(message: &DynamicMessage, field: &FieldDescriptor) -> bool {
     let is_number = matches!(field.kind(), Kind::Float | Kind::Double) && !field.supports_presence();
     is_number
@@ -239,7 +240,8 @@ fn duration(message: &DynamicMessage) -> Option<Value> {
     Some(format!("{sign}{}{fraction}s", seconds.unsigned_abs()).into())
 }
 
-/// Paths in camel case, joined by commas. None if the original names could not be restored from it.
+/// The JSON form of a `FieldMask`: its paths in camel case, joined by commas. `None` if the conversion would not be
+/// reversible.
 fn field_mask(message: &DynamicMessage) -> Option<Value> {
     let paths = message.get_field_by_number(1)?;
     let mut text = String::new();

@@ -1,6 +1,7 @@
 //! Files that schemas may use without a reference to them: Confluent's registry and clients have them built in.
 //!
-//! Most of `google/protobuf` come with `prost-reflect`. The others are here, reduced to what decoding needs.
+//! Most files of `google/protobuf` come with `prost-reflect`. The remaining built-in files are in the directory
+//! `known`, reduced to what decoding needs.
 
 use prost_reflect::DescriptorPool;
 use prost_reflect::prost_types::FileDescriptorProto;

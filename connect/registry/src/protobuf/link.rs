@@ -1,8 +1,8 @@
-//! Parsed files -> a pool of descriptors.
+//! Links parsed files into a descriptor pool.
 //!
-//! `prost-reflect` enforces the rules of `protoc`, which registries and Java's client do not. So it gets new
-//! descriptors that hold only what decoding needs. There is one file for each syntax, with all messages at its top
-//! level under their full names. A name that would clash gets a `#` and a number, which JSON never shows.
+//! `prost-reflect` enforces the rules of `protoc`, which registries and Java's client do not. This module therefore
+//! builds new descriptors that hold only what decoding needs. There is one file for each syntax, with all messages at
+//! its top level under their full names. A name that would clash gets a `#` and a number, which never appear in JSON.
 
 use super::known;
 use super::symbols::{Definition, Symbol, SymbolId, Symbols, full_name};
@@ -38,7 +38,8 @@ pub(super) fn pool(root: &FileDescriptorProto, references: &[FileDescriptorProto
         return Err(format!("type {name} is not defined by the schema or its references"));
     }
 
-    // Records can hold the other types only in an Any or an extension, so these may use undefined types.
+    // Types that the root file does not use can occur only in an `Any` or an extension, so they may refer to undefined
+    // types.
     let used: HashSet<_> = symbols.visible[known::FILES.len()..].iter().flatten().collect();
     linker
         .pending
@@ -63,7 +64,8 @@ pub(super) fn pool(root: &FileDescriptorProto, references: &[FileDescriptorProto
     for (id, message) in linker.messages {
         output[output_of(symbols.types[id].file)].message_type.push(message);
     }
-    // In proto2, an enum may begin with any number. In a message of its own, its values clash with no other name.
+    // Enums go into the proto2 file, where the first value need not be 0. Each enum is wrapped in its own message, so
+    // that the names of its values cannot clash.
     let [proto2, _] = &mut output;
     for (id, declared) in linker.enums {
         match pool_name(&symbols, id).split_once('.') {
@@ -80,7 +82,7 @@ pub(super) fn pool(root: &FileDescriptorProto, references: &[FileDescriptorProto
     Ok(pool)
 }
 
-/// The name that the schema gives to the field with this name in the pool.
+/// The field's name as the schema declares it: the name in the pool without the `#` suffix that resolves clashes.
 pub(super) fn declared_name(name: &str) -> &str {
     name.split_once('#').map_or(name, |(declared, _)| declared)
 }
@@ -97,11 +99,11 @@ fn pool_name(symbols: &Symbols<'_>, id: SymbolId) -> String {
 
 struct Linker<'a> {
     symbols: &'a Symbols<'a>,
-    /// Types that the pool needs, and may not have yet.
+    /// The work list: types that must be added to the pool unless they are already linked.
     pending: Vec<SymbolId>,
     messages: BTreeMap<SymbolId, DescriptorProto>,
     enums: BTreeMap<SymbolId, &'a EnumDescriptorProto>,
-    /// The name of a type that a field uses and no file defines. Such a field holds bytes.
+    /// The name of a type that a field uses and no file defines. Such a field is decoded as bytes.
     undefined: Option<String>,
 }
 
@@ -157,7 +159,8 @@ impl Linker<'_> {
         message
     }
 
-    /// A field of `user`, without its names.
+    /// Builds the pool's descriptor of a field, leaving its name and JSON name unset. The field's type is resolved in
+    /// the scope of `user`.
     fn field<T>(&mut self, declared: &FieldDescriptorProto, user: &Symbol<T>) -> FieldDescriptorProto {
         let packed = declared.options.as_ref().and_then(|options| options.packed);
         let mut field = FieldDescriptorProto {
@@ -190,7 +193,8 @@ impl Linker<'_> {
         field
     }
 
-    /// `None` if the pool lacks the extended message, or if that message already uses the number.
+    /// Links an extension field. `None` if the pool lacks the extended message, or if that message already uses the
+    /// field number.
     fn extension(&mut self, symbol: &Symbol<&FieldDescriptorProto>) -> Option<FieldDescriptorProto> {
         let extended = self.symbols.resolve(symbol.definition.extendee(), symbol)?;
         let message = self.messages.get_mut(&extended)?;
@@ -228,7 +232,8 @@ fn enumeration(name: &str, declared: &EnumDescriptorProto) -> EnumDescriptorProt
     linked
 }
 
-/// `prost-reflect` panics on a map whose entries have other fields. Such a map stays a list of messages.
+/// Whether `fields` are exactly a valid map key and a value. `prost-reflect` panics on any other map entry, so such a
+/// map is decoded as a list of messages.
 fn are_key_and_value(fields: &[FieldDescriptorProto]) -> bool {
     let single = |number| {
         fields

@@ -1,7 +1,7 @@
-//! The text of a `.proto` file -> a descriptor with the parts that decoding needs.
+//! Parses the text of a `.proto` file into a descriptor with only the parts that decoding needs.
 //!
-//! Registries accept many files that `protoc` refuses. So this parser skips services, ranges, default values and all
-//! options that change neither bytes nor JSON. It has no rules for names and labels.
+//! Registries accept many files that `protoc` refuses. This parser therefore skips services, ranges, default values and
+//! all options that affect neither the encoding nor the JSON. It does not validate names or labels.
 
 use super::tokens::{find_outside_options, integer, string, tokens};
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
@@ -10,15 +10,15 @@ use prost_reflect::prost_types::{
     OneofDescriptorProto, UninterpretedOption,
 };
 
-/// Blocks within blocks. The parser calls itself for each.
+/// The maximum nesting of blocks. It bounds the parser's recursion.
 const MAX_DEPTH: usize = 100;
 
 type Tokens<'a> = &'a [&'a str];
 
 struct Statement<'a> {
-    /// The tokens before its `;` or `{`.
+    /// The tokens before the statement's `;` or `{`.
     head: Tokens<'a>,
-    /// The statements of its block.
+    /// The statements inside the braces, if the statement has a block.
     body: Vec<Self>,
 }
 
@@ -58,7 +58,7 @@ pub(super) fn file(text: &str) -> Result<FileDescriptorProto, String> {
     Ok(file)
 }
 
-/// Takes the statements up to the end of a block, or of the file if `depth` is 0.
+/// Parses and consumes statements up to the end of the current block, or to the end of the file if `depth` is 0.
 fn block<'a>(rest: &mut Tokens<'a>, depth: usize) -> Result<Vec<Statement<'a>>, String> {
     if depth > MAX_DEPTH {
         return Err(format!("blocks are nested deeper than {MAX_DEPTH} levels"));
@@ -89,14 +89,16 @@ fn message(name: &str, body: &[Statement<'_>]) -> Result<DescriptorProto, String
     for statement in body {
         add_member(&mut message, statement)?;
     }
-    // A record names its type by its position among the messages that the text declares.
+    // Move generated map entries last: a record identifies its type by an index among the messages that the text
+    // declares.
     message
         .nested_type
         .sort_by_key(|nested| nested.name().ends_with(MAP_ENTRY));
     Ok(message)
 }
 
-/// Ends the name of the message that stands for the entries of a `map<..>`. No declared name has a `#`.
+/// The name suffix of the generated entry type of a `map<..>` field. It cannot clash, because no declared name contains
+/// `#`.
 const MAP_ENTRY: &str = "#entry";
 
 fn add_member(parent: &mut DescriptorProto, statement: &Statement<'_>) -> Result<(), String> {
@@ -125,7 +127,7 @@ fn add_member(parent: &mut DescriptorProto, statement: &Statement<'_>) -> Result
             parent.nested_type.extend(members.nested_type);
         }
         ["option", "map_entry", "=", "true"] => parent.options.get_or_insert_default().map_entry = Some(true),
-        // Before a dot, these words name the package of a field's type.
+        // Skip these statements. If a dot follows, the word is not a keyword but the package of a field's type.
         ["option" | "reserved" | "extensions", next, ..] if *next != "." => {}
         _ => add_field(parent, statement)?,
     }
@@ -184,7 +186,7 @@ fn add_field(parent: &mut DescriptorProto, statement: &Statement<'_>) -> Result<
             label = Some(Label::Repeated);
             new_field(&entry_name, name, number)
         }
-        // Otherwise `group` is the name of a message.
+        // A group has a capitalized name or a body. Without either, `group` is the name of the field's message type.
         ["group"] if name.starts_with(char::is_uppercase) || !statement.body.is_empty() => {
             parent.nested_type.push(message(name, &statement.body)?);
             let mut field = new_field(name, &name.to_ascii_lowercase(), number);
@@ -229,7 +231,7 @@ fn set_options(field: &mut FieldDescriptorProto, mut rest: Tokens<'_>) {
     }
 }
 
-/// `tokens` follow the word `features`.
+/// Stores a `features` option as uninterpreted text. `tokens` are the tokens after the word `features`.
 fn feature(tokens: Tokens<'_>) -> UninterpretedOption {
     UninterpretedOption {
         aggregate_value: Some(tokens.join(" ")),

@@ -3,13 +3,13 @@
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use std::collections::{HashMap, HashSet};
 
-/// Position of a type in [`Symbols::types`].
+/// An index into [`Symbols::types`].
 pub(super) type SymbolId = usize;
 
 /// A declared type or extension.
 pub(super) struct Symbol<T> {
     pub full_name: String,
-    /// Position of its file.
+    /// The index of the file that declares the symbol.
     pub file: usize,
     pub definition: T,
 }
@@ -20,19 +20,20 @@ pub(super) enum Definition<'a> {
     Enum(&'a EnumDescriptorProto),
 }
 
-/// All declarations of some files. As in Java, several files may declare the same full name.
+/// The types and extensions that a set of files declares. As in Java, several files may declare the same full name.
 #[derive(Default)]
 pub(super) struct Symbols<'a> {
     pub types: Vec<Symbol<Definition<'a>>>,
     pub extensions: Vec<Symbol<&'a FieldDescriptorProto>>,
-    /// For each file: itself, its imports, and their public imports.
+    /// For each file, the indexes of the files that it can see: itself, its imports, and their public imports.
     pub visible: Vec<HashSet<usize>>,
-    /// In the order of the files.
+    /// The types with each full name, in the order of their files.
     by_name: HashMap<String, Vec<SymbolId>>,
 }
 
 impl<'a> Symbols<'a> {
-    /// An import means the last file of its name. It is ignored if there is none: it may serve only options.
+    /// Collects the declarations of `files`. An import refers to the last file with that name. An import of a missing
+    /// file is ignored, because it may be needed only for options.
     pub fn new(files: &[&'a FileDescriptorProto]) -> Result<Self, String> {
         let positions: HashMap<&str, usize> = files.iter().map(|file| file.name()).zip(0..).collect();
         let mut symbols = Self::default();
@@ -99,12 +100,13 @@ impl<'a> Symbols<'a> {
         Ok(())
     }
 
-    /// The type of this full name in the last file that has one.
+    /// The type with this full name. If several files declare the name, the last file wins.
     pub fn last(&self, full_name: &str) -> Option<SymbolId> {
         self.by_name.get(full_name)?.last().copied()
     }
 
-    /// The type that `name` means within `user`: the innermost one that its file imports, or else one of any file.
+    /// Resolves a type name in the scope of `user`. Prefers types that the file of `user` can see, and then the
+    /// innermost scope. Falls back to the types of any other file.
     pub fn resolve<T>(&self, name: &str, user: &Symbol<T>) -> Option<SymbolId> {
         let (scope, name) = match name.strip_prefix('.') {
             Some(absolute) => ("", absolute),
@@ -119,7 +121,8 @@ impl<'a> Symbols<'a> {
             let file = self.types[*id].file;
             (!self.visible[user.file].contains(&file), *level, file != user.file)
         })?;
-        // JSON forms of well-known types go by the full name, which only one copy can have in a pool.
+        // Well-known types get their JSON form by their full name, and in the pool only the last declaration keeps that
+        // name.
         match self.types[id].full_name.as_str() {
             known if known.starts_with("google.protobuf.") || known.starts_with("confluent.type.") => self.last(known),
             _ => Some(id),

@@ -1,6 +1,6 @@
-//! The text of a `.proto` file -> tokens, statements and literals.
+//! Splits the text of a `.proto` file into tokens, and parses its literals.
 
-/// Names, numbers, quoted text and single signs, without comments.
+/// Splits text into names, numbers, quoted strings and punctuation characters. Comments are dropped.
 pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     let is_word = |c: char| c.is_alphanumeric() || "_+-".contains(c);
     let all = std::iter::from_fn(move || {
@@ -27,7 +27,7 @@ pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     all.filter(|token| !token.starts_with("//") && !token.starts_with("/*"))
 }
 
-/// The position of the first of `signs` outside lists and values of options.
+/// The index of the first token that is one of `signs` and is not inside an option list or an option value.
 pub(super) fn find_outside_options(tokens: &[&str], signs: &[&str]) -> Option<usize> {
     let mut depth = 0usize;
     let mut previous = "";
@@ -43,7 +43,7 @@ pub(super) fn find_outside_options(tokens: &[&str], signs: &[&str]) -> Option<us
     })
 }
 
-/// A decimal, octal or hexadecimal number. Its sign may be a token of its own.
+/// Parses a decimal, octal or hexadecimal integer. Its sign may be a separate token.
 pub(super) fn integer(tokens: &[&str]) -> Option<i32> {
     let text = tokens.concat().to_ascii_lowercase();
     let radix = match text.trim_start_matches('-').as_bytes() {
@@ -68,7 +68,7 @@ pub(super) fn string(tokens: &[&str]) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Appends the value of the escape that begins `text`, and returns the text behind it.
+/// Appends the value of the escape sequence at the start of `text`, and returns the remaining text.
 fn unescape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
     let first = text.chars().next()?;
     let (digits, radix, max_digits) = match first {

@@ -1,4 +1,4 @@
-//! The events that one process of a command has received and not answered, and which of them is to blame if it fails.
+//! Tracks the events in flight at one process of a command, and decides which event is to blame if the process fails.
 
 use crate::deliver::Verdict;
 use std::collections::VecDeque;
@@ -6,14 +6,14 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// The process ended before it answered. Any of the events that it had received may be the cause.
+/// The process exited before it responded. Any of the events that it had received may be the cause.
 #[derive(Debug)]
 pub(super) struct Interrupted;
 
-/// Takes the outcome of an event.
+/// Sends the outcome of an event to its waiting delivery.
 pub(super) type Reply = oneshot::Sender<Result<Verdict, Interrupted>>;
 
-/// Unanswered events. Pure: times are given to it.
+/// The events that a process has received and not yet responded to. It reads no clock: the caller passes the time.
 #[derive(Default)]
 pub(super) struct PendingEvents {
     /// Oldest first.
@@ -25,7 +25,8 @@ pub(super) struct PendingEvents {
 struct Sent {
     id: String,
     reply: Reply,
-    /// When its timeout began. A response to an earlier event restarts it, since a command may read one line at a time.
+    /// When the event's timeout began. A response to an earlier event restarts the timeout, since a command may read
+    /// one line at a time.
     since: Instant,
 }
 
@@ -40,7 +41,7 @@ impl PendingEvents {
         self.events.front().map(|event| event.since)
     }
 
-    /// Passes a verdict on. An unknown `id` is ignored.
+    /// Sends `verdict` to the delivery that waits for the event `id`. An unknown `id` is ignored.
     pub fn respond(&mut self, id: &str, verdict: Verdict, now: Instant) {
         if let Some(at) = self.events.iter().position(|event| event.id == id)
             && let Some(event) = self.events.remove(at)
@@ -51,8 +52,9 @@ impl PendingEvents {
         }
     }
 
-    /// Fails the oldest event if its time is over. Returns whether the process hangs: it has answered nothing in that
-    /// time. Any event may be the cause of that, so none of several is blamed.
+    /// Fails the oldest event if it has timed out. Returns whether the process hangs, which means that it has sent no
+    /// response during that timeout. If it hangs with several events in flight, none is failed, because any of them may
+    /// be the cause.
     pub fn expire(&mut self, timeout: Duration, now: Instant) -> bool {
         if self.since().is_none_or(|since| now < since + timeout) {
             return false;
@@ -69,12 +71,12 @@ impl PendingEvents {
         hangs
     }
 
-    /// The events for a log line, such as ` with payments-0-7 and 3 more in_flight`. Empty if there are none.
+    /// Describes the events for a log line, such as ` with payments-0-7 and 3 more in flight`. Empty if there are none.
     pub fn names(&self) -> String {
         match (self.events.front(), self.events.len()) {
             (None, _) => String::new(),
-            (Some(only), 1) => format!(" with {} unanswered", only.id),
-            (Some(oldest), count) => format!(" with {} and {} more unanswered", oldest.id, count - 1),
+            (Some(only), 1) => format!(" with {} in flight", only.id),
+            (Some(oldest), count) => format!(" with {} and {} more in flight", oldest.id, count - 1),
         }
     }
 
@@ -83,13 +85,14 @@ impl PendingEvents {
         self.events.iter().any(|event| event.reply.is_closed())
     }
 
-    /// Ready once that is so.
+    /// Ready once the delivery of any event has been cancelled.
     pub fn poll_cancelled(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let is_cancelled = (self.events.iter_mut()).any(|event| event.reply.poll_closed(context).is_ready());
         if is_cancelled { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// The process has ended. An event is blamed only if the process had received no other.
+    /// Completes all pending events after the process has exited. An event is blamed only if the process had received
+    /// no other event.
     pub fn end(self, reason: &str) {
         for event in self.events {
             let blamed = (self.received == 1).then(|| Verdict::no_response(reason));

@@ -87,7 +87,7 @@ fn push(waiting: &mut PendingEvents, id: &str, now: Instant) -> oneshot::Receive
     outcome
 }
 
-/// Accepts each line after `before` has run.
+/// A shell script that accepts events one at a time, and runs the command `before` for each.
 fn serial(before: &str) -> String {
     format!(r#"while read a; do {before}; echo "${{a%\}}}},\"status\":202}}"; done"#)
 }
@@ -118,7 +118,7 @@ fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
     assert!(second.try_recv().is_err());
     assert!(
         !waiting.expire(timeout, start + timeout * 3 / 2),
-        "it answers other events"
+        "the process responds to other events"
     );
     assert!(matches!(second.try_recv(), Ok(Ok(Verdict::Failed(_)))));
 }
@@ -134,7 +134,7 @@ async fn a_command_does_not_go_on_with_events_that_were_cut_off() {
         verdict = run.deliver(&slow) => panic!("{verdict:?}"),
         verdict = run.deliver(&quick) => verdict,
     };
-    // The supervisor runs on this thread.
+    // Yield, so that the supervisor on this thread notices the cancelled delivery.
     tokio::task::yield_now().await;
     assert_ne!(run.deliver(&quick).await, process);
 }

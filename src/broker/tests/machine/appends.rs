@@ -1,4 +1,4 @@
-//! Answers to appends, and what is stored.
+//! Tests what an append returns and what it stores.
 
 use super::*;
 use futures::FutureExt;
@@ -71,7 +71,7 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
 }
 
 #[test]
-fn a_repeat_gets_a_response_and_not_stored() {
+fn a_duplicate_batch_is_acknowledged_but_not_stored() {
     let mut node = node();
     let id = partition(1, 0);
     let first = batch(Some((9, 0, 0)), 3);

@@ -11,7 +11,7 @@ fn a_checkpoint_waits_while_the_disk_is_full_unless_the_node_stops() {
     let id = partition(1, 0);
     node.append(1, vec![(id, batch(Some((9, 0, 0)), 3))]);
     node.run(&set(1, 0, 2));
-    // The logs are fully written, so only the metadata store runs out of space, because the marker is large.
+    // Write the logs first. Then only the metadata store runs out of space, because of the large marker.
     node.logs.sync_job(vec![id])().unwrap();
     node.files.set_capacity(node.files.used());
     let job = node.machine.checkpoint(vec![0; 8 << 20]);
@@ -56,7 +56,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     let mut node = node.crash();
     node.run(&forget());
     node.run(&RangeCommand::DropTopic(id.topic));
-    // A checkpoint that is taken but never written: the changes in it are lost.
+    // Take a checkpoint but never write it, so the changes that it collected are lost.
     drop(node.machine.checkpoint(b"2".to_vec()));
     let mut leader = Node::open(MemoryFs::new(2));
     leader.run(&RangeCommand::DropTopic(id.topic));
@@ -159,7 +159,7 @@ fn a_checkpoint_writes_only_the_producer_tables_that_changed() {
     assert_eq!(responses.collect::<Vec<_>>(), [(0, true), (4, true)]);
 }
 
-/// Regression: a restart discarded what a member had fetched, so one that restarted now and then never caught up.
+/// Regression: a restart discarded what a member had fetched, so a member that restarted often never caught up.
 #[test]
 fn an_interrupted_transfer_goes_on_where_it_was() {
     let mut source = node();
@@ -180,7 +180,7 @@ fn an_interrupted_transfer_goes_on_where_it_was() {
     let fetched = replica.logs.partition(id).log_end();
     assert!((2..100).contains(&fetched.0), "{fetched}");
 
-    // Another leader sends the entries instead of a snapshot. What the log has already is not appended again.
+    // Another leader sends the entries instead of a snapshot. Batches that the log already has are not appended again.
     for (offset, batches) in (0..).zip(&appends).skip(1) {
         assert_eq!(stored(replica.append(1, batches.clone())[0]), (offset, false));
         if offset % 7 == 2 {

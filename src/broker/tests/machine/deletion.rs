@@ -23,7 +23,7 @@ fn a_producer_survives_the_deletion_of_its_records() {
     assert_eq!(trimmed(&response), [Some(3), Some(0)]);
     let late = node.append(1, vec![(id, batch(Some((9, 0, 8)), 1))])[0];
     assert_eq!(late, BatchVerdict::OutOfOrder { expected: 3, got: 8 });
-    // No producer was forgotten, so an unknown one never wrote, whatever the log holds.
+    // No producer was forgotten, so an unknown producer has never written, whatever the log holds.
     for id in [id, partition(1, 5)] {
         let unknown = node.append(1, vec![(id, batch(Some((10, 0, 17)), 1))])[0];
         assert_eq!(unknown, BatchVerdict::OutOfOrder { expected: 0, got: 17 });

@@ -4,7 +4,7 @@ use super::*;
 use partition_log::{Offset, UNKNOWN_TIME};
 use storage::fs::FileSystem;
 
-/// Asks the next source after each refusal.
+/// A fetcher that switches to the next source after each refused chunk.
 struct RotatingFetcher(Vec<BatchSource>);
 
 impl BulkFetcher for RotatingFetcher {
@@ -18,7 +18,7 @@ impl BulkFetcher for RotatingFetcher {
     }
 }
 
-/// Regression test: one damaged index cost the append times in each replica that fetched from its member.
+/// Regression: one damaged index made every replica that fetched from that member lose the append times.
 #[test]
 fn a_new_replica_gets_the_append_times_if_any_sender_has_them() {
     let id = partition(1, 0);

@@ -6,13 +6,13 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// Fewer than the number of writers, so that some are evicted.
+/// A limit on remembered producers that is below the number of writers, so that some producers are evicted.
 const FEW_PRODUCERS: u32 = 7;
 
 /// An event in the life of a range.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Batches of (topic, partition, producer, how far from the next sequence, records).
+    /// Appends batches, each given as (topic, partition, producer, distance from the next sequence, record count).
     Append(Vec<(u64, u32, i64, i32, usize)>),
     Trim(u64, u32, i64),
     Set(u64, u32, i64),
@@ -28,7 +28,7 @@ enum Step {
     Fill {
         lost: bool,
     },
-    /// Like `Fill`, but power fails at a sync meanwhile.
+    /// Like `Fill`, but power fails at a sync during the transfer.
     CrashInFill(u64),
 }
 
@@ -56,7 +56,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A response without its log starts: a trim may have moved them before a replay.
+/// Formats a response without its log starts, which a trim may have moved before a replay.
 fn comparable(response: &[u8]) -> String {
     let RangeResponse {
         mut verdicts,
@@ -71,11 +71,11 @@ fn comparable(response: &[u8]) -> String {
     format!("{verdicts:?} {committed_offsets:?}")
 }
 
-/// A node that crashes, next to one that never does.
+/// Two nodes that apply the same entries: one crashes, and the other never does.
 struct Pair {
     node: Option<Node>,
     steady: Node,
-    /// All entries so far: (term, command, answer).
+    /// All entries so far: (term, command, response).
     entries: Vec<(u64, Payload, String)>,
     sequences: BTreeMap<(PartitionId, i64), i32>,
     term: u64,
@@ -223,7 +223,7 @@ impl Pair {
     }
 }
 
-/// Regression: a trim beyond the end was limited by the log's end, which an interrupted fill had moved on.
+/// Regression: a trim beyond the log end was clamped to that end, which an interrupted transfer had already advanced.
 #[test]
 fn a_replayed_trim_keeps_later_records() {
     for sync in 0..8 {
@@ -243,7 +243,7 @@ proptest! {
             pair.step(step);
         }
         pair.crash();
-        // Both nodes know every producer equally: they judge each next batch the same way.
+        // Both nodes must have the same producer state: they give the same verdict on each producer's next batch.
         for id in (1..4).flat_map(|t| (0..2).map(move |i| partition(t, i))) {
             for producer in 0..3 {
                 let sequence = pair.sequences.get(&(id, producer)).copied().unwrap_or(0);

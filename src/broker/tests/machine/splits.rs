@@ -1,4 +1,4 @@
-//! A split, as each replica of the parent goes through it.
+//! Tests of a split, as applied by each replica of the parent range.
 
 use super::*;
 use partition_log::Offset;
@@ -38,7 +38,7 @@ fn split() -> Node {
     node
 }
 
-/// Cuts the power, and checks that the child has the partition with its producer.
+/// Simulates a power failure, and checks that the child range then has the partition and its producer state.
 fn assert_child_continues(node: Node, content: &[u8]) {
     let files = node.files.clone();
     files.crash();
@@ -77,7 +77,7 @@ fn the_parent_refuses_the_partitions_that_it_gave_away() {
 fn one_checkpoint_gives_the_partitions_to_the_child() {
     let mut node = split();
     assert_eq!(crate::range_marker(&node.meta, CHILD).unwrap(), None);
-    // A replay may pass the release, and a repeat of the split, before the next checkpoint.
+    // Before the next checkpoint, a replay may apply the release of the child and then a duplicate of the split.
     node.run(&RangeCommand::ReleaseChild(CHILD));
     node.run(&split_off(CHILD, &[STAYS]));
     node.checkpoint(b"split").unwrap();

@@ -10,8 +10,8 @@ const NEXT: u8 = SUPPORTED_STORE_VERSION as u8 + 1;
 /// A command of the next store version, of a kind with the number 15.
 const NEW_KIND: &[u8] = &[8, NEXT, 122, 0];
 
-/// Regression: a member of an older version skipped unknown commands, and assigned other offsets than the rest from
-/// then on.
+/// Regression: a member of an older version skipped unknown commands, and from then on assigned different offsets than
+/// the other members.
 #[test]
 fn a_command_of_a_newer_version_is_an_error() {
     let mut node = node();

@@ -1,4 +1,4 @@
-//! What the next coordinator makes of a stored group.
+//! Tests how the next coordinator continues from a stored group.
 
 use super::*;
 
@@ -74,7 +74,7 @@ fn a_member_that_has_left_does_not_return_with_a_failover() {
     assert_eq!(rig.joined(joined).members.len(), 1);
 }
 
-/// KAFKA-10284.
+/// Guards against the bug that Kafka had in KAFKA-10284.
 #[test]
 fn the_new_id_of_a_static_member_survives_a_failover() {
     let mut rig = Rig::new(limits());

@@ -28,7 +28,7 @@ fn the_metadata_of_a_group_is_limited() {
     let c = rig.join(large(fresh("c")));
     assert_eq!(rig.joined(c).error, Some(GroupError::GroupFull));
     assert_eq!(rig.group.state, GroupState::Stable);
-    // A member may rejoin, but not with so much more.
+    // A member may rejoin a full group, but not with more metadata than before.
     rig.group.limits.max_bytes = 0;
     let b = rig.join(known("b"));
     assert_eq!(rig.joined(b).error, None);

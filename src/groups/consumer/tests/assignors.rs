@@ -10,7 +10,8 @@ use storage::ids::{PartitionId, TopicId};
 
 type Targets = Vec<BTreeSet<PartitionId>>;
 
-/// `sizes`: the partitions of each topic. `masks`: each member's topics, a bit for each.
+/// Runs an assignor. `sizes` has the number of partitions of each topic. `masks` has each member's topics, one bit per
+/// topic.
 fn assign(assignor: Assignor, sizes: &[u32], masks: &[u8], before: &Targets) -> Targets {
     let mut subscriptions = Subscriptions::default();
     let mut subscribe = |mask: &u8| {

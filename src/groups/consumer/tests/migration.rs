@@ -17,7 +17,7 @@ impl Rig {
         }
     }
 
-    /// Returns the partition numbers.
+    /// Sends a SyncGroup request, and returns the assigned partition indexes.
     fn sync(&mut self, generation: i32, assignment: Bytes) -> Vec<i32> {
         let sync = classic_sync("old", generation, vec![("old".into(), assignment)]);
         self.group.sync(sync, Ticket(0), &self.view, self.now);
@@ -86,7 +86,7 @@ fn a_live_group_becomes_a_consumer_group_and_classic_again() {
     assert!(joined.generation > generation && &*joined.leader == "old");
 }
 
-/// KAFKA-18134.
+/// Guards against the bug that Kafka had in KAFKA-18134.
 #[test]
 fn a_custom_assignor_with_user_data_keeps_its_group_classic() {
     let with_data = [&everything()[..everything().len() - 4], &[0, 0, 0, 1, 7]].concat();

@@ -1,4 +1,4 @@
-//! KIP-848 groups with a real broker, and what a takeover does for both types.
+//! Tests KIP-848 groups with a real broker, and the takeover of both classic and KIP-848 groups.
 
 use super::*;
 use crate::{ConsumerHeartbeat, HeartbeatResult};

@@ -35,7 +35,7 @@ async fn limits_on_groups_and_members_are_enforced() {
     assert_eq!(third, Some(GroupError::CoordinatorNotAvailable));
 }
 
-/// Regression: commits for ever new groups filled the memory and the log of all members.
+/// Regression: commits for an endless series of new groups filled the memory and the log of all members.
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_offsets_have_a_memory_limit() {
     let config = broker::BrokerConfig {
@@ -106,7 +106,7 @@ async fn offsets_of_groups_without_members_expire() {
     groups.expire(retention + later()).await;
     assert_eq!((kept(&idle).await, kept(&busy).await), (0, 1), "one has a member");
 
-    // When its last member leaves, the offsets are kept from that time on, although the last commit is old.
+    // The offsets' retention starts when the group's last member leaves, although the last commit is older.
     tokio::time::sleep(Duration::from_millis(5)).await;
     let left = store.broker.now_ms();
     leave(&groups, &busy, member).await;
@@ -117,7 +117,7 @@ async fn offsets_of_groups_without_members_expire() {
     assert_eq!(kept(&busy).await, 0);
 }
 
-/// Regression: readers of TessariQL had no limit, and once they had filled the range, no new group could commit.
+/// Regression: TessariQL readers had no limit, and once they had filled the range, no new group could commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_readers_leave_capacity_for_new_groups() {
     let config = broker::BrokerConfig {
@@ -157,6 +157,6 @@ async fn other_readers_leave_capacity_for_new_groups() {
 fn all_that_the_limits_admit_fits_into_a_snapshot() {
     let of_range = GroupConfig::default().max_bytes as u64 + broker::BrokerConfig::default().max_offset_bytes;
     let of_catalog = cluster::catalog::MAX_DECLARED_BYTES;
-    // The other half is for the rows of partitions and producers.
+    // The other half of a snapshot's maximum size is for the rows of partitions and producers.
     assert!(of_range.max(of_catalog) <= cluster::raft::MAX_SNAPSHOT as u64 / 2);
 }

@@ -1,8 +1,8 @@
-//! Groups of other coordinators.
+//! Tests requests for groups that another member coordinates.
 
 use super::*;
 
-/// The coordinators of the three members, once all know that the second one coordinates the database.
+/// The coordinators of the three members, once all members know that member 2 coordinates the database.
 async fn coordinated_by_second(many: &ReplicatedCluster, database: DatabaseId) -> [Arc<Coordinator>; 3] {
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
@@ -45,7 +45,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "orders", partitions(2)).await;
     let groups = coordinated_by_second(&many, topic.database).await;
-    // More than a page.
+    // Create more groups than fit into one page.
     let broker = &many.member(2).broker;
     let topic = &topic;
     let commits = (0..GROUPS).map(|n| async move {

@@ -6,10 +6,11 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::protocol::StrBytes;
 use std::fmt;
 
-/// Kafka's pattern types.
+/// Kafka's pattern type for an exact resource name.
 pub(super) const LITERAL: i8 = 3;
+/// Kafka's pattern type for a prefix of resource names.
 pub(super) const PREFIXED: i8 = 4;
-/// Kafka's permission type of all grants.
+/// Kafka's permission type ALLOW. All grants have it, because there are no DENY rules.
 pub(super) const ALLOW: i8 = 3;
 pub(super) const ALL_NAMES: &str = "*";
 pub(super) const ALL_HOSTS: &str = "*";
@@ -25,7 +26,7 @@ pub(super) struct Acl<'s> {
 }
 
 impl<'s> Acl<'s> {
-    /// `None` if the grant is on topics for which Kafka clients have no names.
+    /// Converts a grant to an ACL. `None` if the grant is on topics for which Kafka clients have no names.
     pub fn of_grant(user: &'s User, grant: Grant, names: &TopicNames) -> Option<Self> {
         let resource = &grant.resource;
         let name =
@@ -116,8 +117,8 @@ impl<'s> Acl<'s> {
     }
 }
 
-/// Turns a client's name or prefix of topics into a full one. Returns whether the client had both forms, and chose the
-/// short one.
+/// Expands a client's topic name or prefix to the full form. Returns true if the client could have used either form,
+/// and chose the short form.
 fn complete(topics: &mut Resource, state: &CatalogState, names: &TopicNames) -> Result<bool, String> {
     if !topics.is_prefix {
         names.parse(state, &topics.name).map_err(|error| error.to_string())?;

@@ -68,8 +68,8 @@ pub(super) fn alter(
     Ok(CatalogCommand::Batch(commands))
 }
 
-/// Settings precede their group, so nothing would show that they went to the wrong one. A caller who may also configure
-/// what other users mean by this id must therefore name the group in full.
+/// Refuses a short group id that could mean groups in several scopes that the caller may configure. Settings can exist
+/// before their group does, so settings for the wrong group would go unnoticed. Such a caller must use the full name.
 fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), AdminError> {
     if is_full_name(&address.name) || access.scope().database().is_some() {
         return Ok(());
@@ -94,8 +94,8 @@ fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddre
     )))
 }
 
-/// The name of a group's scope, and the commands that declare it. The database of plain names begins with its first
-/// use.
+/// The name of a group's scope, and the commands that declare the scope if it is missing. The database for plain names
+/// is declared only at its first use.
 fn declared_group_scope(
     access: &Access<'_>,
     address: &GroupAddress,
@@ -115,9 +115,10 @@ fn declared_group_scope(
     }
 }
 
-/// Checks a request that turns on copies of records, or sends them to another topic. The caller must be allowed to copy
-/// them itself: to write to the dead-letter topic, and to read all topics of its database. The group may subscribe to
-/// any of them later, and records of other databases are never copied.
+/// Checks the permissions for a request that makes dead letters contain copies of records, or that sends such dead
+/// letters to another topic. The caller must be allowed to copy the records itself: to write to the dead-letter topic,
+/// and to read all topics of that topic's database. All topics count, because the group may subscribe to any of them
+/// later. Records of other databases are never copied.
 fn check_copies(
     access: &Access<'_>,
     address: &GroupAddress,
@@ -187,7 +188,8 @@ fn typed(value: String) -> SettingValue {
         .unwrap_or(SettingValue::Text(value))
 }
 
-/// The caller must be allowed to write to the topic. An empty name removes the setting.
+/// Resolves the name of a dead-letter topic, to which the caller must be allowed to write. An empty name removes the
+/// setting.
 fn dead_letter_topic(access: &Access<'_>, name: String) -> Result<Option<SettingValue>, AdminError> {
     if name.is_empty() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Decides which copy serves each partition of a fetch, and reads this member's replicas.
+//! Decides which replica serves each partition of a fetch, and reads this member's replicas.
 
 use super::racks::ClientRack;
 use super::{FetchLimits, FetchPass, SCARCE_MEMORY_LIMIT};
@@ -17,21 +17,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
 
-/// The state of one fetch. The place of a partition is its index in `wants`, in `routes` and in a pass.
+/// The state of one fetch. A partition has the same index in `wants`, in `routes` and in the responses of a pass.
 pub(super) struct Fetcher<'c> {
     pub call: &'c KafkaCall,
     pub wants: RequestedPartitions,
-    /// The other partitions of the session.
+    /// The idle partitions of the session, which are not in `wants`.
     pub idle: IdlePartitions,
     pub rack: ClientRack,
-    /// The version at which `topics` were resolved.
+    /// The catalog version at which `topics` were resolved.
     catalog_version: u64,
     pub topics: Vec<Result<Arc<Topic>, ResponseError>>,
-    /// `None`: the partition gets an error.
+    /// Where each partition of `wants` is read. `None`: the partition gets an error.
     pub routes: Vec<Option<ReadRoute>>,
-    /// The followed ranges whose replicas have all that was acknowledged before this fetch.
+    /// The ranges whose follower replica on this member has all records that were acknowledged before this fetch.
     pub caught_up: BTreeSet<RangeId>,
-    /// The followed ranges whose replicas have failed this fetch. Their leaders serve it.
+    /// The ranges whose follower replica on this member has failed during this fetch. Their leaders serve the fetch
+    /// instead.
     pub failed_replicas: BTreeSet<RangeId>,
 }
 
@@ -50,8 +51,8 @@ impl<'c> Fetcher<'c> {
         }
     }
 
-    /// Resolves and authorizes new topics, or all if the catalog has changed. So a revoked right takes effect during a
-    /// wait.
+    /// Resolves and authorizes the topics that were added since the last call, or all topics if the catalog has
+    /// changed. So a revoked permission takes effect during a wait.
     pub fn look_up(&mut self) {
         let state = self.call.view();
         if self.catalog_version != state.version() {
@@ -66,7 +67,7 @@ impl<'c> Fetcher<'c> {
         }
     }
 
-    /// Wakes the idle partitions that have changed, and finds routes for the places that have none yet.
+    /// Wakes the idle partitions that have changed, and finds routes for the partitions that have none yet.
     pub fn plan(&mut self) {
         self.wake_changed();
         self.look_up();
@@ -79,7 +80,8 @@ impl<'c> Fetcher<'c> {
         }
     }
 
-    /// Where a partition can be read now. `None` if it has no leader, or the client must turn to the leader itself.
+    /// Where a partition can be read now. `None` if it has no leader, or if the client must connect to the leader
+    /// directly.
     pub fn route(&self, topic: &Topic, index: u32, from: &FetchFrom) -> Option<ReadRoute> {
         let broker = self.call.broker();
         let range = *topic.partitions.get(index as usize)?;
@@ -100,14 +102,14 @@ impl<'c> Fetcher<'c> {
         Some(ReadRoute { range, epoch, source })
     }
 
-    /// Whether the client is ahead of a replica that has not caught up yet. A follower learns of commits after its
-    /// leader. If the leader served such a fetch, a consumer at the end of the log would stay ahead, and never return
-    /// to the copy.
+    /// Whether the local follower replica must catch up before it serves the fetch, because the client's offset is
+    /// beyond its end. A follower learns of commits later than its leader. If the leader served such a fetch instead, a
+    /// consumer at the end of the log would stay ahead, and never return to the follower.
     fn must_catch_up(&self, range: RangeId, id: PartitionId, from: &FetchFrom) -> bool {
         !self.caught_up.contains(&range) && self.call.broker().local.is_replica_behind(id, from)
     }
 
-    /// The ranges that this member serves as a follower, with those of idle partitions.
+    /// The ranges that this member serves as a follower in this fetch, including the ranges of idle partitions.
     pub fn followed_ranges(&self) -> BTreeSet<RangeId> {
         let idle = self.idle.routes().map(|(route, _)| route);
         let routes = self.routes.iter().flatten().copied().chain(idle);
@@ -117,7 +119,8 @@ impl<'c> Fetcher<'c> {
             .collect()
     }
 
-    /// Reads all partitions. A redirect to the client's rack counts only if it still holds after a pause.
+    /// Makes the first pass over all partitions. If the pass would redirect the client to a replica in its rack, pauses
+    /// and reads again, in case that replica has just failed.
     pub async fn read_first(&mut self, bounds: &FetchLimits, rack: &str) -> FetchPass {
         self.plan();
         let pass = self.read(bounds).await;
@@ -141,7 +144,7 @@ impl<'c> Fetcher<'c> {
         Ok((topic, partitions::index(topic, wanted.partition)?))
     }
 
-    /// Subscribes to the partitions that are read here, except for the idle ones.
+    /// Subscribes to appends in the partitions that this member reads locally, except for idle partitions.
     pub fn subscribe(&self) -> Subscription {
         let mut ids = Vec::new();
         for (wanted, route) in self.wants.partitions.iter().zip(&self.routes) {
@@ -154,8 +157,8 @@ impl<'c> Fetcher<'c> {
         self.call.broker().local.subscribe(&ids)
     }
 
-    /// Reads this member's replicas and leaves the remote places empty. The first batch is returned whatever its size;
-    /// the rest stays within the limits. Waits for the disk on another thread.
+    /// Reads this member's replicas, and leaves the responses of remote partitions empty. The first batch is returned
+    /// whatever its size; the rest stays within the limits. Waits for the disk on another thread.
     pub async fn read(&mut self, bounds: &FetchLimits) -> FetchPass {
         let limit = ReadLimit {
             max_bytes: bounds.max_bytes,
@@ -165,8 +168,8 @@ impl<'c> Fetcher<'c> {
         local.read_pass(limit, |reads| self.pass(reads)).await
     }
 
-    /// Reserves response memory for a pass that [`Self::read`] returned for the same arguments. If too little is free,
-    /// reads a small pass instead, which may exceed the memory.
+    /// Reserves response memory for a pass that [`Self::read`] returned for the same `bounds`. If too little is free,
+    /// reads a small pass instead, which is sent even without a reservation.
     pub async fn reserve_memory(&mut self, bounds: &FetchLimits, pass: FetchPass) -> (FetchPass, BytePermit) {
         let memory = self.call.fetch_memory();
         if let Some(permit) = memory.try_take(pass.in_memory()) {
@@ -177,8 +180,8 @@ impl<'c> Fetcher<'c> {
             max_bytes: SCARCE_MEMORY_LIMIT.min(bounds.max_bytes),
             ..*bounds
         };
-        // If the next batch of a partition does not fit, partitions that were not read before get their turn. They may
-        // be cold.
+        // This read may need the disk again: if the next batch of a partition does not fit the smaller limit, it
+        // reaches partitions that the first pass did not read.
         let pass = self.read(&scarce).await;
         let permit = memory.try_take(pass.in_memory()).unwrap_or_default();
         (pass, permit)
@@ -228,7 +231,7 @@ impl<'c> Fetcher<'c> {
         }
         let preferred_replica = self.rack.preferred_replica(topic, index);
         let fetch = |mut limit: ReadLimit, disk| {
-            // A client that is sent elsewhere gets the offsets, but no records.
+            // A client that is redirected to another replica gets the offsets, but no records.
             if preferred_replica.is_some() {
                 limit.max_bytes = 0;
                 limit.first_whole = false;
@@ -294,7 +297,7 @@ pub(super) fn refusal(wanted: &RequestedPartition, error: ResponseError) -> Fetc
 
 pub(super) fn failed(topic: &Topic, index: u32, error: &AccessError) -> ResponseError {
     if let AccessError::Read(error @ ReadError::Storage { .. }) = error {
-        // The log reports each damage once.
+        // Debug level is enough, because the partition log itself reports each damage once.
         tracing::debug!(topic = topic.full_name(), partition = index, %error, "can't read a partition");
     }
     errors::access(error)

@@ -1,4 +1,4 @@
-//! The part of a fetch that another member leads: its request, its responses so far, and their memory.
+//! The part of a fetch that another member serves as leader: the request, the results so far, and their memory.
 
 use super::SCARCE_MEMORY_LIMIT;
 use crate::call::KafkaCall;
@@ -9,22 +9,23 @@ use std::time::Duration;
 use storage::ids::{NodeId, PartitionId};
 use tokio::time::timeout;
 
-/// A leader that does not answer within this time counts as lost. Reading from disk does not count.
+/// A leader that does not begin to respond within this time counts as lost. The time that it spends reading from disk
+/// does not count.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A member that leads some of the partitions.
+/// Another member that leads some of the fetch's partitions.
 #[derive(Default)]
 pub(super) struct RemoteLeader {
     pub node: NodeId,
-    /// Indexes of these partitions in pass order.
+    /// The indexes of this leader's partitions in the fetch's pass.
     pub indexes: Vec<usize>,
-    /// The request for each partition. Those that the leader has woken come last.
+    /// The request for each partition. Idle partitions that the leader has woken come last.
     pub parts: Vec<(PartitionId, FetchFrom)>,
     /// The number of `parts` that the leader has woken.
     woken_count: usize,
     /// The number of the session's idle partitions that the leader tracks.
     pub idle_count: usize,
-    /// The leader has failed the fetch, does not answer, or no longer leads.
+    /// Whether the leader has failed the fetch, does not respond, or no longer leads.
     pub is_lost: bool,
     has_responded: bool,
     /// The response stream, while more may follow.
@@ -32,10 +33,10 @@ pub(super) struct RemoteLeader {
     pub results: Vec<Result<Fetched, AccessError>>,
     /// Bytes of the responses that count towards `min_bytes`.
     pub received_bytes: usize,
-    /// The same for the bytes that could be read there now.
+    /// Bytes that the leader could return now and that count towards `min_bytes`.
     pub bytes_at_leader: usize,
     pub needs_reaction: bool,
-    /// The records in `results` were released during a wait.
+    /// Whether the records in `results` were dropped during a wait, to free their memory.
     pub is_released: bool,
     /// Memory for the bytes in `results`.
     pub permit: BytePermit,
@@ -44,7 +45,8 @@ pub(super) struct RemoteLeader {
 }
 
 impl RemoteLeader {
-    /// The number of its partitions before the request, with the idle ones.
+    /// The number of the fetch's partitions that this member leads, including idle partitions. Valid before the request
+    /// is sent.
     pub fn partition_count(&self) -> usize {
         self.indexes.len() + self.idle_count
     }
@@ -82,14 +84,15 @@ impl RemoteLeader {
         self.stream = None;
     }
 
-    /// Requests what the leader has now. Marks it as lost if it does not answer.
+    /// Requests the records that the leader has now, and receives its first pass. Marks the leader as lost if it does
+    /// not respond.
     pub async fn request_now(
         mut self,
         call: &KafkaCall,
         mut request: RemoteFetchRequest,
         session: Option<RemoteSession>,
     ) -> Self {
-        // At most twice: if there is no memory for the response, a small one is requested.
+        // The loop runs at most twice: if there is no memory for the response, a small response is requested.
         loop {
             let stream = call
                 .broker()
@@ -113,7 +116,7 @@ impl RemoteLeader {
         }
     }
 
-    /// Receives the first pass, or the end of the stream. False if there is no memory for it.
+    /// Receives the leader's first pass, or the end of the stream. Returns false if there is no memory for the pass.
     async fn first_pass(&mut self, memory: &BytePool, may_exceed_memory: bool) -> bool {
         let first = timeout(FIRST_RESPONSE_TIMEOUT, next(&mut self.stream)).await;
         let mut message = first.unwrap_or(Err(LeaderLost));
@@ -141,8 +144,8 @@ impl RemoteLeader {
             Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
             Ok(Some(RemoteFetchPart::Begins(bytes))) => match memory.try_take(bytes) {
                 Some(taken) => self.taken = taken,
-                // No memory for the new pass: keep the previous one and count the new bytes as ready. A leader ends its
-                // wait only with enough bytes, so the next round requests them again.
+                // No memory for the new pass: keep the previous pass, and count the new bytes as ready. A leader ends
+                // its wait only when it has enough bytes, so the next round requests them again.
                 None => {
                     let woken = self.stream.as_ref().map(RemoteFetch::woken).unwrap_or_default();
                     let most = self.parts.iter().chain(woken).map(|(_, from)| from.max_bytes).sum();
@@ -159,7 +162,7 @@ impl RemoteLeader {
     }
 }
 
-/// The connection to a leader broke, or it does not answer.
+/// The connection to a leader broke, or the leader does not respond.
 pub(super) struct LeaderLost;
 
 /// A part of a leader's response; `None` at its end.

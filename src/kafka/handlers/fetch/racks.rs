@@ -8,23 +8,24 @@ use std::time::Duration;
 use storage::ids::RangeId;
 use tokio::time::{Instant, sleep_until};
 
-/// A member learns within this time that the process of another one has ended.
+/// The time within which a member learns that the process of another member has ended.
 const CONFIRM_AFTER: Duration = Duration::from_millis(300);
 
-/// Where this member is, as seen from a client.
+/// Where this member is in relation to the rack of a client.
 #[derive(Default)]
 pub(super) enum ClientRack {
-    /// The client names none.
+    /// The client names no rack.
     #[default]
     Unknown,
     /// This member is in the client's rack.
     Near,
-    /// The brokers with a replica in the client's rack, for the ranges that this member leads.
+    /// This member is in another rack. For each range that it leads, the map has a broker with a replica in the
+    /// client's rack, if there is one.
     Far(BTreeMap<RangeId, i32>),
 }
 
 impl ClientRack {
-    /// `rack`: empty if the client names none.
+    /// Compares the client's `rack` with this member's. `rack` is empty if the client names none.
     pub fn new(call: &KafkaCall, rack: &str) -> Self {
         if rack.is_empty() {
             return Self::Unknown;
@@ -45,14 +46,15 @@ impl ClientRack {
         )
     }
 
-    /// Like [`Self::new`], after a pause that ends by `deadline`. The client's follower may have just died, and the
-    /// pause lets this member learn that. librdkafka would wait for seconds if it were sent back there.
+    /// Like [`Self::new`], after a pause that ends by `deadline`. The follower that served the client may have just
+    /// died, and the pause lets this member learn that. librdkafka would wait for seconds if it were redirected to the
+    /// dead follower.
     pub async fn after_pause(call: &KafkaCall, rack: &str, deadline: Instant) -> Self {
         sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER)).await;
         Self::new(call, rack)
     }
 
-    /// The broker that the leader sends the client to.
+    /// The broker in the client's rack to which this member, as the partition's leader, redirects the client.
     pub fn preferred_replica(&self, topic: &Topic, index: u32) -> Option<i32> {
         let Self::Far(replicas) = self else { return None };
         replicas.get(&topic.partitions[index as usize]).copied()

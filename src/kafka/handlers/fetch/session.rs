@@ -1,4 +1,5 @@
-//! The steps of a fetch in a session: it wakes the idle partitions that have changed, and lets others become idle.
+//! The steps of a fetch in a session: waking the idle partitions that have changed, and making partitions idle that
+//! were read to the end.
 
 use super::fetcher::Fetcher;
 use crate::access::Access;
@@ -8,7 +9,7 @@ use auth::Action;
 use storage::ids::PartitionId;
 
 impl Fetcher<'_> {
-    /// Wakes the idle partitions whose responses may have changed. They have no routes yet.
+    /// Wakes the idle partitions whose responses may have changed. The caller must still find routes for them.
     pub fn wake_changed(&mut self) {
         if self.idle.is_empty() {
             return;
@@ -36,8 +37,9 @@ impl Fetcher<'_> {
         routes
     }
 
-    /// Records what the client receives, and lets the partitions without news become idle. Returns the others,
-    /// beginning with the place `first`. With `changed_only`, removes the responses that the client knows.
+    /// Records the offsets that the client receives, and makes the partitions idle that are at their end. Returns the
+    /// partitions that stay active, rotated to begin at index `first`. With `changed_only`, removes the responses that
+    /// contain nothing new for the client.
     pub fn record_sent(
         &mut self,
         responses: &mut Vec<FetchPartitionResponse>,
@@ -47,12 +49,12 @@ impl Fetcher<'_> {
         let mut early = Vec::new();
         let mut late = Vec::new();
         let partitions = std::mem::take(&mut self.wants.partitions).into_iter();
-        for (place, (mut wanted, response)) in partitions.zip(std::mem::take(responses)).enumerate() {
+        for (index, (mut wanted, response)) in partitions.zip(std::mem::take(responses)).enumerate() {
             let has_content = response.bytes > 0 || response.needs_reaction();
             let has_new_offsets =
                 response.high_watermark != wanted.sent_high_watermark || response.log_start != wanted.sent_log_start;
             let is_at_end = !has_content && response.high_watermark == wanted.from.offset.0;
-            // An error is recorded as -1, so that its end counts as a change.
+            // A response with an error has the offsets -1, so the end of the error counts as a change.
             wanted.sent_high_watermark = response.high_watermark;
             wanted.sent_log_start = response.log_start;
             if has_content || has_new_offsets || !changed_only {
@@ -60,7 +62,7 @@ impl Fetcher<'_> {
             }
             let key = &self.wants.topics[wanted.topic];
             if is_at_end
-                && let (Ok(topic), Some(route)) = (&self.topics[wanted.topic], self.routes[place])
+                && let (Ok(topic), Some(route)) = (&self.topics[wanted.topic], self.routes[index])
                 && topic.partitions.get(wanted.partition as usize) == Some(&route.range)
                 && self
                     .idle
@@ -68,7 +70,7 @@ impl Fetcher<'_> {
             {
                 continue;
             }
-            if place < first {
+            if index < first {
                 late.push(wanted);
             } else {
                 early.push(wanted);

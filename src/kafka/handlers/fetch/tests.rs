@@ -1,4 +1,4 @@
-//! Fetches over a socket to one member, of partitions that three members lead.
+//! Tests of fetches that go over a socket to one member, for partitions that three members lead.
 
 mod sessions;
 
@@ -287,7 +287,7 @@ async fn the_partitions_of_a_leader_that_dies_are_refused_and_the_others_are_not
     until("it is waited for", || trio.get(3).broker.local.waiting() > 0).await;
     trio.kill(3).await;
     let first = client.receive::<FetchRequest>(VERSION).await;
-    // The leader's ranges stop one by one, and it may have answered before the last did.
+    // The leader's ranges stop one by one, and it may have responded before the last range stopped.
     let response = if errors(&first).len() < lost.len() {
         client.call(VERSION, &fetch(&topic, &BTreeMap::new())).await
     } else {
@@ -320,7 +320,7 @@ async fn a_fetch_without_response_memory_wakes_for_remote_records() {
     };
     let port = TestPort::open_as(&trio, config).await;
     let mut client = port.client().await;
-    // A sixteenth is reserved for small responses on other ports.
+    // Take all shared response memory. The last sixteenth of the budget is reserved for small responses on other ports.
     let used = budget.responses.try_take(15 << 20).expect("free");
     let one = batch_at(&[1]).len();
     let request = fetch(&topic, &BTreeMap::new())
@@ -348,7 +348,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
     let config = KafkaConfig {
         port: PortLimits {
             budget: budget.clone(),
-            // Exclude the stall timeout.
+            // Rule out the stall timeout as the reason for the close.
             stall: Duration::from_secs(1000),
             ..PortLimits::default()
         },
@@ -372,7 +372,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
     let all = bytes(&client.call(VERSION, &request).await);
     assert!(all[&index] > 5 << 20, "{all:?}");
     slow.send(VERSION, &request).await;
-    until("its answer holds memory", || {
+    until("its response holds memory", || {
         budget.responses.try_take(4 << 20).is_none()
     })
     .await;
@@ -390,7 +390,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
     test_port.close().await;
 }
 
-/// Writes a topic's partitions to their files and evicts these from the page cache.
+/// Writes a topic's partitions to their files, and evicts the files from the page cache.
 fn cool(trio: &SpreadCluster, topic: &Topic) {
     let partitions = (0..topic.partitions.len() as u32).map(|index| PartitionId { topic: topic.id, index });
     for id in 1..=3 {

@@ -1,4 +1,4 @@
-//! Waits until a fetch has enough bytes. A partition is read from this member's replica if that is current, and
+//! Waits until a fetch has enough bytes. A partition is read from this member's replica if that replica is current, and
 //! otherwise at its leader. All leaders get their requests in parallel.
 //!
 //! ```text
@@ -7,10 +7,10 @@
 //!   ask leader B for its own     +      no: wait for a local commit, a notice of A or B, or the deadline
 //! ```
 //!
-//! Each leader gets a share of `max_bytes`, so that the sum stays within it. A first batch that exceeds the share is
-//! sent whole. If it does not fit into the response, a later fetch returns it. Response memory is reserved before a
-//! leader's data is read. If too little is free, less is requested. No records are kept during a wait: they are read
-//! again at its end.
+//! Each leader gets a share of `max_bytes`, so that the sum stays within that limit. A first batch that exceeds the
+//! share is sent whole. If the batch does not fit into the response, a later fetch returns it. Response memory is
+//! reserved before a leader's data is read. If too little is free, less is requested. No records are kept during a
+//! wait: they are read again when the wait ends.
 
 use super::fetcher::{Fetcher, failed, partition_response, refusal};
 use super::leader::{RemoteLeader, next_of_any};
@@ -25,7 +25,7 @@ use storage::ids::{NodeId, PartitionId, RangeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// Time after the deadline for the leaders' final results.
+/// How long after the deadline the fetch still waits for the leaders' final results.
 const DEADLINE_GRACE: Duration = Duration::from_millis(100);
 
 /// Reads until there are enough bytes, an error, or the deadline. Also returns the memory of the response.
@@ -40,20 +40,20 @@ pub(super) async fn read(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> 
     }
 }
 
-/// One request to each leader, and the read of the other partitions.
+/// One round of a fetch: a request to each remote leader, and the read of the local partitions.
 struct Round {
     leaders: Vec<RemoteLeader>,
     local: FetchPass,
-    /// With the share of the local partitions.
+    /// The limits of the fetch, with `max_bytes` reduced to the share of the local partitions.
     bounds: FetchLimits,
-    /// `None` if there is nothing to wait for.
+    /// Signals appends to the local partitions. `None` if the round does not wait.
     appends: Option<Subscription>,
     idle_changes: Option<watch::Receiver<()>>,
     /// The ranges that are read here as a follower.
     followed: BTreeSet<RangeId>,
-    /// Makes their leaders report each commit at once.
+    /// Makes the leaders of the followed ranges report each commit at once.
     _commits: Option<FollowerWatch>,
-    /// A partition needs a request that this round has not sent.
+    /// Whether a new round is needed, because a partition needs a request that this round has not sent.
     must_reroute: bool,
     routes: watch::Receiver<u64>,
     permissions: watch::Receiver<()>,
@@ -61,14 +61,16 @@ struct Round {
 
 enum WaitEnd {
     Respond,
-    /// The leaders have enough bytes together, or their records were released during the wait.
+    /// Read again without waiting: the leaders have enough bytes together, or their records were released during the
+    /// wait.
     ReadAgain,
-    /// A replica has failed, or an idle partition has woken with another route. Each does so at most once in a fetch.
+    /// Begin a new round: a replica has failed, or an idle partition has woken with another route. Each replica or
+    /// partition causes this at most once in a fetch.
     Reroute,
 }
 
 impl Round {
-    /// Reads what all leaders have now. Subscribes first, so that no change is missed.
+    /// Reads what the local replicas and all leaders have now. Subscribes first, so that no change is missed.
     async fn begin(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> Self {
         let call = fetcher.call;
         let max_bytes = bounds.max_bytes;
@@ -87,7 +89,8 @@ impl Round {
         let followed = fetcher.followed_ranges();
         let commits = (may_wait && !followed.is_empty()).then(|| call.broker().follower_reads.watch(&followed));
         let behind = &followed - &fetcher.caught_up;
-        // Copies that must catch up are read afterwards. A read before that only sizes the leaders' requests.
+        // Replicas that must catch up are read afterwards. A read before the catch-up is needed only to size the
+        // requests to the leaders.
         let local = if behind.is_empty() || !leaders.is_empty() {
             fetcher.read(&bounds).await
         } else {
@@ -99,7 +102,7 @@ impl Round {
         } else {
             bounds.deadline.saturating_duration_since(Instant::now())
         };
-        // The other members may use what the local partitions leave.
+        // The remote leaders share the bytes that the local partitions leave unused.
         let left = max_bytes.saturating_sub(local.bytes);
         let fetches = leaders.into_iter().map(|leader| {
             let request = RemoteFetchRequest {
@@ -158,7 +161,7 @@ impl Round {
         self.must_reroute = !self.local.failed_replicas.is_empty();
     }
 
-    /// Wakes the idle partitions that leaders have answered for, and all those of a lost leader.
+    /// Wakes the idle partitions for which leaders have returned results, and all idle partitions of a lost leader.
     fn wake_remote(&mut self, fetcher: &mut Fetcher<'_>) {
         for leader in &mut self.leaders {
             if leader.is_lost && leader.idle_count > 0 {
@@ -172,7 +175,7 @@ impl Round {
                     fetcher.routes.push(Some(route));
                     self.local.responses.push(Default::default());
                 }
-                // This member may have woken one of them meanwhile.
+                // The counts differ if this member has meanwhile woken one of these partitions itself.
                 self.must_reroute |= leader.parts.len() != leader.indexes.len();
             }
         }
@@ -207,7 +210,7 @@ impl Round {
                     self.mark_moved(fetcher);
                     must_reread = true;
                 }
-                // A topic may be gone, or the permission to read it.
+                // The catalog has changed: a topic may have been dropped, or the permission to read it revoked.
                 Ok(()) = self.permissions.changed() => {
                     fetcher.look_up();
                     is_over = fetcher.topics.iter().any(Result::is_err);
@@ -238,25 +241,25 @@ impl Round {
         self.local.available + self.leaders.iter().map(remote_bytes).sum::<usize>() >= self.bounds.min_bytes
     }
 
-    /// A wait may be long, so it keeps no records in memory.
+    /// Drops the records that were read so far. A wait may be long, so it keeps no records in memory.
     fn release_records(&mut self) {
         for response in &mut self.local.responses {
             response.pieces = Vec::new();
         }
-        // After the deadline, the leaders' final results arrive.
+        // After the deadline, keep the leaders' records: they are the final results.
         if Instant::now() < self.bounds.deadline {
             self.leaders.iter_mut().for_each(RemoteLeader::release);
         }
     }
 
-    /// Marks leaders as lost that no longer lead their partitions.
+    /// Marks each leader as lost that no longer leads one of its partitions.
     fn mark_moved(&mut self, fetcher: &Fetcher<'_>) {
-        let led_by = |place: usize| {
-            let (topic, index) = fetcher.find(&fetcher.wants.partitions[place]).ok()?;
+        let led_by = |at: usize| {
+            let (topic, index) = fetcher.find(&fetcher.wants.partitions[at]).ok()?;
             fetcher.call.remote_leader(topic, index)
         };
         for leader in &mut self.leaders {
-            let has_moved = |place: &usize| led_by(*place).is_some_and(|node| node != leader.node);
+            let has_moved = |at: &usize| led_by(*at).is_some_and(|node| node != leader.node);
             if leader.indexes.iter().any(has_moved) {
                 leader.mark_lost();
             }
@@ -265,7 +268,7 @@ impl Round {
 
     /// Merges all responses in pass order, within the limits.
     async fn merge(self, fetcher: &mut Fetcher<'_>, bounds: &FetchLimits) -> (FetchPass, BytePermit) {
-        // Permissions that were lost during the wait apply to the received answers, too.
+        // Permissions that were revoked during the wait also apply to the results that were already received.
         fetcher.look_up();
         let mut permit = BytePermit::default();
         let mut remote: BTreeMap<usize, Result<Fetched, AccessError>> = BTreeMap::new();
@@ -276,8 +279,8 @@ impl Round {
         let (local, own) = fetcher.reserve_memory(bounds, self.local).await;
         permit = permit.absorb(own);
         let mut pass = FetchPass::default();
-        for ((place, wanted), own) in fetcher.wants.partitions.iter().enumerate().zip(local.responses) {
-            let mut response = match (remote.remove(&place), fetcher.find(wanted)) {
+        for ((at, wanted), own) in fetcher.wants.partitions.iter().enumerate().zip(local.responses) {
+            let mut response = match (remote.remove(&at), fetcher.find(wanted)) {
                 (_, Err(error)) => refusal(wanted, error),
                 (None, Ok(_)) => own,
                 (Some(Ok(fetched)), Ok(_)) => partition_response(wanted, fetched),
@@ -301,13 +304,13 @@ fn share(bytes: usize, some: usize, all: usize) -> usize {
 /// The leaders that must serve partitions of the fetch.
 fn group(fetcher: &Fetcher<'_>) -> Vec<RemoteLeader> {
     let mut leaders: BTreeMap<NodeId, RemoteLeader> = BTreeMap::new();
-    for (place, wanted) in fetcher.wants.partitions.iter().enumerate() {
-        if let Some(ReadSource::Remote(node)) = fetcher.routes[place].map(|route| route.source)
+    for (at, wanted) in fetcher.wants.partitions.iter().enumerate() {
+        if let Some(ReadSource::Remote(node)) = fetcher.routes[at].map(|route| route.source)
             && let Ok((topic, index)) = fetcher.find(wanted)
         {
             let leader = leaders.entry(node).or_default();
             leader.node = node;
-            leader.indexes.push(place);
+            leader.indexes.push(at);
             leader.parts.push((PartitionId { topic: topic.id, index }, wanted.from));
         }
     }

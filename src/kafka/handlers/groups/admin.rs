@@ -43,7 +43,7 @@ pub(crate) async fn describe_groups(call: &KafkaCall, request: DescribeGroupsReq
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
-/// Finds a group that the caller may describe, and reserves the memory for that.
+/// Finds a group that the caller may describe, and reserves the memory for its description.
 pub(super) async fn to_describe(
     call: &KafkaCall,
     access: &Access<'_>,
@@ -96,8 +96,8 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
     }
 }
 
-/// True if the caller may describe all existing topics that the members read, as
-/// subscriptions and assignments contain their names.
+/// True if the caller may describe all existing topics that the group's members read. The description of the group
+/// would reveal their names in subscriptions and assignments.
 async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> bool {
     let Ok(Some(topics)) = call.shared.groups.subscribed(address).await else {
         // No such group, or its topics are unknown.
@@ -106,7 +106,7 @@ async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) 
     may_describe_all(access, &topics)
 }
 
-/// True if the caller may describe each of the topics that exists.
+/// True if the caller may describe all of `topics`. Names of missing topics are ignored.
 pub(super) fn may_describe_all(access: &Access<'_>, topics: &BTreeSet<String>) -> bool {
     let names = &access.names;
     topics
@@ -169,7 +169,8 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
     }
 }
 
-/// With plain names, each database is a Kafka cluster, so a caller's list has only the groups of its own.
+/// Whether ListGroups shows this group to the caller. With plain names, each database is a Kafka cluster, so only the
+/// groups of the caller's database are listed.
 fn is_listed(access: &Access<'_>, group: &consumer_groups::ListedGroup) -> bool {
     let names = &access.names;
     let is_in_cluster =
@@ -197,8 +198,8 @@ async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
     call.audited(id.to_owned(), deleted).await.map_err(|error| error.code)
 }
 
-/// Deleting a group deletes its offsets, so all their topics must be in the caller's scope. They must also have names
-/// for the caller, unless it reaches beyond its own cluster with a full name.
+/// Checks that the caller may delete all offsets of a group, which deleting the group does. Each of their topics must
+/// be in the caller's scope. The caller must also be able to name each topic, unless it gave the group's full name.
 async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), ResponseError> {
     let state = access.state();
     let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);
@@ -232,7 +233,7 @@ async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Resul
     }
     let groups = &call.shared.groups;
     let subscribed = groups.subscribed(&address).await.map_err(error)?;
-    // Members may use another name of the topic.
+    // Compare by topic id, because the members may subscribe under another name of the topic.
     let topic_id = |name: &String| Some(access.names.topic(&state, name).ok()?.id);
     let read: HashSet<TopicId> = subscribed.iter().flatten().filter_map(topic_id).collect();
     let mut deleted = Vec::new();

@@ -76,7 +76,7 @@ async fn heartbeat(
         .with_assignment(response.assignment.map(|ids| assignment(&call.view(), &ids))))
 }
 
-/// The group of a heartbeat that subscribes to these topics, if the caller has the permissions.
+/// Finds the group of a heartbeat, and checks that the caller may read the group and describe the subscribed topics.
 pub(super) fn subscriber_address<'a>(
     call: &KafkaCall,
     access: &Access<'_>,
@@ -84,7 +84,7 @@ pub(super) fn subscriber_address<'a>(
     mut names: impl Iterator<Item = &'a str>,
 ) -> Result<GroupAddress, ResponseError> {
     let address = address(call, access, Action::Read, group)?;
-    // A name without a topic is no error: the topic may be created later.
+    // A subscription to a missing topic is no error: the topic may be created later.
     let forbidden = ResponseError::TopicAuthorizationFailed;
     if names.any(|name| access.topic(Action::Describe, name).err() == Some(forbidden)) {
         return Err(forbidden);
@@ -92,7 +92,7 @@ pub(super) fn subscriber_address<'a>(
     Ok(address)
 }
 
-/// What is wrong with the form of a request, if anything.
+/// The reason why a heartbeat is malformed, or `None` if it is well formed.
 fn malformed(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
     let is_join = request.member_epoch == 0;
     let is_invalid = |text: &StrBytes| text.trim().is_empty();
@@ -136,7 +136,8 @@ fn pattern(pattern: &str) -> Result<String, AdminError> {
     })
 }
 
-/// The partitions that a member reports. Those of dropped topics are left out: no other member can get them.
+/// The partitions that a member reports as owned. Partitions of dropped topics are left out, because no other member
+/// can get them.
 fn owned(state: &CatalogState, topics: &[OwnedPartitions]) -> BTreeSet<PartitionId> {
     let known = topics
         .iter()
@@ -180,7 +181,8 @@ pub(crate) async fn consumer_group_describe(
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-/// A group of this type, if the caller may know it and its topics. Also returns the operations that the caller may do.
+/// Describes a group of this type, if the caller may describe the group and its topics. Also returns the caller's
+/// allowed operations on the group, as Kafka's bit field.
 pub(super) async fn visible_group(
     call: &KafkaCall,
     access: &Access<'_>,
@@ -192,7 +194,7 @@ pub(super) async fn visible_group(
     if id.is_empty() {
         return Err(refused(GroupError::InvalidGroupId));
     }
-    // Tools send DescribeGroups after this error.
+    // After this error, tools fall back to DescribeGroups.
     let not_found = || {
         AdminError::new(
             ResponseError::GroupIdNotFound,

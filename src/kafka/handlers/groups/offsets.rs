@@ -23,7 +23,7 @@ use partition_log::Offset;
 use std::collections::BTreeMap;
 use storage::ids::{PartitionId, TopicId};
 
-/// Finds a partition and checks the permission to `action`. An invalid topic name is treated like an unknown one.
+/// Finds a partition and checks the permission to `action`. An invalid topic name is reported as an unknown topic.
 pub(super) fn partition(
     access: &Access<'_>,
     action: Action,
@@ -38,8 +38,8 @@ pub(super) fn partition(
     Ok(PartitionId { topic: topic.id, index })
 }
 
-/// True if the topic exists for the caller. An existing topic without partitions is omitted
-/// from the response, a missing one is repeated.
+/// True if the topic exists and the caller may read it. If a request names a topic without any partitions, the response
+/// omits the topic if it exists, and repeats it otherwise.
 pub(super) fn exists(access: &Access<'_>, topic: &str) -> bool {
     access.topic(Action::Read, topic).is_ok()
 }
@@ -91,7 +91,8 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
         Ok(address) if verdicts.iter().any(is_valid) => {
             let generation = request.generation_id_or_member_epoch;
             let claim = claim(&request.member_id, &request.group_instance_id, generation);
-            // A consumer that assigns its own partitions commits like a tool. Only its first commit is logged.
+            // Audit a commit without membership as an offset reset. A consumer that assigns its own partitions commits
+            // in the same way as a tool, so a connection's later commits are audited only if they look like a reset.
             let is_reset = generation < 0
                 && (call.shared.committers.is_new((&address.name, call.peer.remote))
                     || call.shared.groups.is_reset(address, &commits));
@@ -164,9 +165,10 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
     }
 }
 
-/// The offsets of one group. While its coordinator changes, the client is told to ask this member again, which
-/// forwards. librdkafka would look for the coordinator, but not repeat the request, and never read the partitions. If
-/// this member has lost its majority, the next request fails at the read barrier, and the client moves on.
+/// Reads the committed offsets of one group. While the coordinator changes, the client gets
+/// COORDINATOR_LOAD_IN_PROGRESS, so it asks this member again, which forwards the request. After NOT_COORDINATOR,
+/// librdkafka would look for the coordinator but not repeat the request, and so never read the partitions. If this
+/// member has lost its majority, the next request fails at the read barrier, and the client tries another member.
 async fn fetch(
     call: &KafkaCall,
     group: &str,
@@ -193,7 +195,7 @@ async fn read(
     let Some(requested) = requested else {
         return Ok(all_offsets(&access, committed_offsets));
     };
-    // A request can repeat a partition, and so its metadata.
+    // Reserve memory for the metadata of each requested partition: a request can name a partition many times.
     let named = requested
         .iter()
         .filter_map(|(name, indexes)| Some((access.names.topic(&state, name).ok()?.id, indexes)));
@@ -221,8 +223,8 @@ async fn read(
     Ok(topics.collect())
 }
 
-/// The offsets in all topics that the caller may describe. Tools match them by name, so each topic has the name of its
-/// latest commit.
+/// The group's offsets in all topics that the caller may describe. Tools match offsets by topic name, so each topic has
+/// the name, short or full, that its latest commit used.
 fn all_offsets(
     access: &Access<'_>,
     committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
@@ -248,7 +250,7 @@ fn all_offsets(
     topics
 }
 
-/// The committed offset of a partition, if it has one.
+/// Builds the response for one partition. The offset is -1 if none is committed, or with an error.
 fn offset(index: i32, committed: Result<Option<CommittedOffset>, ResponseError>) -> OffsetFetchResponsePartitions {
     let response = OffsetFetchResponsePartitions::default().with_partition_index(index);
     match committed {
@@ -270,7 +272,7 @@ fn topic_offsets(
         .with_partitions(partitions.into_iter().collect())
 }
 
-/// The same topic in the versions with one group per response.
+/// Converts a topic's offsets to the form before version 8, which has one group per response.
 fn before_version_8(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetFetchResponsePartition::default()

@@ -62,7 +62,7 @@ async fn heartbeat(
         .with_assignment(assignment))
 }
 
-/// What is wrong with the form of a request, if anything.
+/// The reason why a heartbeat is malformed, or `None` if it is well formed.
 fn malformed(request: &ShareGroupHeartbeatRequest) -> Option<&'static str> {
     if !is_member_id(&request.member_id) {
         Some("the member id is empty, or too long")

@@ -35,7 +35,8 @@ fn queue_of<'s>(access: &Access<'s>, address: &GroupAddress, topic: &Topic) -> O
         .share_queue(address.group_scope, &address.group, topic.id)
 }
 
-/// Any member answers it, because the leaders of the partitions have the offsets.
+/// Handles DescribeShareGroupOffsets. It is not forwarded to the coordinator, because the leaders of the partitions
+/// have the offsets.
 pub(crate) async fn describe_share_group_offsets(
     call: &KafkaCall,
     request: DescribeShareGroupOffsetsRequest,
@@ -65,7 +66,7 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
     let count: usize = wanted.iter().map(|(_, indexes)| 1 + indexes.len()).sum();
     reserve_for_group(call, count * size_of::<InspectedWindow>()).await?;
     let mut topics = Vec::with_capacity(wanted.len());
-    let mut places = Vec::new();
+    let mut entries = Vec::new();
     let mut targets = Vec::new();
     for (name, indexes) in wanted {
         let topic = access.topic(Action::Describe, &name);
@@ -77,7 +78,7 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
         described.topic_id = topic.map(|topic| topic.uuid).unwrap_or_default();
         for index in indexes {
             if let (Some(queue), Ok(index)) = (queue, topic.and_then(|topic| partitions::index(topic, index))) {
-                places.push((topics.len(), described.partitions.len()));
+                entries.push((topics.len(), described.partitions.len()));
                 targets.push(QueuePartition::new(queue, index));
             }
             let partition = DescribedPartition::default()
@@ -89,18 +90,18 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
         }
         topics.push(described);
     }
-    let responses = call.broker().queues.inspect(&targets, Inspection::default()).await;
-    for ((topic, place), response) in places.into_iter().zip(responses) {
-        // Tools ask again after this error. They would leave out a partition with an error of its own.
-        let summary = response.map_err(|_| ResponseError::CoordinatorLoadInProgress)?.summary;
-        let partition = &mut topics[topic].partitions[place];
+    let results = call.broker().queues.inspect(&targets, Inspection::default()).await;
+    for ((topic, at), result) in entries.into_iter().zip(results) {
+        // Fail the whole group with a retriable error. If only the partition had an error, tools would leave it out.
+        let summary = result.map_err(|_| ResponseError::CoordinatorLoadInProgress)?.summary;
+        let partition = &mut topics[topic].partitions[at];
         partition.start_offset = summary.start;
         partition.lag = summary.lag();
     }
     Ok(topics)
 }
 
-/// The partitions of a group's queues, as far as the caller may know them.
+/// The partitions of a share group's queues, in the topics that the caller may describe.
 fn all_partitions(access: &Access<'_>, address: &GroupAddress) -> Vec<(TopicName, Vec<i32>)> {
     let state = access.state();
     state
@@ -158,7 +159,7 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
             let queue = state.share_queue(address.group_scope, &address.group, topic)?;
             Some((QueuePartition::new(queue, index), Reset { to, cursor: None }))
         });
-        // A reset may be repeated, and tools do so after this error.
+        // Repeating a reset is safe, and tools repeat it after this error.
         let again = ResponseError::CoordinatorNotAvailable;
         let changes = changes.collect::<Option<_>>().ok_or(again)?;
         let results = call.broker().queues.reset(changes).await;

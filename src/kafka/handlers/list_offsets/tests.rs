@@ -19,7 +19,8 @@ fn ask(topic: &str, epoch: i32, current: i32) -> OffsetForLeaderEpochRequest {
     OffsetForLeaderEpochRequest::default().with_topics(vec![topic])
 }
 
-/// The expected result: the largest epoch with records up to the requested one, and the start of the next one.
+/// The expected result: the largest epoch with records up to the requested epoch, and the first offset of the next
+/// epoch.
 fn end(written: &[(i32, i64)], current: i32, log_end: i64, requested: i32) -> (i32, i64) {
     if requested > current {
         return (-1, -1);
@@ -29,7 +30,8 @@ fn end(written: &[(i32, i64)], current: i32, log_end: i64, requested: i32) -> (i
     let last = written.iter().rev().find(|(epoch, _)| *epoch <= requested);
     match last {
         Some((epoch, _)) if requested != current => (*epoch, end),
-        // The current epoch may have no records. An epoch older than all known ones ends where those begin.
+        // The current epoch may have no records. An epoch older than all known epochs ends where the first known epoch
+        // begins.
         _ => (requested, end),
     }
 }

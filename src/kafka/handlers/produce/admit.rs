@@ -1,5 +1,6 @@
-//! Decides which valid batches are submitted. It refuses unknown producers, sends clients to the leader where they must
-//! connect there, and lets producers of an earlier topic or store continue their sequences.
+//! Decides which valid batches are submitted. It refuses unknown producers, and redirects clients that must connect to
+//! the leader. It lets a producer continue its sequence if it wrote to a dropped topic of the same name, or to an
+//! earlier store.
 
 use super::results::{BatchError, name_leaders, refuse};
 use super::{ReceivedBatch, Target};
@@ -16,13 +17,13 @@ use storage::ids::TopicId;
 pub(super) struct SubmittedBatch {
     pub target: Target,
     pub sequenced: Option<Sequenced>,
-    /// The producer wrote to an earlier topic of this name or to an earlier store. Preceding batches
-    /// may still be on their way to other members.
+    /// Whether a sequence gap before this batch gets a retriable error. Set if the producer wrote to an earlier topic
+    /// of this name or to an earlier store, and its preceding batches may still be in flight to other members.
     pub is_gap_retriable: bool,
 }
 
-/// Returns the batches to append, and what their responses will need. Writes the refusals of the others into
-/// `response`.
+/// Returns the batches to append, and the details that their responses will need. Writes the errors of refused batches
+/// into `response`.
 pub(super) async fn admit(
     call: &KafkaCall,
     state: &CatalogState,
@@ -35,7 +36,8 @@ pub(super) async fn admit(
             .as_ref()
             .is_ok_and(|batch| batch.header.producer_id < by.next_producer_id())
     };
-    // Producers take these refusals as final, but another member may have issued the id or changed the topic's limits.
+    // Take a read barrier before refusing a batch. Producers take a refusal as final, but another member may have just
+    // issued the producer id or changed the topic's limits.
     let confirmed = if validated.iter().any(|(_, outcome)| is_refused(outcome, state)) {
         Box::pin(call.catalog().confirm()).await.ok()
     } else {
@@ -87,7 +89,8 @@ fn must_redirect(call: &KafkaCall, acks: i16, target: &Target, batch: &AppendBat
     })
 }
 
-/// Marks the batch if its producer wrote to an earlier topic of this name or to an earlier store, and may go on here.
+/// Lets the batch continue its producer's sequence (`resumes`) if the producer wrote to an earlier topic of this name
+/// or to an earlier store, and the batch may be its first in this partition.
 fn resume_earlier_producer(
     call: &KafkaCall,
     state: &CatalogState,
@@ -104,10 +107,10 @@ fn resume_earlier_producer(
     let sequenced = Sequenced::new(batch.partition, &batch.header);
     let mut is_gap_retriable = false;
     if let Some((sequenced, earlier)) = sequenced.zip(earlier) {
-        let known = &call.peer.refused_batches;
+        let refused_batches = &call.peer.refused_batches;
         let has_peers = call.broker().forward().reaches_others();
-        batch.resumes = known.may_begin(sequenced, earlier.topic, has_peers);
-        is_gap_retriable = has_peers && !batch.resumes && known.may_be_in_flight(sequenced);
+        batch.resumes = refused_batches.may_begin(sequenced, earlier.topic, has_peers);
+        is_gap_retriable = has_peers && !batch.resumes && refused_batches.may_be_in_flight(sequenced);
     }
     SubmittedBatch {
         target,
@@ -116,7 +119,8 @@ fn resume_earlier_producer(
     }
 }
 
-/// Unknown ids would fill the producer tables and collide with ids issued later.
+/// The error for a producer id that this store never issued. Such ids would fill the producer tables and collide with
+/// ids issued later.
 fn unknown_producer(header: &BatchHeader) -> BatchError {
     let why = format!(
         "producer id {} was never issued by this store: restart the producer",

@@ -14,14 +14,15 @@ use kafka_protocol::messages::{BrokerId, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use record::RecordBatchError;
 
-/// About the most invalid records that a response names. Each batch gets an equal part, and at least one.
+/// Approximate limit on the invalid records that a response lists. Each batch gets an equal share of it, and at least
+/// one record.
 const MAX_RECORD_ERRORS: usize = 1000;
 
 /// Why a batch is refused.
 pub(super) struct BatchError {
     code: ResponseError,
     message: Option<String>,
-    /// The result of the validation.
+    /// The error of the batch's validation, if that is the reason.
     pub invalid: Option<RecordBatchError>,
 }
 
@@ -33,7 +34,8 @@ impl BatchError {
         }
     }
 
-    /// True if Kafka finds this error in the partition. Its log start offset is then part of the response.
+    /// True if Kafka detects this error while it appends to the partition. The response then includes the partition's
+    /// log start offset.
     fn is_of_partition(&self) -> bool {
         let no_batch = matches!(
             self.invalid,
@@ -97,7 +99,7 @@ pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &
     partition.record_errors = named.collect();
 }
 
-/// Writes the results into the response; `None`: they were not ready in time.
+/// Writes the results of the appends into the response. `results` is `None` if they were not ready in time.
 pub(super) fn fill(
     call: &KafkaCall,
     response: &mut ProduceResponse,
@@ -106,7 +108,7 @@ pub(super) fn fill(
 ) {
     let mut results = results.into_iter().flatten();
     let mut moved = Vec::new();
-    let known = &call.peer.refused_batches;
+    let refused_batches = &call.peer.refused_batches;
     for batch in submitted {
         let target = &batch.target;
         let sequenced = batch.sequenced;
@@ -116,7 +118,7 @@ pub(super) fn fill(
                 partition.base_offset = appended.base_offset.0;
                 partition.log_append_time_ms = appended.log_append_time;
                 partition.log_start_offset = appended.log_start.0;
-                sequenced.into_iter().for_each(|batch| known.stored(batch));
+                sequenced.into_iter().for_each(|batch| refused_batches.stored(batch));
                 if sequenced.is_none() && has_moved(call, target) {
                     moved.push(batch.target);
                 }
@@ -126,7 +128,7 @@ pub(super) fn fill(
                 if let AppendError::Propose(_) | AppendError::NotEnoughReplicas | AppendError::StorageQuota = &error
                     && let Some(sequenced) = sequenced
                 {
-                    known.refused(sequenced);
+                    refused_batches.refused(sequenced);
                 }
                 refuse(call, response, target, BatchError::new(code, error.to_string()));
                 if code == ResponseError::NotLeaderOrFollower {
@@ -136,7 +138,7 @@ pub(super) fn fill(
             // The batch may still be stored. Only the producer may repeat it; an idempotent producer uses the same
             // sequence.
             None => {
-                sequenced.into_iter().for_each(|batch| known.refused(batch));
+                sequenced.into_iter().for_each(|batch| refused_batches.refused(batch));
                 refuse(call, response, target, ResponseError::RequestTimedOut.into());
             }
         }
@@ -152,15 +154,17 @@ fn has_moved(call: &KafkaCall, target: &Target) -> bool {
     leader.is_some_and(|leader| call.hints_at(leader))
 }
 
-/// A gap in a producer's sequences is retriable if the missing batches were refused, or may still arrive.
+/// The error code for a failed append. A gap in a producer's sequences is retriable if the missing batches were
+/// refused, or may still arrive.
 fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
     if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
         let known = &call.peer.refused_batches;
-        // Java knows which of its batches are open, and retries by itself. If it has given one up, only this error
-        // makes it go on with a new epoch.
+        // Java's producer knows which of its batches are in flight, and retries by itself. If it has given up a batch,
+        // only OUT_OF_ORDER_SEQUENCE_NUMBER makes it continue with a new epoch.
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
         let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().reaches_others());
-        // The decision at arrival counts, too: the waiting time may have passed by now.
+        // Also use `is_gap_retriable`, which was decided when the batch arrived: the time in which a gap is retriable
+        // may have run out since.
         let awaits_first = batch.is_gap_retriable && (!is_java || *expected == 0);
         if awaits_first || !is_java && may_close() {
             return ResponseError::NotLeaderOrFollower;
@@ -169,8 +173,8 @@ fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> 
     errors::append(error)
 }
 
-/// KIP-951: names the current leaders, which saves the client a metadata request. Earlier versions have no field for
-/// them.
+/// KIP-951: names the current leaders of the `moved` partitions, which saves the client a metadata request. Versions
+/// before 10 have no field for leaders.
 pub(super) fn name_leaders(call: &KafkaCall, response: &mut ProduceResponse, moved: &[Target]) {
     if call.version < 10 || moved.is_empty() {
         return;

@@ -11,14 +11,15 @@ use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFaul
 
 /// Maximum decompressed size of a batch, as a protection against decompression bombs.
 const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-/// Decompressed size up to which batches are validated in parallel. Larger ones are validated again, one request at a
-/// time, because a decoder may need as much memory as its output.
+/// Decompressed size up to which batches are validated in parallel. Larger batches are validated again, one request at
+/// a time, because a decoder may need as much memory as its output.
 const USUAL_DECOMPRESSED: u64 = 8 << 20;
-/// Maximum decompressed size on the async worker, where a small bomb would delay other connections.
+/// Maximum decompressed size for a validation on the async worker, where a small but highly compressed batch would
+/// delay other connections.
 const INLINE_DECOMPRESSED: u64 = 1 << 20;
-/// Requests with more bytes are validated on a blocking thread.
+/// Requests with more uncompressed bytes than this are validated on a blocking thread.
 const INLINE_BYTES: usize = 256 << 10;
-/// The same for compressed batches, where a byte may expand to a thousand.
+/// Requests with more compressed bytes than this are validated on a blocking thread. One byte may expand to a thousand.
 const INLINE_COMPRESSED: usize = 1 << 10;
 /// Validates the batches, on a blocking thread if that takes long.
 pub(super) async fn validate(
@@ -27,7 +28,8 @@ pub(super) async fn validate(
 ) -> Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)> {
     let version = call.version;
     let walk = call.shared.config.walk_records;
-    // One member with a wrong clock must not refuse the records that it forwards.
+    // Use the time that other members confirm, so that a member with a wrong clock does not refuse the records that it
+    // forwards.
     let now_ms = call.broker().confirmed_now_ms().await;
     let work = move |items: Vec<ReceivedBatch>, cap: u64| -> Vec<_> {
         items
@@ -92,7 +94,7 @@ fn is_light(items: &[ReceivedBatch]) -> bool {
     plain <= INLINE_BYTES && compressed <= INLINE_COMPRESSED
 }
 
-/// `cap` is the maximum decompressed size.
+/// Validates one batch, and prepares it for the append. `cap` is the maximum decompressed size in bytes.
 fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) -> Result<AppendBatch, BatchError> {
     let limits = BatchLimits {
         max_batch_bytes: item.limit,
@@ -116,7 +118,8 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) 
             let why = "producers can't use the timestamp type LogAppendTime";
             return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
         }
-        // As in Kafka, the topic's timestamp type applies. The actual record times become visible.
+        // As in Kafka, the topic's timestamp type (CreateTime) overrides the batch's. The records' own timestamps then
+        // count, so validate again.
         (bytes, header) = create_time(&bytes, max_timestamp)?;
         max_timestamp = record::validate(&bytes, &limits)?.max_timestamp;
     }

@@ -12,7 +12,8 @@ use kafka_protocol::messages::share_acknowledge_response::{PartitionData, ShareA
 use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use std::collections::BTreeMap;
 
-/// The first and the last offset, and one type for all or one for each.
+/// The first and the last offset of a batch of acknowledgements, and their types: one type for all offsets, or one for
+/// each.
 pub(super) type AcknowledgedBatch<'r> = (i64, i64, &'r [i8]);
 
 /// The acknowledgements of a request.
@@ -23,7 +24,7 @@ pub(super) struct RequestedAcknowledgements<'r> {
 }
 
 impl RequestedAcknowledgements<'_> {
-    /// Applies them, all or none of each partition. Returns the error code of each partition.
+    /// Applies the acknowledgements, atomically for each partition. Returns the error code of each partition.
     pub async fn apply(
         self,
         call: &KafkaCall,
@@ -61,21 +62,22 @@ impl RequestedAcknowledgements<'_> {
     }
 }
 
-/// `renewal`: what the type for a renewal gives.
+/// Converts the acknowledgements of one partition. `renewal` is the result for the type RENEW (4): an error unless
+/// renewals are allowed.
 fn parse(
     batches: &[AcknowledgedBatch<'_>],
     renewal: Result<Acknowledgement, ResponseError>,
 ) -> Result<Acknowledgements, ResponseError> {
     let invalid = ResponseError::InvalidRequest;
     let outcome = |code: i8| match code {
-        // 0 is an offset without a record.
+        // Type 0 marks a gap, an offset without a record. It is treated like an acceptance (1).
         0 | 1 => Ok(Acknowledgement::Accept),
         2 => Ok(Acknowledgement::Release),
         3 => Ok(Acknowledgement::Reject),
         4 => renewal,
         _ => Err(invalid),
     };
-    // No window of a share group has more records.
+    // Refuse more acknowledgements than the window of a share group can have records.
     if batches.iter().map(|(_, _, types)| types.len()).sum::<usize>() > 2 * MAX_RECORDS {
         return Err(invalid);
     }

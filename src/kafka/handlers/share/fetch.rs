@@ -1,4 +1,4 @@
-//! ShareFetch. An acquisition changes state, so every record that it gets goes into the response.
+//! ShareFetch. Acquiring a record locks it, so every acquired record must go into the response.
 
 use super::acknowledge::RequestedAcknowledgements;
 use super::{ShareAccess, group_id, no_leader};
@@ -14,16 +14,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A response gets no further batch once it has this size. Its records are in memory.
+/// A response gets no further batch once it has this many bytes. The limit is low because its records are held in
+/// memory.
 const MAX_BYTES: usize = 1 << 20;
 
-/// The longest wait if a partition has an error. Clients ask again at once.
+/// Maximum wait of a fetch in which a partition has an error. It is not zero, because clients fetch again at once.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
 
 /// The value of `ShareAcquireMode` that makes `MaxRecords` exact (KIP-1206).
 const RECORD_LIMIT_MODE: i8 = 1;
 
-/// The partitions with records or an error.
+/// The records that were acquired from each partition, or its error. Partitions with neither are left out.
 type Acquired = BTreeMap<SharePartition, Result<Records, ResponseError>>;
 
 pub(crate) async fn share_fetch(call: &KafkaCall, request: ShareFetchRequest) -> ShareFetchResponse {
@@ -120,7 +121,8 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
         }
         let (acquired, empty) = acquire_once(call, session, limits).await;
         drop(permit);
-        // The encoding reserves the real size. It can wait for that only if it holds nothing.
+        // Release the reservation. The encoding reserves the real size later, and it can wait for memory only while it
+        // holds none.
         call.reservation.shrink_to(0);
         if acquired.values().any(Result::is_ok) || Instant::now() >= deadline {
             return acquired;
@@ -138,8 +140,8 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
     Acquired::new()
 }
 
-/// Also returns the partitions without records and errors. The permissions are checked anew, so a revocation ends a
-/// wait's access.
+/// Tries once to acquire records. Also returns the partitions that had neither records nor an error. The permissions
+/// are checked on each call, so a revocation takes effect during a wait.
 async fn acquire_once(
     call: &KafkaCall,
     session: &mut ShareSession,
@@ -163,7 +165,7 @@ async fn acquire_once(
             Err(error) => drop(acquired.insert(partition, Err(error))),
         }
     }
-    // Any partition may be first, so that a busy one starves no other.
+    // Begin at a random partition, so that a busy partition does not starve the rest.
     let first = rand::random_range(0..found.len().max(1));
     found.rotate_left(first);
     let targets: Vec<_> = found.iter().map(|(_, target)| *target).collect();
@@ -173,7 +175,8 @@ async fn acquire_once(
     for ((partition, target), result) in found.into_iter().zip(results) {
         match result.map(|acquired| acquired.records) {
             Ok(records) if records.is_empty() => empty.push(target),
-            // Java's consumer fails on a timeout here.
+            // Report an unknown outcome as NOT_LEADER_OR_FOLLOWER, because Java's share consumer fails on
+            // REQUEST_TIMED_OUT.
             Err(QueueError::Unknown) => drop(acquired.insert(partition, Err(ResponseError::NotLeaderOrFollower))),
             result => drop(acquired.insert(partition, result.map_err(errors::queue))),
         }
@@ -183,8 +186,8 @@ async fn acquire_once(
 
 fn fill(partition: &mut PartitionData, result: Result<Records, ResponseError>) {
     partition.error_code = result.as_ref().map_or_else(|error| error.code(), |_| 0);
-    let Ok(response) = result else { return };
-    partition.records = Some(match &response.batches[..] {
+    let Ok(records) = result else { return };
+    partition.records = Some(match &records.batches[..] {
         [batch] => batch.bytes.clone(),
         batches => batches
             .iter()
@@ -193,7 +196,7 @@ fn fill(partition: &mut PartitionData, result: Result<Records, ResponseError>) {
             .concat()
             .into(),
     });
-    for span in response.spans {
+    for span in records.spans {
         let deliveries = span.deliveries.try_into().unwrap_or(i16::MAX);
         match partition.acquired_records.last_mut() {
             Some(last) if last.last_offset + 1 == span.start && last.delivery_count == deliveries => {

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   unsafe-recover   notes the lost nodes in the checkpoint
-//!   the next start   gets the catalog --> no lost node answers --> the catalog bans them --> the ranges continue alone
+//!   the next start   gets the catalog --> no lost node responds --> the catalog bans them --> ranges continue alone
 //! ```
 //!
-//! The catalog's leader sends its entries only to the member's address, so a replica of the data directory never gets
-//! that far.
+//! The catalog's leader sends its entries only to the member's declared address. So a node that runs on a copy of the
+//! data directory never gets the catalog, and never completes the recovery.
 
 use super::{alone, force_data_ranges};
 use broker::range_marker;
@@ -19,19 +19,19 @@ use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE};
 use storage::meta::{Change, MetaError, MetaStore};
 
-/// The table and the key of the row with the lost nodes, 16 bytes each.
+/// The table name and the key of the row that lists the lost nodes' ids, 16 bytes each.
 const LOST: &str = "lost";
-/// Pause while the catalog has no leader.
+/// The pause between attempts while the catalog has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Replaces the nodes that the next start continues without.
+/// Records the lost nodes that the next start must continue without, replacing any earlier list.
 pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>) -> Result<(), MetaError> {
     let ids: Vec<u8> = lost.iter().flat_map(|node| node.0.to_be_bytes()).collect();
     meta.write(vec![Change::put(LOST, LOST, ids)])
 }
 
-/// Carries out or cancels a noted recovery, if there is one. Call it before the data ranges start. Like any start, it
-/// waits until the catalog has a majority.
+/// Completes or cancels the recorded recovery, if there is one. Call this before the data ranges start. It waits until
+/// the catalog has a majority, as any start does.
 pub(in crate::node) async fn finish_pending(
     store: &StoreHandles,
     meta: &MetaStore,
@@ -74,7 +74,7 @@ pub(in crate::node) async fn finish_pending(
                     .surviving_replica(range, range_marker(meta, range)?.as_deref())?,
             );
         }
-        // The command has checked this, and the ranges have not run since.
+        // `unsafe-recover` has checked that no other voter survives, and the ranges have not run since.
         let ranges = alone(store.peers.node(), &ranges, &lost).unwrap_or_default();
         tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
         force_data_ranges(&store.host, meta, &state, &ranges).await?;
@@ -82,7 +82,7 @@ pub(in crate::node) async fn finish_pending(
     Ok(set(meta, &BTreeSet::new())?)
 }
 
-/// Bans the lost nodes, or returns one of them that answers.
+/// Bans the lost nodes. If one of them still responds, returns that node and bans none.
 async fn ban_unless_running(store: &StoreHandles, lost: &BTreeSet<NodeId>) -> Result<Option<NodeId>, CatalogFailure> {
     store.catalog.read_barrier().await?;
     let state = store.catalog.view();

@@ -1,7 +1,7 @@
-//! Refuses to set a topic back under a running consumer group.
+//! Refuses to restore a topic while a consumer group that reads it has members.
 //!
-//! A member would keep its position in the dropped topic, commit it, and so skip new records. One check at the start is
-//! enough: a consumer that joins later reads the restored positions.
+//! A member would keep its fetch position from the dropped topic, commit that position, and so skip new records. One
+//! check at the start is enough: a consumer that joins later reads the restored committed offsets.
 
 use crate::error::ErrorKind;
 use crate::exec::Engine;
@@ -16,8 +16,8 @@ pub(super) async fn check_stopped(
     plan: &RestorePlan,
     permissions: &StatementPermissions<'_>,
 ) -> Result<(), ErrorKind> {
-    // The catalog refuses a name that is taken, and its error is the more useful one. The statement's own view is
-    // older than the plan, so it may have a topic that was dropped since.
+    // If a name is taken, let the catalog refuse the restore, because its error is more useful. Use a fresh view: the
+    // statement's view is older than the plan, and may have a topic that was dropped since.
     let catalog = engine.broker.catalog().view();
     if catalog.topics().any(|topic| plan.topics.contains(&topic.full_name())) {
         return Ok(());
@@ -40,14 +40,15 @@ pub(super) async fn check_stopped(
 }
 
 fn is_affected(group: &GroupSummary, plan: &RestorePlan, permissions: &StatementPermissions<'_>) -> bool {
-    // The members of a share group have no positions of their own.
+    // The members of a share group have no fetch positions of their own.
     if group.members == 0 || group.group_type == GroupType::Share.name() {
         return false;
     }
     let group_scope = group_scope_of(group);
     let names = member_names(group, permissions);
-    // A tenant may subscribe to any name, which must not block the restores of other tenants. But the users of the
-    // whole store have their groups in the default database.
+    // Count only subscriptions within the group's scope: a tenant may subscribe to any name, and must not block the
+    // restores of other tenants. Groups in the default database are the exception, because they belong to users of the
+    // whole store.
     let reads_everywhere = group_scope == permissions.names.group_scope_for(permissions.state, Scope::Store);
     let own_prefix = permissions
         .state

@@ -1,4 +1,4 @@
-//! A backup that is missing, late or damaged, and a restore that makes no progress.
+//! Reports a backup that is missing, late or damaged, and a restore that makes no progress.
 
 use super::{Problem, WARNING};
 use crate::exec::Engine;
@@ -6,7 +6,8 @@ use crate::exec::backups::lag;
 use backup::Status;
 use cluster::catalog::{CatalogState, RestoreState};
 
-/// `None` if neither the backup nor a restore runs, or if the catalog's leader does not answer. Other problems report that.
+/// The status of the backup. `None` if neither the backup nor a restore runs, or if the catalog's leader does not
+/// respond. An unreachable leader is reported as a separate problem.
 pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<Status> {
     if catalog.backup_schedule().is_none() && catalog.running_bucket_restores().next().is_none() {
         return None;
@@ -14,7 +15,8 @@ pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<St
     engine.backup.as_ref()?.status().await.ok()
 }
 
-/// A restored store does not continue the backup that it came from, which is easy to forget.
+/// Reports a restored store that has no backup. A restored store does not continue the backup that it came from, which
+/// is easy to forget.
 pub(super) fn missing(catalog: &CatalogState) -> Option<Problem> {
     let is_restored = catalog
         .restores()

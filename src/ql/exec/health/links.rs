@@ -6,7 +6,7 @@ use cluster::routes::{BrokenLink, MemberStatus};
 
 const ADVICE: &str = "Check the firewall, the routes and the MTU between the two. Until then, keep the relay running.";
 
-/// One problem for each pair of members.
+/// Reports each broken link. A link that is broken in both directions is reported once.
 pub(super) fn link_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let links = &members.broken_links;
     let problem = |link: &BrokenLink| {

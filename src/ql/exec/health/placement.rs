@@ -1,4 +1,4 @@
-//! Problems with the placement of replicas: racks that the store depends on, and moves that are paused.
+//! Problems with the placement of replicas: racks that the store depends on, and paused reassignments.
 
 use super::{Problem, WARNING, counted};
 use cluster::catalog::CatalogState;
@@ -8,20 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let mut problems = rack_problems(state, members);
     if state.reassignments().is_paused {
-        let what = "moves are paused, so lost replicas are not replaced".to_owned();
+        let what = "reassignments are paused, so lost replicas are not replaced".to_owned();
         problems.push(Problem::new(WARNING, "store", what, "Run ALTER STORE RESUME MOVES."));
     }
     problems
 }
 
-/// A store within one rack is not meant to survive its failure.
+/// Reports racks whose failure would cost a majority, and members without a rack. Reports nothing for a store within
+/// one rack, which is not meant to survive that rack's failure.
 fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let holders = || state.members().filter(|member| member.holds_data());
     let racks: BTreeSet<Option<&str>> = holders().map(|member| member.rack()).collect();
     if racks.len() < 2 {
         return Vec::new();
     }
-    // By rack: the number of partitions, and of namespaces whose groups depend on it.
+    // For each rack: how many partitions, and how many namespaces' groups, would lose their majority with it.
     let mut crowded: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
     for row in state.ranges().filter(|row| !row.is_empty()) {
         let voters = members.actual_voters(row.id, &row.voters);
@@ -43,7 +44,7 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
         ];
         let parts = parts.into_iter().flatten().collect::<Vec<_>>().join(", ");
         let what = format!("a failure of rack {rack} would leave no majority for {parts}");
-        let advice = "Run members in three racks or more. If there are three, wait for the moves, or free disk space.";
+        let advice = "Run members in three racks or more. With three, wait for reassignments, or free disk space.";
         Problem::new(WARNING, &format!("rack {rack}"), what, advice)
     };
     let mut problems: Vec<Problem> = crowded.into_iter().map(problem).collect();

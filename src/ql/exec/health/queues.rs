@@ -9,14 +9,15 @@ use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// A queue has stopped only if none of its dead letters is written within this time. Their writer works in rounds.
+/// A queue counts as stopped only if none of its dead letters is written within this time. Dead letters are written in
+/// rounds, so a short wait is normal.
 const OBSERVATION: Duration = Duration::from_millis(500);
 
 const TOPIC_ADVICE: &str = "Declare the dead-letter topic, or choose another one.";
 const WRITE_ADVICE: &str =
     "If this persists, check the dead-letter topic's leaders and the quota of its database. The log has the reason.";
 
-/// Queues whose leaders do not answer are left out.
+/// Reports queues whose dead letters are not being written. Queues whose leaders do not respond are left out.
 pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -> Vec<Problem> {
     let state = permissions.state;
     let mut queues: Vec<_> = state
@@ -25,7 +26,7 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
         .filter_map(|queue| Some((state.topic_by_id(queue.topic)?, queue)))
         .filter(|(topic, queue)| may_know(permissions, topic, queue))
         .collect();
-    // If there are too many to inspect, those with a known fault come first.
+    // There may be too many queues to inspect, so sort the queues with a known fault first.
     queues.sort_by_cached_key(|(_, queue)| fault(state, queue).is_none());
     let mut partitions = 0;
     queues.retain(|(topic, queue)| {
@@ -50,7 +51,8 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
         .collect()
 }
 
-/// How many dead letters have waited from one status to the next. `None` if some were written.
+/// How many dead letters stayed unwritten from the status `before` to the status `after`. `None` if the queue made
+/// progress in between.
 fn stuck_dead_letters(before: QueueStatus, after: QueueStatus) -> Option<i64> {
     (before.archived == after.archived).then_some(before.unwritten.min(after.unwritten))
 }

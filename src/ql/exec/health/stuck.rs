@@ -4,7 +4,8 @@ use super::{Problem, WARNING};
 use cluster::routes::{MemberStatus, Operation};
 use std::time::Duration;
 
-/// Maximum number of operations in the response. One cause can stop the reassignments of all ranges; those come last.
+/// Maximum number of stuck operations in the response. Reassignments are listed last, because one cause can stop them
+/// in all ranges.
 const MAX_OPERATIONS: usize = 10;
 
 const REPLICATION_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the \
@@ -12,7 +13,7 @@ const REPLICATION_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and
 const REPAIR_ADVICE: &str = "Start all members. The member's log says what it waits for.";
 const JOIN_ADVICE: &str = "INFO FOR NODE shows the reason. If the member is not needed, run DROP REPLICA.";
 const DRAIN_ADVICE: &str =
-    "Check that moves are not paused, that all partitions have leaders, and that other members have free disk space.";
+    "Check that reassignments are not paused, all partitions have leaders, and other members have free disk space.";
 const SPLIT_ADVICE: &str = "Some of its partitions may not be served. Start its members, and check their disks.";
 
 pub(super) fn stuck_problems(members: &MemberStatus) -> Vec<Problem> {
@@ -26,7 +27,7 @@ fn problem((operation, time): (&Operation, &Duration)) -> Problem {
         Operation::Drain(name) => ("drain", format!("member {name}"), DRAIN_ADVICE),
         Operation::CatchUp(name) => ("catch-up", format!("member {name}"), REPLICATION_ADVICE),
         Operation::Split(range) => ("split", format!("range {range}"), SPLIT_ADVICE),
-        Operation::Reassignment(range) => ("move", format!("range {range}"), REPLICATION_ADVICE),
+        Operation::Reassignment(range) => ("reassignment", format!("range {range}"), REPLICATION_ADVICE),
     };
     let minutes = time.as_secs() / 60;
     let what = format!("the {noun} of {subject} has made no progress for {minutes} minutes");

@@ -11,11 +11,11 @@ use broker::Broker;
 use broker::queues::QueueStatus;
 use cluster::catalog::{Queue, Topic};
 
-/// Most partitions that one response covers, unless a single queue has more. Further queues are left out, so that no
-/// user can make a topic impossible to show.
+/// Maximum number of partitions that one response covers, unless a single queue has more. Further queues are left out,
+/// so that no user can break INFO FOR TOPIC by declaring many queues.
 pub(in crate::exec) const MAX_PARTITIONS: usize = 20_000;
 
-/// The queues of a topic, or those of the selection, as far as the caller may know them.
+/// Describes the queues that the caller may see: the queues of `topic`, or else of the selected namespace and database.
 pub(in crate::exec) async fn info_queues(
     broker: &Broker,
     permissions: &StatementPermissions<'_>,

@@ -1,4 +1,4 @@
-//! READ for a message group: it acquires messages, and no position moves.
+//! READ for a message group. It acquires messages, and changes no committed offset.
 
 use super::targets;
 use crate::ast::Read;
@@ -16,24 +16,24 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A statement acquires no further batch once it has so many stored bytes.
+/// A statement acquires no further batch once it has acquired this many stored bytes.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Whether the consumer of a statement is a message group, or was one. As a plain reader, the worker of a dropped
-/// group would move the position at which the next group of this name begins.
+/// Whether the consumer of a statement is a message group, or was one. If the worker of a dropped group read as a plain
+/// reader, it would advance the committed offsets at which the next group of this name begins.
 pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogState) -> bool {
     read.consumer.as_ref().is_some_and(|name| {
         state.message_queues(topic.id, name).next().is_some() || state.was_message_group(topic.id, name)
     })
 }
 
-/// The memory that a READ has reserved before it acquires. Messages use it first: while other READs wait for memory, no
-/// more is free.
+/// The memory that a READ has reserved before it acquires messages. Decoded messages use this memory first, because no
+/// further memory is free while other READs wait for memory.
 #[derive(Clone, Copy)]
 struct Headroom {
     /// The bytes that neither batches nor messages use.
     spare: usize,
-    /// Whether a message has found no memory.
+    /// Whether a message was refused because no memory was free.
     is_too_small: bool,
 }
 
@@ -49,7 +49,7 @@ impl Headroom {
     }
 }
 
-/// A READ that the caller may run.
+/// A READ for a message group, whose permissions have been checked.
 pub(in crate::exec) struct QueueRead<'r> {
     broker: &'r Broker,
     read: &'r Read,
@@ -80,7 +80,7 @@ impl<'r> QueueRead<'r> {
         if targets.is_empty() {
             return Err(ErrorKind::NotAGroup(group.to_owned()));
         }
-        // Any partition may be first, so that a busy one starves no other.
+        // Start at a random partition, so that a busy partition does not starve the other partitions.
         let first = rand::random_range(0..targets.len());
         targets.rotate_left(first);
         Ok(Self {
@@ -100,7 +100,7 @@ impl<'r> QueueRead<'r> {
             .unwrap_or(usize::MAX)
     }
 
-    /// Resolves when there may be messages, also in a partition that was added.
+    /// Resolves when there may be messages to acquire, or when the topic changes, as by an added partition.
     pub async fn wait(&self, wait: Duration) -> WakePermit {
         let worker = Worker::unnamed();
         tokio::select! {
@@ -114,13 +114,14 @@ impl<'r> QueueRead<'r> {
         let mut changes = catalog.changed();
         while catalog.view().topic_by_id(self.topic.id) == Some(self.topic) {
             if changes.changed().await.is_err() {
-                // The node stops, which ends the wait.
+                // The node is stopping, and the caller ends the wait for that reason.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Acquires messages. An error counts only if there are none, because the caller must get all that it holds.
+    /// Acquires messages. An error is returned only if no message was acquired, because the caller must get every
+    /// message that it now holds.
     pub async fn take(&self, budget: &mut ResultBudget) -> Result<Vec<ResultRecord>, ErrorKind> {
         let limit = self.limit();
         let max_bytes = budget.left.min(MAX_BYTES);
@@ -149,7 +150,8 @@ impl<'r> QueueRead<'r> {
             self.memory.release(batch_bytes.min(reserved) + headroom.spare);
             match failure {
                 Some(_) if !records.is_empty() => return Ok(records),
-                // The messages were given back. The limit on one response ends the doubling.
+                // The messages were given back, so retry with twice the memory. The memory limit of one response ends
+                // the doubling.
                 Some(_) if headroom.is_too_small => reserved *= 2,
                 Some(error) if retry.wait_for_retry(&error).await => {}
                 Some(error) => return Err(error),
@@ -158,7 +160,7 @@ impl<'r> QueueRead<'r> {
         }
     }
 
-    /// The messages that fit into the response. The others are given back.
+    /// Decodes the acquired messages that fit into the response, and gives the rest back to the queue.
     async fn decode(
         &self,
         target: QueuePartition,
@@ -205,7 +207,8 @@ impl<'r> QueueRead<'r> {
         *budget = left;
         *headroom = unused;
         let mut rest = rest?;
-        // A message that fits into no response uses up its deliveries. Otherwise it would stop the group.
+        // A message that is too large for any response is not given back, so it uses up its deliveries. Otherwise it
+        // would block the group.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
             first.start += 1;
         }

@@ -70,7 +70,7 @@ async fn messages_whose_append_time_was_lost_show_their_own_time() {
             .produce("orders", partition, values("v", 2, Compression::None))
             .await;
     }
-    // From then on, the messages are not in the write-ahead log.
+    // Once the checkpoint is saved, a restart no longer replays the messages from the write-ahead log.
     let saved = |store: &Store| {
         let logs = log_checkpoints(&store.meta).unwrap();
         logs.iter().filter(|(_, log)| log.log_end == Offset(2)).count()
@@ -271,7 +271,7 @@ async fn headers_and_empty_messages_count_towards_the_response_limit() {
     store.produce("orders", 0, builder.build().unwrap()).await;
     assert_eq!(found(&store.text("READ FROM orders PARTITION 0").await), 2);
     assert_eq!(found(&store.text("READ FROM orders PARTITION 0 AFTER 2").await), 1);
-    // Small messages take more than their bytes, and so does each of their headers.
+    // A small message counts for more than its bytes in a response, and so does each header.
     store
         .produce("orders", 1, values("v", RESPONSE_BYTES / 256, Compression::None))
         .await;
@@ -336,8 +336,8 @@ async fn an_insert_is_split_into_batches_within_the_limit() {
         .await;
 }
 
-/// Regression: the outcome was reported as unknown, and repeating the statement duplicated the messages of other
-/// partitions.
+/// Regression: an INSERT into a partition without a leader had an unknown outcome, and repeating the statement
+/// duplicated the messages of the other partitions.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_insert_waits_for_a_partition_without_a_leader() {
     let store = Store::with_topic().await;
@@ -355,7 +355,7 @@ async fn an_insert_waits_for_a_partition_without_a_leader() {
         while !(1..3).any(held) {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
-        // Longer than a single append waits for a leader.
+        // Sleep longer than a single append waits for a leader.
         tokio::time::sleep(broker::BrokerConfig::default().range_wait + std::time::Duration::from_millis(500)).await;
         store.start_ranges().await;
     };

@@ -22,7 +22,7 @@ const ACTIONS: [Action; 7] = [
     Action::Administer,
 ];
 
-/// One thing that a user may do.
+/// One action that a user may perform on one object.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Permission {
     user: String,
@@ -87,8 +87,8 @@ fn pick<T: Clone>(random: &mut StdRng, among: &[T]) -> T {
     among.choose(random).unwrap().clone()
 }
 
-/// Declares two users with random roles in each team, in a namespace and in the store. Those of the first team come
-/// first.
+/// Declares two users with random roles on each team, two on a namespace, and two on the store. The users of the first
+/// team are returned first.
 async fn define_users(store: &Store, random: &mut StdRng) -> Vec<String> {
     let mut users = Vec::new();
     let wider = ["ON NAMESPACE shop".to_owned(), String::new()];
@@ -102,7 +102,7 @@ async fn define_users(store: &Store, random: &mut StdRng) -> Vec<String> {
     users
 }
 
-/// What stands between GRANT and TO.
+/// A random grant: the text between GRANT and TO.
 fn any_grant(random: &mut StdRng) -> String {
     let team = pick(random, &TEAMS);
     let targets = [
@@ -120,7 +120,8 @@ fn any_grant(random: &mut StdRng) -> String {
     format!("{} ON {target}", pick(random, &operations))
 }
 
-/// Whether a viewer has lost a group that the grantee would use, and that one of its `read` grants names.
+/// Whether a viewer's `lost` permission is explained by a closed group: the grantee would use that group, and one of
+/// the grantee's `read` grants names it.
 fn is_closed_for(store: &Store, grantee: &str, lost: &Permission) -> bool {
     let view = store.broker.catalog().view();
     let permissions = permissions_of(&view, &store.subject(grantee)).unwrap();
@@ -183,7 +184,7 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
     assert!(closed > 0, "no grant has closed a group");
 }
 
-/// A statement that may aim at any team.
+/// A random statement, which may address the objects of any team.
 fn any_statement(random: &mut StdRng, users: &[String]) -> String {
     let users = pick(random, &[&users[..2], users]);
     let user = pick(random, users);
@@ -207,7 +208,7 @@ fn any_statement(random: &mut StdRng, users: &[String]) -> String {
     pick(random, &statements)
 }
 
-/// What these users may do, and what the store shows them.
+/// The permissions of these users, and the results that the store shows them.
 async fn observe(store: &Store, users: &[String]) -> (Vec<Permission>, Vec<String>) {
     let mut responses = Vec::new();
     for user in users {

@@ -48,7 +48,7 @@ pub(super) async fn settle(store: &Store, address: &GroupAddress) -> MemberClaim
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn info_shows_a_groups_members_and_positions() {
+async fn info_shows_a_groups_members_and_committed_offsets() {
     let store = Store::with_topic().await;
     store.produce("orders", 2, values("v", 3, Compression::None)).await;
     // This partition has no commit.
@@ -76,7 +76,7 @@ async fn info_shows_a_groups_members_and_positions() {
     for info in [info, "INFO FOR GROUP 'kafka:billing'"] {
         assert_eq!(store.text(info).await, stable);
     }
-    // If another namespace is selected, the group is found in its own.
+    // The group is still found in its own namespace when another namespace is selected.
     store.done("DEFINE NAMESPACE other").await;
     let other = store.run(&format!("USE NAMESPACE other; {info}")).await.unwrap();
     assert_eq!(timeless(&other[1].to_string()), stable);
@@ -89,7 +89,7 @@ async fn info_shows_a_groups_members_and_positions() {
     }
 }
 
-/// Regression: they were missing until the group's first commit.
+/// Regression: such topics were missing until the group's first commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_that_a_group_names_without_their_database_are_shown() {
     let store = Store::with_topic().await;
@@ -107,7 +107,7 @@ async fn topics_that_a_group_names_without_their_database_are_shown() {
     assert!(reported.contains(topics), "{reported}");
 }
 
-/// Regression: this was an internal error.
+/// Regression: INFO FOR GROUP failed with an internal error for such a group.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_waits_for_a_missing_topic_is_shown() {
     let store = Store::with_topic().await;
@@ -145,9 +145,9 @@ async fn groups_that_read_hidden_topics_are_hidden() {
     assert_eq!(refused.kind, ErrorKind::NoSuchGroup("kafka:billing".to_owned()));
 }
 
-/// Regression: a consumer that restarted afterwards skipped messages.
+/// Regression: after the offsets of such a group were moved, a consumer that restarted skipped messages.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
+async fn the_committed_offsets_of_a_kafka_group_with_members_are_not_moved() {
     let store = Store::with_topic().await;
     store.produce("orders", 2, values("v", 3, Compression::None)).await;
     let topic = store.topic("orders");
@@ -197,7 +197,7 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn moving_the_position_of_a_kafka_group_takes_more_than_reading() {
+async fn moving_the_committed_offsets_of_a_kafka_group_needs_more_than_read_permission() {
     let store = Store::with_topic().await;
     let users = "BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
                  DEFINE USER ada ON shop.orders ROLE editor PASSWORD 'another'; \

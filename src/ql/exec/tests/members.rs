@@ -1,4 +1,4 @@
-//! Replica rows and roles.
+//! `DEFINE REPLICA` and the roles of members.
 
 use super::*;
 use cluster::catalog::{KafkaAddress, Roles};
@@ -90,7 +90,7 @@ async fn a_member_that_is_not_writable_takes_no_changes_but_of_roles() {
         .await;
 }
 
-/// The password is too long, so the error shows whether it was hashed.
+/// The password is too long to hash, so the kind of error shows whether hashing was attempted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_not_writable_hashes_no_password() {
     let store = Store::with_topic().await;

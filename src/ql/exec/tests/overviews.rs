@@ -6,7 +6,7 @@ use broker::{CommittedOffset, ReaderChange};
 use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
 
-/// The response to the last statement.
+/// The result of the last statement.
 fn last(outcomes: Vec<Outcome>) -> String {
     timeless(&outcomes.last().unwrap().to_string())
 }
@@ -75,7 +75,7 @@ async fn groups_are_listed_with_what_they_have_not_read() {
         last(store.run("USE NAMESPACE other; INFO FOR GROUPS").await.unwrap()),
         "[]\n"
     );
-    // Who can't see the group's topics can't see the group.
+    // A user who can't see the group's topics can't see the group.
     let users = "USE NAMESPACE shop; DEFINE DATABASE hr; BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
                  DEFINE USER eve ON shop.hr ROLE viewer PASSWORD 'another'; COMMIT";
     store.done(users).await;
@@ -91,7 +91,7 @@ async fn health_names_partitions_without_a_leader_to_those_who_see_them() {
     assert_eq!(store.as_user("root", "INFO FOR HEALTH").await, well);
     store.as_user("root", "USE NAMESPACE shop; DEFINE DATABASE hr").await;
     store.define("ada", "ON shop.hr", "viewer").await;
-    // A later term without a known leader.
+    // Report a later term without a known leader, so that the topic's partitions are leaderless.
     for range in &store.topic("plain").partitions {
         store.broker.routes().hear(*range, 1_000_000, None);
     }
@@ -169,7 +169,7 @@ async fn errors_suggest_the_nearest_name_that_the_caller_sees() {
             Some("plain"),
         ),
         ("ada", "USE NAMESPACE shop DATABASE orders; READ FROM ordes", None),
-        // The name is right, but not the right.
+        // The name is correct, but the user lacks the permission, so nothing is suggested.
         ("ada", "USE NAMESPACE shop DATABASE orders; CREATE plain = {}", None),
     ] {
         let error = store.run_as(store.subject(user), script).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Named readers and their positions.
+//! Named readers and their committed offsets.
 
 use super::*;
 use crate::exec::Note;
@@ -25,7 +25,7 @@ async fn a_reader_goes_on_where_it_stopped() {
     let store = store.restart().await;
     assert_eq!(store.text(read).await, next(3));
     assert_eq!(store.text(read).await, "");
-    // Another reader has its own position. AFTER sets one.
+    // Another reader has its own committed offset. AFTER sets that offset.
     assert_eq!(store.text("READ FROM plain FOR CONSUMER 'd' LIMIT 1").await, next(1));
     assert_eq!(
         store.text("READ FROM plain FOR CONSUMER 'c' AFTER 1 LIMIT 1").await,
@@ -50,7 +50,7 @@ async fn a_group_with_the_longest_id_is_a_reader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
+async fn a_kafka_group_and_its_named_reader_share_their_committed_offsets() {
     let store = Store::with_topic().await;
     store.produce("orders", 1, values("v", 3, Compression::Zstd)).await;
     let topic = store.topic("orders");
@@ -92,7 +92,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_of_other_group_scopes_appear_in_the_topics_they_read_with_their_full_names() {
+async fn groups_of_other_scopes_appear_in_the_topics_they_read_with_their_full_names() {
     let store = Store::with_topic().await;
     store.text("INSERT INTO plain (n) VALUES (1), (2), (3), (4)").await;
     store
@@ -156,7 +156,7 @@ async fn readers_of_one_name_share_messages_and_none_is_read_twice() {
                     .await
                 {
                     Ok(outcomes) => outcomes,
-                    // Other readers moved the position too often, and nothing was read.
+                    // Concurrent readers changed the committed offset too often, and nothing was read.
                     Err(error) if error.code() == crate::Code::Retry => continue,
                     Err(error) => panic!("{error}"),
                 };
@@ -203,7 +203,7 @@ async fn removed_messages_are_reported_once() {
         matches!(&second[1], Outcome::Records { records, notes, .. } if records[0].key == "5" && notes.is_empty()),
         "{second:?}"
     );
-    // Reported even if no message is left, but not to new readers.
+    // Removed messages are reported even if no message is left, but not to new readers.
     store.text("CREATE plain = {}").await;
     store.broker.deleter.delete_records(&topic, 0, None).await.unwrap();
     let text = "-- lapsed: retention removed 1 messages of partition 0 before c read them\n";
@@ -223,9 +223,9 @@ async fn removed_messages_are_reported_once() {
     );
 }
 
-/// Regression: messages below the position were skipped without a note.
+/// Regression: new messages below the committed offset were skipped without a note.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_position_beyond_the_end_is_reported_and_reset() {
+async fn a_committed_offset_beyond_the_end_is_reported_and_reset() {
     let store = Store::with_topic().await;
     store.text("INSERT INTO plain (n) VALUES (1), (2)").await;
     let topic = store.topic("plain");

@@ -154,7 +154,7 @@ async fn an_unfinished_search_tells_where_to_continue() {
         text.starts_with("-- unfinished: ") && text.contains("\n-- next: ["),
         "{text}"
     );
-    // From the end, it is found at once.
+    // A search from the end finds the message at once.
     assert_eq!(store.read("WHERE value CONTAINS 'needle' LAST 1").await.0, ["1:71"]);
     let text = store
         .text("READ FROM orders WHERE value CONTAINS 'nothing' LAST 1")
@@ -239,10 +239,10 @@ async fn a_read_waits_for_the_first_message() {
         store.read("AFTER [0, 0, 0] LIMIT 0 WAIT 30s").await,
         (vec![], vec![0, 0, 0])
     );
-    // The reader has moved.
+    // The reader's committed offset has advanced.
     assert_eq!(store.read("FOR CONSUMER 'c' WAIT 30s").await.0, ["0:1"]);
 
-    // A node that stops does not wait.
+    // A READ on a stopping node does not wait.
     let mut read = waits("AFTER [1, 0, 1]");
     assert!(
         tokio::time::timeout(SHORT, &mut read).await.is_err(),
@@ -255,7 +255,7 @@ async fn a_read_waits_for_the_first_message() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_memory_of_waiting_reads_is_limited() {
     let store = Store::with_topic().await;
-    // There is room for two more partitions.
+    // The limit on watched partitions has capacity for two more.
     let others = store
         .engine
         .waits
@@ -277,13 +277,13 @@ async fn a_reader_misses_nothing_when_its_client_disconnects() {
         let script = Bytes::copy_from_slice(script.as_bytes());
         tokio::spawn(async move { engine.execute(caller, script, Parameters::new()).await })
     };
-    // The wait ends.
+    // A disconnect ends the wait of a READ.
     let caller = by(Subject::Anonymous);
     let waiting = run(caller.clone(), "READ FROM shop.orders.orders FOR CONSUMER 'c' WAIT 30s");
     caller.disconnected.cancel();
     let ended = tokio::time::timeout(Duration::from_secs(20), waiting).await;
     assert!(ended.expect("before its time is up").unwrap().is_ok());
-    // The rest of the script runs, but does not read.
+    // After a disconnect, the rest of the script runs, but skips its READs.
     store.produce("orders", 0, values("a", 1, Compression::None)).await;
     let script = "READ FROM shop.orders.orders FOR CONSUMER 'c'; PRODUCE INTO shop.orders.orders { partition: 0 }";
     let outcomes = run(caller, script).await.unwrap().unwrap();

@@ -6,7 +6,7 @@ use broker::testing::spread::SpreadCluster;
 use broker::{CommittedOffset, ReaderChange};
 use std::time::Duration;
 
-/// An engine on a member. Other members ask its coordinator.
+/// Creates an engine on a member. The member's group coordinator also serves the requests of other members.
 fn engine(member: &TestMember) -> Arc<Engine> {
     let broker = member.broker.clone();
     let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));

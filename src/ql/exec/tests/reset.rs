@@ -8,7 +8,7 @@ use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
 use partition_log::Offset;
 
-/// Sets the positions of the group `billing` in `orders`.
+/// Sets the committed offsets of the group `billing` in `orders`.
 async fn commit(store: &Store, positions: &[(u32, i64)]) {
     let topic = store.topic("orders");
     let change = |(index, offset): &(u32, i64)| {
@@ -30,7 +30,7 @@ async fn commit(store: &Store, positions: &[(u32, i64)]) {
     changed.await.unwrap();
 }
 
-/// The positions of the group in `orders`, by partition.
+/// The committed offsets of the group in `orders`, by partition.
 async fn positions(store: &Store) -> Vec<i64> {
     let database = store.topic("orders").database;
     let positions = store
@@ -42,7 +42,8 @@ async fn positions(store: &Store) -> Vec<i64> {
     positions.iter().map(|(_, position)| position.offset).collect()
 }
 
-/// Four messages in partition 0 and three in partition 2, of which the group has read one and all.
+/// A store with four messages in partition 0 and three in partition 2. The group has read one message of partition 0,
+/// and all of partition 2.
 async fn with_group() -> Store {
     let store = Store::with_topic().await;
     store.produce("orders", 0, values("v", 4, Compression::None)).await;
@@ -52,7 +53,7 @@ async fn with_group() -> Store {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_is_reset_to_each_kind_of_position() {
+async fn a_group_is_reset_to_each_kind_of_target() {
     let store = with_group().await;
     let earliest = "[{ from: 1, lag: 4, partition: 0, to: 0 }, { lag: 0, partition: 1, to: 0 }, \
                     { from: 3, lag: 3, partition: 2, to: 0 }]\n";
@@ -71,7 +72,7 @@ async fn a_group_is_reset_to_each_kind_of_position() {
             .await;
         assert_eq!(positions(&store).await, expected, "{clauses}");
     }
-    // Consumers can't begin with a message that is deleted.
+    // A reset never goes before the log start, because consumers can't begin with a deleted message.
     let topic = store.topic("orders");
     store
         .broker

@@ -513,7 +513,7 @@ async fn users_are_declared_together_with_their_grants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_is_its_users_to_change_and_ends_what_was_authenticated_before() {
+async fn users_change_their_own_password_which_ends_earlier_authentications() {
     let store = Store::with_root().await;
     let authenticate = async |password: &str| store.auth.authenticate("ada", password.as_bytes(), &ORIGIN).await;
     store
@@ -607,7 +607,7 @@ async fn a_password_without_quotes_is_not_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_named_with_its_database_takes_the_permissions_there() {
+async fn a_topic_named_with_its_database_needs_the_permissions_in_that_database() {
     let store = Store::with_root().await;
     store.define("ada", "ON shop.orders", "editor").await;
     for topic in ["shop.stock.orders", "other.orders.orders", "nowhere.orders.orders"] {

@@ -14,7 +14,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::time::Instant;
 
-/// No round starts while the subjects' directories take more, which leaves 2 GB of 30 for the round itself.
+/// No round starts while the subjects' directories use more than this. That leaves 2 of the 30 GB for the round itself.
 const DISK_LIMIT_GB: f64 = 28.0;
 /// A warm-up ends when it has written this much, so that the measured rounds still fit on the disk.
 const WARM_UP_LIMIT_GB: f64 = 6.0;

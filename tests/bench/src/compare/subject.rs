@@ -18,7 +18,7 @@ pub enum Kind {
     Tessaridb,
     /// The binary of `--baseline`.
     Baseline,
-    /// Apache Kafka as shipped: it answers without a sync.
+    /// Apache Kafka with its defaults, which acknowledges writes without a sync.
     Kafka,
     /// Apache Kafka with `log.flush.interval.messages=1`: it syncs each batch.
     KafkaSync,
@@ -52,7 +52,7 @@ pub struct Subject {
     pub kind: Kind,
     /// Its processes.
     pub brokers: Brokers,
-    /// The directory with its data and logs.
+    /// The directory with the subject's data and logs.
     pub dir: PathBuf,
     /// Further arguments of `bench load`.
     pub client_args: Vec<String>,
@@ -113,7 +113,7 @@ impl Subject {
 
 /// Runs `bench load` in a new process, so that no round inherits a client's state. Fails if a record failed.
 pub fn run_load<'a>(args: impl IntoIterator<Item = &'a str>) -> Result<Value> {
-    // An error ends up in a table, which has no room for a backtrace.
+    // An error ends up in a table, which has no space for a backtrace.
     let out = Command::new(std::env::current_exe()?)
         .env("RUST_LIB_BACKTRACE", "0")
         .arg("load")

@@ -45,7 +45,7 @@ const BUSY: Figure = figure("busy_mb_s", "busy topic, MB/s", 0);
 const READ_PER_BYTE: Figure = figure("read_per_byte", "bytes read per byte", 2);
 const WRITTEN: Figure = figure("device_per_byte", "bytes written per byte", 2);
 const WRITES: Figure = figure("device_writes_s", "disk writes/s", 0);
-/// The rate of all copies, divided by what the disk synced just before the round.
+/// The write rate of all replicas together, divided by the disk's synced write rate just before the round.
 pub const DISK_SHARE: Figure = figure("disk_share", "share of the disk's synced rate", 2);
 const MEMORY: Figure = figure("peak_rss_mb", "memory, MB", 0);
 /// The median time of a record.

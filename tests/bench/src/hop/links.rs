@@ -53,7 +53,8 @@ impl Links {
         Ok(())
     }
 
-    /// Copies one direction. One thread reads while another waits, so the delay does not limit the rate.
+    /// Relays one direction of a connection. One thread reads while another waits out the delay, so the delay does not
+    /// limit the rate.
     fn relay(self: Arc<Self>, mut from: TcpStream, mut to: TcpStream) {
         let (sender, chunks) = sync_channel(CHUNKS_IN_FLIGHT);
         spawn(move || {

@@ -25,7 +25,7 @@ const ATTEMPTS: usize = 3;
 pub enum Entry {
     /// The leader of the first partition.
     Leader,
-    /// A member that has a copy of it.
+    /// A follower of the first partition.
     Follower,
 }
 

@@ -18,7 +18,7 @@ pub(super) fn order(history: &[Event], scene: &Scene) -> Vec<HistoryViolation> {
 
 fn order_in(history: &[Event], checked: i32) -> BTreeSet<HistoryViolation> {
     let mut wrong = BTreeSet::new();
-    // By record number: the highest offset that a copy may have.
+    // For each record number, the highest offset at which a duplicate of the record may appear.
     let mut limits = HashMap::new();
     let mut sent = 0;
     let mut previous = None;

@@ -320,7 +320,7 @@ fn a_committed_offset_that_goes_back_is_found() {
     finds(&history, |wrong| {
         matches!(wrong, HistoryViolation::OffsetWentBack { from: 2, to: -1, .. })
     });
-    // Requested before the commit was answered, so both offsets are valid.
+    // The offset was requested before the commit was acknowledged, so both offsets are valid.
     let mut history = good();
     history.push(reported_offset(44, 1));
     assert_eq!(check(&history), []);

@@ -26,7 +26,7 @@ fn first_use(s: &mut Session) -> Result<()> {
         }
         s.call(format!("v{version} offsets"), 5, &list_offsets(&names[0], &[(0, -1)]))?;
         s.call(format!("v{version} still missing"), 12, &metadata(&names))?;
-        // Kafka answers this request before the topics exist.
+        // Kafka responds to this request before the topics exist.
         s.quiet(version, &creating(&names))?;
         for name in &names {
             s.settle(name, 1)?;

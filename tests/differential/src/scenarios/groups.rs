@@ -670,7 +670,8 @@ fn generations(s: &mut Session) -> Result<()> {
     Ok(())
 }
 
-/// Invalid metadata. The protocol treats it as opaque, but Kafka decodes it, and never answers the join if that fails.
+/// Joins with invalid metadata. The protocol treats metadata as opaque, but Kafka decodes it, and never responds to the
+/// join if that fails.
 fn opaque(s: &mut Session) -> Result<()> {
     s.timeout(Duration::from_secs(3));
     for (what, metadata) in [

@@ -239,7 +239,7 @@ fn pipeline(s: &mut Session) -> Result<()> {
         }
     }
     s.call("all of it in order", 11, &fetch(&topic, 0, 0))?;
-    // Requests after one that closes the connection are not answered.
+    // Requests that follow a request that closes the connection get no response.
     s.send_on(MAIN, "before the end", 5, &metadata(std::slice::from_ref(&name)))?;
     s.send_body_on::<ProduceRequest>(MAIN, "the end", 7, b"\x7f")?;
     s.send_on(MAIN, "after the end", 5, &metadata(&[name]))?;

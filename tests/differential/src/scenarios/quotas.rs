@@ -44,7 +44,7 @@ fn describe(filter: &[(&str, i8, Option<&str>)]) -> DescribeClientQuotasRequest 
     DescribeClientQuotasRequest::default().with_components(components.collect())
 }
 
-/// Waits until this many values are set: Kafka's brokers apply a change after the response.
+/// Waits until `count` quota values are set. Kafka's brokers apply a change only after they have responded.
 fn until_values(s: &mut Session, count: usize) -> Result<()> {
     s.until("the quotas are applied", |s| {
         let entries = s.quiet(1, &describe(&[]))?.entries.unwrap_or_default();

@@ -55,7 +55,7 @@ struct HostedCluster {
     sasl_port: u16,
     tls_port: u16,
     token_url: String,
-    /// Requests that the identity provider has answered with a token.
+    /// The number of requests for which the identity provider has issued a token.
     tokens: Arc<AtomicUsize>,
     _kafka: Kafka,
     _runtime: Runtime,
@@ -103,8 +103,8 @@ impl HostedCluster {
         }
     }
 
-    /// A connector with the `[kafka]` of a section, and this cluster's addresses. It finds the CA in the
-    /// system's store.
+    /// Builds a connector from the `[kafka]` table in the section `title` of `connect/hosted.md`, with this cluster's
+    /// addresses. The connector finds the CA in the system's trust store.
     fn connector(&self, title: &str, password: &str, more: &str) -> ConnectorFile {
         let page = page("connect/hosted.md");
         let (_, section) = sections(&page).find(|(found, _)| *found == title).expect(title);

@@ -65,7 +65,8 @@ fn scenario(members: usize) {
         tasks[0]["config"]["file"] == sink["file"]
     });
 
-    // A new worker has only the compacted topics. If the source's offset is lost, it copies the overwritten lines.
+    // A new worker has only the state in the compacted topics. If the source's offset were lost, the worker would copy
+    // the overwritten lines.
     drop(workers);
     for topic in INTERNAL_TOPICS {
         store.topic(topic).compact();

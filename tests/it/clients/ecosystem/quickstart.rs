@@ -34,7 +34,7 @@ fn scenario(members: usize) {
     let read = "--topic quickstart-events --from-beginning --max-messages 2";
     assert_eq!(tool("consumer.ConsoleConsumer", read, ""), EVENTS);
 
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let input = dir.path().join("test.txt");
     let output = dir.path().join("test.sink.txt");
     std::fs::write(&input, "foo\nbar\n").expect("a file");

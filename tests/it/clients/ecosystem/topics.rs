@@ -112,9 +112,9 @@ impl TestTopic<'_> {
         for (key, value) in records {
             let mut record = BaseRecord::to(self.name).key(&key);
             record.payload = value.as_ref();
-            producer.send(record).expect("room in the queue");
+            producer.send(record).expect("space in the queue");
         }
-        producer.flush(DEADLINE).expect("answers");
+        producer.flush(DEADLINE).expect("responses");
     }
 
     /// All records, by partition and offset. Waits until the topic exists.

@@ -63,7 +63,7 @@ impl Worker {
 
     /// Starts a class or a source file in a new directory. Its arguments are files with these properties.
     pub fn with_files(main: impl AsRef<OsStr>, properties: &[&str]) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let files = properties.iter().enumerate().map(|(number, text)| {
             let file = dir.path().join(format!("{number}.properties"));
             std::fs::write(&file, text).expect("a file");

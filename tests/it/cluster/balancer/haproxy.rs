@@ -64,7 +64,7 @@ impl Balancer {
     /// Starts haproxy on port `kafka` and waits until a member is available.
     pub fn start(mut command: Command, members: [MemberPorts; 3], kafka: u16) -> Self {
         let http = free_port();
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let log = File::create(dir.path().join("log")).expect("a log");
         command
             // Run in the foreground, as one process.

@@ -14,7 +14,7 @@ fn write(producers: &[BaseProducer], number: u64) {
     let value = value(number);
     for producer in producers {
         let record = BaseRecord::<(), str>::to(TOPIC).payload(&value);
-        producer.send(record).expect("room in the queue");
+        producer.send(record).expect("space in the queue");
     }
     for producer in producers {
         producer.flush(2 * TIMEOUT).expect("the record is delivered");

@@ -76,7 +76,8 @@ pub fn append(node: &Process, number: u64) {
     eventually("the record is stored", || try_append(node, &append_request(number)));
 }
 
-/// Appends a last record, and returns the numbers of all. Adjacent copies count once, since a retry may cause them.
+/// Appends a last record, and returns the numbers of all records. Adjacent duplicates count once, since a retry may
+/// cause them.
 pub fn append_and_read(node: &Process, last: u64) -> Vec<u64> {
     append(node, last);
     let start = ListOffsetsTopic::default()

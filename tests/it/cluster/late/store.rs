@@ -111,8 +111,9 @@ impl Store {
         firewall.cut(&self.cluster, &links, Loss::Everything);
     }
 
-    /// Sends a request to a member that is away, and calls `go_on` with another one. `leader` would execute the
-    /// request. Returns the first member, once it is back and has finished with the request.
+    /// Sends a request to a member that is suffering the outage, and calls `go_on` with another member. `leader` is the
+    /// member that would execute the request. Returns the first member, once it is back and has finished with the
+    /// request.
     pub fn deliver_late(&mut self, leader: usize, request: &LateRequest, go_on: impl FnOnce(&Process)) -> &Process {
         let (away, other) = match self.outage {
             Outage::Frozen => (other_than(leader), leader),

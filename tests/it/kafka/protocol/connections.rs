@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// An idle connection is closed, but not one that waits for a response.
+/// An idle connection is closed, but a connection that waits for a response stays open.
 #[test]
 fn an_idle_connection_is_closed() {
     let node = Process::start(&["--kafka-database", "shop.orders", "--idle-seconds", "1"]);
@@ -41,7 +41,7 @@ fn connections_from_one_address_are_limited() {
     ask(&mut second);
 }
 
-/// When the node stops, it answers waiting requests first.
+/// When the node stops, it first responds to the waiting requests.
 #[test]
 fn a_stop_completes_what_waits() {
     let (mut node, mut wire) = node();
@@ -50,7 +50,7 @@ fn a_stop_completes_what_waits() {
     let received = || node.metric("tessaridb_kafka_received_bytes_total");
     let before = received();
     let waiting = wire.send(ApiKey::Fetch, 11, &request);
-    // The node need not answer a request that it has not read yet, so wait until it has.
+    // The node need not respond to a request that it has not read yet, so wait until it has read the request.
     let start = Instant::now();
     while received() == before {
         assert!(start.elapsed() < harness::wait::TIMEOUT, "the node does not read it");
@@ -81,7 +81,7 @@ fn a_slow_reader_takes_no_memory() {
     // Other clients are served meanwhile.
     assert_eq!(list_offset(&mut wire, "t", -1), (0, 8, -1));
     let grown = memory_kib(&node).saturating_sub(before);
-    assert!(grown < 64 << 10, "{grown} KiB for 40 answers of 3 to 18 MiB");
+    assert!(grown < 64 << 10, "{grown} KiB for 40 responses of 3 to 18 MiB");
     for correlation in sent {
         let response: FetchResponse = slow.receive(ApiKey::Fetch, 11, correlation);
         // A response ends early at a batch that must be read from the disk.

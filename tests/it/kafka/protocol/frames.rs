@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// F11: ApiVersions in an unsupported version is answered in version 0, and the connection stays open.
+/// F11: ApiVersions in an unsupported version gets a response in version 0, and the connection stays open.
 #[test]
 fn api_versions_from_the_future() {
     let (_node, mut wire) = node();
@@ -47,7 +47,7 @@ fn unserved_keys_and_versions_close() {
     }
 }
 
-/// F16: every listed key answers a minimal request in every version.
+/// F16: for every listed API key, a minimal request gets a response in every version.
 #[test]
 fn every_key_at_every_version_responds() {
     let (node, mut wire) = node();

@@ -1,4 +1,4 @@
-//! Every declaration and position returns as it was, or the response says what differs.
+//! A restore brings back every declaration and committed offset unchanged, or its response says what differs.
 
 use super::{DirectoryBucket, assert_says, save, until_says};
 use crate::queues::ports::{Port, TOPIC};

@@ -1,4 +1,5 @@
-//! Deletion comes last: a restore point keeps an input until it has the output, and no restore point expires early.
+//! Deletions are saved last: a restore point keeps a pipeline's input until it has the output. No restore point expires
+//! early.
 
 use super::{DirectoryBucket, assert_says, offsets, save};
 use crate::support::requests::{batch, produce_one, topic_name};

@@ -79,7 +79,7 @@ fn a_topic_that_is_dropped_under_its_producers_returns_with_all_acknowledged_rec
 }
 
 #[test]
-fn records_and_positions_outlast_an_outage_a_crash_and_the_drop_of_their_namespace() {
+fn records_and_offsets_outlast_an_outage_a_crash_and_the_drop_of_their_namespace() {
     let bucket = SlowBucket::start();
     let mut node = node_on(&bucket);
     bucket.set_away(true);
@@ -152,7 +152,7 @@ fn a_full_disk_does_not_wait_for_the_backup_of_a_dropped_topic() {
     let records = large(900_000);
     while produce_one(&mut wire, "paid", records.clone()).0 == 0 {}
     node.script("DROP TOPIC paid");
-    until("the disk has room", || {
+    until("the disk has space", || {
         node.metric("tessaridb_disk_free_bytes") > 300 << 20
     });
     fs::rename(away.0.path(), bucket.0.path()).expect("the bucket is back");

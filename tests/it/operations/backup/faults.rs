@@ -1,5 +1,5 @@
-//! Damaged, absent and foreign buckets, and an operator's slips. The simulation has frozen backup leaders (SlateDB 352)
-//! and lost answers (SlateDB 1164).
+//! Damaged, absent and foreign buckets, and operator errors. The simulation covers frozen backup leaders (SlateDB 352)
+//! and lost responses (SlateDB 1164).
 
 use super::{DirectoryBucket, assert_fails, assert_says, offsets, save, until_says};
 use harness::cluster::Cluster;
@@ -87,7 +87,7 @@ fn retention_and_starts_go_on_without_the_bucket_and_the_backup_resumes() {
     let mut node = bucket.node();
     let [data, aside] = ["data", "aside"].map(|name| bucket.0.path().join(name));
     fs::rename(&data, &aside).expect("a directory");
-    fs::write(&data, "no folder").expect("a file");
+    fs::write(&data, "no directory").expect("a file");
     node.script("ALTER STORE BACKUP EVERY 100ms; CREATE paid = { n: 4 }; DEFINE TOPIC brief RETAIN 1ms; CREATE brief = { n: 1 }");
     until("the record expires", || offsets(&node, "brief") == [1, 1]);
     node.kill();

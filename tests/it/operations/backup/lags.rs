@@ -44,7 +44,7 @@ fn a_restore_names_the_purged_end_of_a_topic_that_waits() {
 }
 
 #[test]
-fn no_position_waits_for_a_dropped_topic() {
+fn no_committed_offset_waits_for_a_dropped_topic() {
     let bucket = DirectoryBucket::new();
     let node = node_with_lag(&bucket);
     node.script("DROP TOPIC paid; READ FROM source FOR CONSUMER 'worker' LIMIT 1");

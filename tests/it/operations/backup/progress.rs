@@ -73,7 +73,7 @@ fn the_records_before_an_unreadable_batch_are_saved_once() {
 
 #[test]
 #[ignore = "slow"]
-fn a_range_without_a_leader_stops_neither_the_positions_of_other_tenants_nor_the_expiry() {
+fn a_range_without_a_leader_stops_neither_the_offsets_of_other_tenants_nor_the_expiry() {
     let bucket = DirectoryBucket::new();
     let mut cluster = Cluster::form_with_arguments(3, &["--bucket", &bucket.url()]);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");

@@ -1,4 +1,5 @@
-//! What the bucket has can be restored: no single manifest is needed, and a repair reaches the earlier restore points.
+//! The bucket's contents stay restorable: no single manifest is essential, and a repair also covers earlier restore
+//! points.
 
 use super::faults::flip;
 use super::{DirectoryBucket, assert_fails, assert_says, offsets, save};

@@ -74,7 +74,7 @@ fn a_restore_that_does_not_fit_leaves_the_disk_to_other_topics() {
     let mut file = fs::File::create(&ballast).expect("the node's disk");
     let left = node.metric("tessaridb_disk_headroom_bytes") + (55 << 20);
     let free = || node.metric("tessaridb_disk_free_bytes");
-    io::copy(&mut io::repeat(0).take(free() - left), &mut file).expect("room");
+    io::copy(&mut io::repeat(0).take(free() - left), &mut file).expect("space");
     until("the node sees it", || free() <= left + (1 << 20));
 
     assert_fails(&node, "RESTORE TOPIC paid", "does not fit");
@@ -99,7 +99,7 @@ fn a_topic_is_not_set_back_under_a_running_consumer() {
     for protocol in [("group.protocol", "classic"), CONSUMER_PROTOCOL] {
         let bucket = DirectoryBucket::new();
         let node = bucket.node();
-        // The group has no position at this restore point.
+        // The group has no committed offset at this restore point.
         let point = save(&node);
         let ledger = Ledger::new(&node.bootstrap(), "paid");
         let member = Member::start(&ledger, 0, &[("group.id", "billing"), protocol]);

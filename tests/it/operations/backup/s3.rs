@@ -78,7 +78,8 @@ fn six_lost_members_are_restored_on_three_and_on_one() {
     }
     let counts = Vec::from_iter((0..6).map(|partition| acknowledged.count_in(partition) as i64));
 
-    // No statement asks for a round. The first new restore point may have begun before the counts were taken.
+    // These rounds run on schedule, without a statement. Wait for two new restore points, because the first may have
+    // begun before the counts were taken.
     let counted = Instant::now();
     let mut points = std::collections::BTreeSet::new();
     until("two more points", || {

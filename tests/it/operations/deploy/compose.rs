@@ -162,7 +162,7 @@ fn certificates_are_made_once_and_the_authoritys_key_stays_behind() {
     let services = services();
     let service = &services["certificates"];
     assert_eq!(strings(&service["entrypoint"]), ["sh", "-euc"]);
-    let root = tempfile::tempdir().expect("a temporary folder");
+    let root = tempfile::tempdir().expect("a temporary directory");
     for directory in ["authority", "pki"] {
         std::fs::create_dir(root.path().join(directory)).expect("a directory");
     }

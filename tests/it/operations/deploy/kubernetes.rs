@@ -171,7 +171,8 @@ fn members_are_selected_kept_apart_and_stopped_one_at_a_time() {
         assert_eq!(selector, labels);
     }
     assert_eq!(budget["maxUnavailable"], 1);
-    // Longer than a stop can take: 5 s before it, 10 s to transfer leadership, and 6 s and 10 s to answer requests.
+    // The grace period must exceed the longest stop: a delay of 5 s, 10 s to transfer leadership, and 6 s and 10 s to
+    // complete requests.
     let grace = template["spec"]["terminationGracePeriodSeconds"].as_u64();
     assert!(grace > Some(31), "{grace:?}");
     let container = container(members);

@@ -7,7 +7,7 @@ use std::process::Command;
 
 /// Runs a function of a script, with the programs in `tools`. Its network, mounts and processes end with it.
 fn run(script: &str, scenario: &str, tools: &[PathBuf]) {
-    let directory = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "--net", "--pid", "--fork", "--kill-child"]);
     command.arg(python()).arg("-B").arg(file("tests/deploy").join(script));

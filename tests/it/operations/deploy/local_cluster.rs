@@ -86,7 +86,7 @@ fn stop(directory: &Path) -> (bool, String) {
 #[test]
 #[ignore = "needs Python"]
 fn a_local_cluster_serves_clients_outlives_a_kill_and_goes_on_where_it_was_stopped() {
-    let root = tempfile::tempdir().expect("a temporary folder");
+    let root = tempfile::tempdir().expect("a temporary directory");
     let directory: PathBuf = root.path().join("cluster");
     let mut cluster = LocalCluster::start(&directory);
     let records = cluster.paste("paste:");
@@ -135,7 +135,7 @@ fn a_local_cluster_serves_clients_outlives_a_kill_and_goes_on_where_it_was_stopp
 #[test]
 #[ignore = "needs Python"]
 fn a_local_cluster_names_a_port_that_is_in_use() {
-    let root = tempfile::tempdir().expect("a temporary folder");
+    let root = tempfile::tempdir().expect("a temporary directory");
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("an address").port();
     let member = json!({"http": port, "kafka": port, "peers": port});
@@ -154,7 +154,7 @@ fn a_local_cluster_names_a_port_that_is_in_use() {
 #[test]
 #[ignore = "needs Python"]
 fn a_directory_whose_members_run_is_left_alone() {
-    let root = tempfile::tempdir().expect("a temporary folder");
+    let root = tempfile::tempdir().expect("a temporary directory");
     std::fs::create_dir(root.path().join("cluster")).expect("a directory");
     let held = std::fs::File::create(root.path().join("cluster/lock")).expect("a lock");
     held.lock().expect("the lock");

@@ -17,7 +17,7 @@ fn the_quickstart_runs_from_the_archive() {
     let archive = packages().join(format!("{name}.tar.gz"));
     let listed = output(Command::new("tar").args(["--numeric-owner", "-tvzf"]).arg(&archive));
     assert!(listed.lines().all(|line| line.contains(" 0/0 ")), "{listed}");
-    let directory = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     output(
         Command::new("tar")
             .arg("-C")

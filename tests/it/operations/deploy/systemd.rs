@@ -32,14 +32,15 @@ const UNIT: &str = "deploy/systemd/tessaridb.service";
 #[ignore = "needs systemd"]
 fn systemd_takes_the_unit_and_finds_it_little_exposed() {
     // The binary is not installed on this machine.
-    let directory = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let unit = directory.path().join("tessaridb.service");
     let here = text(UNIT).replace("/usr/bin/tessaridb", &paths::broker().to_string_lossy());
     std::fs::write(&unit, here).expect("a unit");
     let said = output(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&unit));
     assert_eq!(said, "");
     let mut security = Command::new("systemd-analyze");
-    // Out of 100. The remaining points are for listening on public addresses.
+    // The threshold is an exposure score out of 100. The unit's remaining exposure comes from listening on public
+    // addresses.
     output(
         security
             .args(["security", "--no-pager", "--offline=yes", "--threshold=20"])
@@ -57,7 +58,7 @@ fn a_reload_ends_no_node_that_starts_runs_or_stops() {
     let variables = file("deploy/systemd/tessaridb.env");
     let script = format!(r#"set -a; . '{}'; exec "$0" "$@""#, variables.display());
     let mut node = Process::start_unready(Some(&script), &[]);
-    // The node binds this port before it opens its directory.
+    // The node binds this port before it opens its data directory.
     until("it starts", || TcpStream::connect(("127.0.0.1", node.http)).is_ok());
     reload(&node);
     node.until_ready();

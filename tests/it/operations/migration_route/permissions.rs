@@ -1,4 +1,4 @@
-//! Who may move topics, and which permissions arrive.
+//! Which users may migrate topics, and which permissions a migration carries over.
 
 use super::{Migrator, PASSWORD, assert_has, scope, source, start, with_committed_offset};
 use harness::process::Process;
@@ -52,7 +52,7 @@ fn only_an_owner_of_the_store_may_migrate_topics() {
         );
     }
     until("the change is audited", || {
-        node.log().contains("declare the move of main.main.paid")
+        node.log().contains("declare the migration of main.main.paid")
     });
 }
 
@@ -134,7 +134,7 @@ fn a_permission_to_create_topics_in_other_databases_is_named() {
 }
 
 #[test]
-fn a_comparison_names_positions_settings_and_grants_that_differ() {
+fn a_comparison_names_offsets_settings_and_grants_that_differ() {
     let (_node, migrator) = secured();
     migrator.declare(&source("paid", 0..0));
     migrator.finish(&with_committed_offset(with_acl(|_| {}), "billing", 5));

@@ -32,7 +32,7 @@ pub struct Terminal {
 impl Terminal {
     pub fn start(arguments: &[&str]) -> Self {
         let (keyboard, terminal) = open();
-        let home = tempfile::tempdir().expect("a temporary folder");
+        let home = tempfile::tempdir().expect("a temporary directory");
         let mut command = Command::new(paths::broker());
         command
             .args(arguments)

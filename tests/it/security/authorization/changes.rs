@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Regression: they were answered despite the lost right.
+/// Regression: waiting joins and syncs succeeded although the permission had been revoked.
 #[test]
 fn waiting_joins_and_syncs_are_authorized_again_before_their_response() {
     let mut node = Node::start();
@@ -120,7 +120,7 @@ fn a_lost_permission_reaches_an_idle_partition_of_a_session() {
 }
 
 #[test]
-fn a_fetch_that_waits_ends_with_the_permission_to_it() {
+fn a_waiting_fetch_ends_when_its_permission_is_revoked() {
     let mut node = Node::start();
     let mut owner = node.wire(Owner);
     node.own("USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO revoked");

@@ -1,4 +1,4 @@
-//! Which topics, groups and grants are visible to whom.
+//! Which topics, groups and grants each user can see.
 
 use super::*;
 

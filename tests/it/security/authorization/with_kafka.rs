@@ -1,5 +1,5 @@
-//! Sends every served request under each single right to a node, and to Apache Kafka with its StandardAuthorizer.
-//! tests/differential/permissions.md lists the differences.
+//! Sends every served request under each single permission to a node, and to Apache Kafka with its StandardAuthorizer.
+//! `tests/differential/rights.md` lists the differences.
 
 use super::matrix::MATRIX;
 use super::*;
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 type Permission = (ResourceKind, Operation);
 
-/// No right, and each single one. Most requests about groups also name a topic, so each right on groups comes again
-/// with the permission to read that.
+/// The permissions of each test user: none, and each single permission. Most requests about groups also name a topic,
+/// so each permission on groups appears again together with the permission to read the topic.
 fn users() -> Vec<Vec<Permission>> {
     let all = |kind: ResourceKind| kind.operations().iter().map(move |operation| (kind, *operation));
     let single = [ResourceKind::Topic, ResourceKind::Group, ResourceKind::Store]

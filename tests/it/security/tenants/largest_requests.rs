@@ -10,8 +10,8 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 /// The name of the tenant's user, and of its largest topic, group and reader.
 const BIG: &str = "big";
 const PARTITIONS: i32 = 2000;
-/// docs/reference/limits.md: the memory of requests, of responses, and of one more of each. The rest of the node, and
-/// the stored state, must fit into that, too.
+/// The memory limit from docs/reference/limits.md: the budgets for requests and responses, plus one more request and
+/// one more response. The rest of the node and its stored state must fit into this limit, too.
 const MAX_MIB: u64 = 1024;
 
 fn repeats() -> usize {
@@ -165,7 +165,8 @@ fn no_statement_exhausts_the_node() {
     for statement in shell::statement_forms("").flat_map(statements) {
         let parts = statement.split('\'').enumerate();
         let long: Vec<&str> = parts.map(|(at, part)| if at == 1 { &longest } else { part }).collect();
-        // Only their responses add up. Each of the others takes a sync or a hash.
+        // Repeat only queries often, because only their responses add up. Every other statement costs a sync or a
+        // password hash.
         let is_query = ["INFO", "READ", "RESET"].iter().any(|verb| statement.starts_with(verb));
         let count = if is_query { repeats().min(5000) / 1000 } else { 2 };
         let rows = statement

@@ -79,7 +79,7 @@ fn a_grant_deletes_no_group_of_another_tenant() {
 }
 
 #[test]
-fn kafka_clients_find_the_positions_that_statements_set() {
+fn kafka_clients_find_the_committed_offsets_that_statements_set() {
     let store = SharedStore::start(&["--kafka-database", "legacy.db"]);
     let topics = ["shop.db.t", "shop.other.t"];
     for name in topics {

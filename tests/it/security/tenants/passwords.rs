@@ -48,7 +48,7 @@ fn write(clients: &[BaseProducer<Errors>]) {
     for client in clients {
         client
             .send(BaseRecord::<(), _>::to("shop.orders.t").payload("value"))
-            .expect("room in the queue");
+            .expect("space in the queue");
     }
     for client in clients {
         until("the record is delivered", || {

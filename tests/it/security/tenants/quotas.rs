@@ -113,7 +113,7 @@ fn a_full_database_refuses_writes_on_all_ports_until_it_has_capacity() {
     assert_served(&mut store.user("other", "ON shop.other ROLE editor"), "shop.other.t");
 
     assert_eq!(redis.run("XTRIM shop.db.t MAXLEN 0"), ":1");
-    until("the database has room", || produce(&mut kafka, "shop.db.t") == 0);
+    until("the database has capacity", || produce(&mut kafka, "shop.db.t") == 0);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn assert_connections_are_shared<C>(port: u16, connect: impl Fn(&str) -> Option<
     let leaked: Vec<C> = GREEDY.into_iter().cycle().map_while(&connect).collect();
     assert!(leaked.len() >= 50, "a single team gets only {}", leaked.len());
     let _silent: Vec<_> = (0..20).map(|_| TcpStream::connect(("127.0.0.1", port))).collect();
-    let _first = OTHERS.map(|user| connect(user).expect("room for another team"));
+    let _first = OTHERS.map(|user| connect(user).expect("capacity for another team"));
     // These are more than the leak has left.
     let _more: Vec<C> = (0..11)
         .map(|_| until_some("leaked connections make way", || connect("stranger")))

@@ -4,8 +4,8 @@ use super::{EAGER, node, positions, run, until_left};
 use crate::resp::wire::{Wire, ids};
 use harness::process::Process;
 
-/// The positions that survive, of batches with 100 messages each. There are gaps at the log start, at both ends of
-/// batches, and over many batches.
+/// The message positions that survive compaction. Each batch has 100 messages. There are gaps at the log start, at both
+/// ends of batches, and across many batches.
 const LEFT: [i64; 10] = [150, 151, 170, 201, 300, 350, 450, 2801, 2850, 3000];
 
 /// A node whose topic `t` holds the positions [`LEFT`].
@@ -28,7 +28,7 @@ fn compacted() -> Process {
     node
 }
 
-/// Positions at, next to and far from the survivors.
+/// Message positions at, next to and far from the surviving messages.
 fn probes() -> impl Iterator<Item = i64> {
     LEFT.into_iter()
         .flat_map(|left| left - 1..=left + 1)
@@ -66,7 +66,7 @@ fn redis_counts_entries_and_not_positions() {
     let node = compacted();
     let mut redis = Wire::connect(node.resp);
     let stored = ids(&redis.run("XRANGE t - +"));
-    // An id for any position, with the time of the next entry.
+    // Builds an id for any position, with the time of the next surviving entry.
     let id = |position: i64| {
         let next = stored
             .iter()

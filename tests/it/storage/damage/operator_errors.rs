@@ -204,7 +204,7 @@ fn one_of_two_replicas_continues_alone_only_if_the_other_is_lost() {
     assert_records(&cluster, 0);
     let lost = &mut cluster.nodes[2];
     lost.begin();
-    assert_eq!(lost.ended().code(), Some(3), "its old folder is refused");
+    assert_eq!(lost.ended().code(), Some(3), "its old data directory is refused");
     lost.wipe();
     lost.remove_flags("--node-id");
     lost.restart();

@@ -6,7 +6,8 @@ use harness::process::Process;
 use harness::wait::until;
 use std::fs;
 
-/// Flips a bit in the entry of the second record. It is small, so the partition's log has a copy of its own.
+/// Flips a bit in the Raft entry of the second record. The record is small, so the partition's log has its own copy of
+/// the bytes.
 fn flip_applied_entry(node: &Process) {
     flip_in_log(node, &1_usize.to_be_bytes().repeat(100));
 }
@@ -25,7 +26,7 @@ fn damage_batch_twice(store: &Store) {
     (0..2).for_each(|member| store.until_says("INFO FOR HEALTH", &format!("m{member} has damaged segments")));
 }
 
-/// Starts a stopped member on a copy of its data directory, on a disk of its own with so many bytes free.
+/// Starts a stopped member on a copy of its data directory, on a separate disk with `free` bytes free.
 fn begin_on_full_disk(node: &mut Process, free: u64) {
     node.set_script(&format!(
         r#"exec unshare --mount --map-root-user sh -c 'cd "$1" && mount -t tmpfs -o size=400m tmpfs "$1" && cp -a . "$1" \

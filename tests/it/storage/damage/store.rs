@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 pub const TOPIC: &str = "shop.orders.events";
 
-/// A reader whose position the store must keep.
+/// A read as a named reader, whose committed offset the store must keep.
 const READ: &str = "READ FROM shop.orders.events FOR CONSUMER 'reader' LIMIT 1";
 
 const FLAGS: [&str; 12] = [
@@ -48,7 +48,7 @@ fn value(number: usize) -> Vec<u8> {
 }
 
 impl Store {
-    /// A store of this many members with records in several segments, and a reader's position.
+    /// A store of this many members with records in several segments, and with a reader's committed offset.
     pub fn with_records(members: usize) -> Self {
         let cluster = match members {
             1 => Cluster::start_with_arguments(1, &FLAGS),
@@ -234,7 +234,8 @@ impl Store {
         }
     }
 
-    /// Reads each acknowledged record once. It is the right one, or the response is KAFKA_STORAGE_ERROR.
+    /// Reads each acknowledged record once. Each response must have the correct record, or the error
+    /// KAFKA_STORAGE_ERROR.
     pub fn assert_nothing_wrong(&self, member: usize) {
         let mut wire = Wire::connect(self.nodes()[member].kafka);
         let mut unread = self.acknowledged.clone();
@@ -249,7 +250,8 @@ impl Store {
         }
     }
 
-    /// Waits until the store is healthy. Then checks the records, the reader's position, and the member's own files.
+    /// Waits until the store is healthy. Then checks the records, the reader's committed offset, and the member's own
+    /// files.
     pub fn assert_whole(&mut self, member: usize) {
         self.cluster.nodes.iter_mut().for_each(Process::until_ready);
         self.killed.clear();
@@ -267,7 +269,7 @@ impl Store {
         self.restart(member);
     }
 
-    /// Waits until all members have a complete copy of each range, as far as they know.
+    /// Waits until all members report that they have a complete replica of each range.
     pub fn until_in_sync(&self) {
         self.cluster.until_healthy(&self.running());
     }
@@ -295,7 +297,7 @@ impl Store {
 fn compare(unread: &mut BTreeMap<i64, usize>, fetched: PartitionData) {
     let batches = RecordBatchDecoder::decode_all(&mut fetched.records.unwrap_or_default());
     for record in batches
-        .expect("only sound batches are served")
+        .expect("only intact batches are served")
         .into_iter()
         .flat_map(|batch| batch.records)
     {
@@ -309,7 +311,7 @@ fn compare(unread: &mut BTreeMap<i64, usize>, fetched: PartitionData) {
     }
 }
 
-/// The files below a data directory whose names end so, in order.
+/// The files below a data directory whose names end with `suffix`, sorted.
 pub fn files(data_dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in data_dir.read_dir().expect("a directory") {

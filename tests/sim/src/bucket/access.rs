@@ -72,7 +72,7 @@ impl NodeAccess {
         }
         let result = effect(&mut state.objects);
         if happens(80) {
-            Err(io::Error::other("the answer was lost"))
+            Err(io::Error::other("the response was lost"))
         } else {
             Ok(result)
         }
@@ -105,7 +105,7 @@ impl ObjectStorage for NodeAccess {
             }
             let (is_written, was_deleted) = write.await?;
             if has_records && bucket.state().loses_responses {
-                return Err(io::Error::other("the answer was lost"));
+                return Err(io::Error::other("the response was lost"));
             }
             if is_written
                 && was_deleted

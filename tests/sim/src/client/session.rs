@@ -12,7 +12,8 @@ pub struct FetchSession {
     epoch: i32,
     /// The fetch offsets that the member knows, by partition.
     offsets: BTreeMap<i32, i64>,
-    /// The last responses, without records. They hold for as long as responses omit their partitions.
+    /// The last response for each partition, without records. It stays valid for as long as incremental responses omit
+    /// the partition.
     responses: BTreeMap<i32, PartitionData>,
 }
 
@@ -40,7 +41,7 @@ impl FetchSession {
         request.with_session_id(self.id).with_session_epoch(self.epoch)
     }
 
-    /// The responses for all partitions, with those that the response omits.
+    /// Returns the response for every partition, including the partitions that an incremental `response` omits.
     pub fn complete(&mut self, response: FetchResponse) -> BTreeMap<i32, PartitionData> {
         let mut all = self.responses.clone();
         for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {

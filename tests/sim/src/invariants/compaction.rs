@@ -20,8 +20,8 @@ pub fn record(offset: i64) -> (String, Option<String>) {
     (key(offset).to_string(), value)
 }
 
-/// Checks a replica that has all records so far. From `kept_from` on, they were written after compaction was switched
-/// off.
+/// Checks a replica that has all records so far. The records from `kept_from` on were written after compaction was
+/// switched off, so none of them may be missing.
 pub fn replica(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
     if let (Some(from), Ok(offsets)) = (kept_from, offsets(log)) {
         let missing = (from..log.log_end().0).find(|offset| offsets.binary_search(offset).is_err());

@@ -1,7 +1,7 @@
 //! A fetch at any member reflects the produces and deletions that were acknowledged before it was sent.
 //!
-//! The high watermark of a backlog may be old, because no consumer takes it for the end. A deposed leader that has not
-//! noticed it answers from its old state, so nothing is demanded of its partitions meanwhile.
+//! The high watermark that comes with a backlog may be outdated, because no consumer takes it for the end. A leader
+//! that has not noticed that it was deposed responds from its old state, so its partitions are not checked meanwhile.
 
 use super::{Checked, check};
 use std::ops::Range;

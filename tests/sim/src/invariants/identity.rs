@@ -10,7 +10,8 @@ const NAME: &str = "identity";
 pub struct Identity(Option<Uuid>);
 
 impl Identity {
-    /// A node is open at a member's address. `must_refuse`: it has another store's data directory, or no cluster flags.
+    /// Records that a node is open at a member's address. `must_refuse` is true if the node has another store's data
+    /// directory, or no cluster flags.
     pub fn is_open(&mut self, node: usize, incarnation: Option<Uuid>, must_refuse: bool) -> Checked {
         self.0 = self.0.or(incarnation);
         check(NAME, !must_refuse, || {
@@ -24,7 +25,7 @@ impl Identity {
     /// A node on the spare machine leads a range, and so many other nodes follow it.
     pub fn copy_leads(&self, followers: usize) -> Checked {
         check(NAME, followers == 0, || {
-            "members take entries from a copy of a folder".to_owned()
+            "members take entries from a copy of a data directory".to_owned()
         })
     }
 }

@@ -1,7 +1,7 @@
-//! What clients wrote, and when it was acknowledged. A restored store is compared with it.
+//! Records what clients wrote, and when it was acknowledged. A restored store is compared with this ledger.
 //!
-//! A register has one writer. So a point can have only the last value that was acknowledged before its round, or one
-//! that was tried later.
+//! Each register has one writer. A restore point can therefore have only the last value that was acknowledged before
+//! its backup round, or a value that was attempted later.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

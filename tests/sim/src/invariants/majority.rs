@@ -1,5 +1,5 @@
-//! No repair, move or drain takes a majority away: a member gives up a vote or a data directory only if most voters
-//! still write.
+//! No repair, reassignment or drain takes a majority away: a member gives up a vote or a data directory only if most
+//! voters still write.
 
 use super::{Checked, check};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ impl Majority {
     /// A node stops serving from its damaged data directory, or empties it.
     pub fn gives_up_data_dir(&self, node: NodeId) -> Checked {
         let mut held = self.voters.iter().filter(|(_, (_, ever))| ever.contains(&node));
-        held.try_for_each(|(range, _)| self.check_without(*range, node, "folder"))
+        held.try_for_each(|(range, _)| self.check_without(*range, node, "data directory"))
     }
 
     fn check_without(&self, range: RangeId, node: NodeId, what: &str) -> Checked {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "owners";
 
-/// The partitions that a member uses, unless no heartbeat is answered `until` then.
+/// The partitions that a group member uses. It stops using them at `until`, unless a heartbeat succeeds before then.
 struct Lease {
     partitions: BTreeSet<u32>,
     until: u64,
@@ -36,7 +36,8 @@ impl Owners {
         self.leases.remove(&who);
     }
 
-    /// A coordinator has told a member that it is no longer one.
+    /// Records that a coordinator has reported to a member that it is no longer in the group. The member's lease must
+    /// have ended.
     pub fn lose(&mut self, who: (&'static str, u32), now: u64) -> Checked {
         let until = self.leases.remove(&who).map_or(0, |lease| lease.until);
         check(NAME, until <= now, || {

@@ -1,5 +1,5 @@
-//! A record whose acceptance was confirmed never returns. A queue passes a record only if a worker has accepted it, if
-//! it has a dead letter, or if it was deleted.
+//! A record whose acceptance was confirmed is never delivered again. A queue moves past a record only if a worker has
+//! accepted the record, if the record has a dead letter, or if it was deleted.
 
 use super::{Checked, check};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,7 @@ impl Queues {
             .extend(records.filter(|record| self.tried.get(record).is_none_or(|count| *count == 0)));
     }
 
-    /// `dead_letters`: the records with a dead letter.
+    /// Checks the queue at the end of the simulation. `dead_letters` are the records that have a dead letter.
     pub fn end(&self, dead_letters: &BTreeSet<RecordId>) -> Checked {
         let lost = self.given_up.difference(dead_letters).next();
         check(NAME, lost.is_none(), || {

@@ -24,14 +24,14 @@ impl Replicas {
         })
     }
 
-    /// A node can't read an offset. The last intact copy of it must stay.
+    /// Called when a node can't read an offset. Another replica must still have the offset intact.
     pub fn unreadable(&self, partition: u32, offset: Offset, may_be_intact_elsewhere: bool) -> Checked {
         check(NAME, may_be_intact_elsewhere, || {
-            format!("partition {partition}: no sound copy of offset {offset} is left")
+            format!("partition {partition}: no intact replica of offset {offset} is left")
         })
     }
 
-    /// Everything has healed and settled: a node can read all of its copy.
+    /// Checks that a node can read its whole replica, after all faults have healed and the store has settled.
     pub fn readable(&self, log: &PartitionLog, node: u128) -> Checked {
         let first_offset = |offset| {
             let batch = log.read(offset, 0)?.load()?;
@@ -46,7 +46,7 @@ impl Replicas {
         })
     }
 
-    /// A node has compared the digests of all copies.
+    /// Checks the result after a node has compared the digests of all replicas.
     pub fn agree(&self, diverged: &BTreeSet<(NodeId, RangeId)>) -> Checked {
         check(NAME, diverged.is_empty(), || {
             format!("the states of {diverged:?} differ from the others")
@@ -56,7 +56,7 @@ impl Replicas {
     /// A node has repaired so many segments. Repairs must not hide damage that the product itself does.
     pub fn repaired(&self, segments: u64, was_damaged: bool, node: u128) -> Checked {
         check(NAME, was_damaged || segments == 0, || {
-            format!("node {node} repaired {segments} segments of a sound disk")
+            format!("node {node} repaired {segments} segments of a healthy disk")
         })
     }
 

@@ -1,5 +1,6 @@
-//! A restored restore point has all that was acknowledged before it, in the same bytes, and nothing that was deleted
-//! before it. Its committed offsets are older than its records.
+//! A topic that is restored from a restore point has the same bytes for all records that were acknowledged before that
+//! restore point, and no record that was deleted before it. The restored committed offsets are older than the restored
+//! records.
 
 use super::{Checked, Invariants, check, compaction};
 use crate::workload::sequence::value;
@@ -18,7 +19,7 @@ pub const FENCE: &str = "fence";
 /// Name of the invariant that a dropped topic returns with all that was acknowledged.
 pub const DROPS: &str = "drops";
 
-/// A restore point that `BACKUP STORE` has answered with.
+/// A restore point that `BACKUP STORE` has returned.
 #[derive(Clone)]
 pub struct NotedRestorePoint {
     pub time_ms: i64,
@@ -131,7 +132,8 @@ pub fn is_named(lacks: &[LackingOffsets], topic: &str, partition: u32, offset: i
     })
 }
 
-/// Checks a replica of a [sequence](crate::workload::sequence): each record up to `acknowledged` is there, or is named.
+/// Checks a replica of a [sequence](crate::workload::sequence). Each record up to `acknowledged` must be present, or be
+/// reported as missing in `lacks`.
 pub fn sequence(topic: &str, log: Option<&PartitionLog>, acknowledged: i64, lacks: &[LackingOffsets]) -> Checked {
     let (start, end) = log.map(PartitionLog::bounds).unwrap_or_default();
     let found = match log.map(intact_offsets).transpose() {

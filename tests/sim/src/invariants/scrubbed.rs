@@ -5,7 +5,7 @@ use partition_log::PartitionLog;
 
 const NAME: &str = "scrubbed";
 
-/// Checks a replica in which its node knows no damage.
+/// Checks a replica in which its node has found no damage.
 pub fn replica(log: &PartitionLog, node: u128) -> Checked {
     let (mut from, end) = log.bounds();
     while from < end {

@@ -1,5 +1,5 @@
-//! A store that is restored from any state of the bucket agrees with what clients were told, or its report names the
-//! offsets that it lacks. A restored pipeline skips no record.
+//! A store that is restored from any state of the bucket agrees with what was acknowledged to clients, or its report
+//! names the offsets that it lacks. A restored pipeline skips no record.
 
 use super::ledger::{Ledger, Register};
 use super::restores::{NAME, NotedRestorePoint, Restored, is_named, sequence};
@@ -22,11 +22,11 @@ pub struct Drill {
     pub bucket: SimulatedBucket,
     /// When the snapshot was taken.
     pub taken: u64,
-    /// A restore point that was confirmed before.
+    /// A restore point that was confirmed before the snapshot of the bucket was taken.
     pub point: NotedRestorePoint,
-    /// Whether that restore point is restored. Otherwise the newest one is.
+    /// Whether the drill restores exactly `point`. Otherwise it restores the newest restore point.
     pub is_exact: bool,
-    /// These topics must be saved up to a later time than that restore point.
+    /// Topics that must be saved up to a later time than `point`, each with that time.
     pub progress: Vec<(&'static str, u64)>,
     /// What the members' clocks showed when the simulation began. `None` if one of them may be wrong.
     pub epoch_ms: Option<i64>,
@@ -109,7 +109,7 @@ impl RestoredStore {
             drill.taken
         };
         let mut values = ledger.values(register, from..=to);
-        // A restore cuts committed offsets to the end of their partition.
+        // A restore lowers a committed offset to the end of its partition if the offset lies beyond that end.
         let limit = match register {
             Register::CommittedOffset { topic, .. } => self.end(topic, 0),
             Register::QueueStart(topic) => self.end(topic, 1),
@@ -126,7 +126,7 @@ impl RestoredStore {
             format!("{register:?} is restored as {found}, but was {values:?} from {from} to {to}")
         })?;
         let Register::End(topic) = register else { return Ok(()) };
-        // Without right clocks, the time of a partial restore point is unknown.
+        // Unless the clocks are correct, the time of a partial restore point is unknown.
         let last = restore.spec.partial_ms.map_or(from, |time_ms| self.time_of(time_ms));
         let end = ledger.values(register, last..=last)[0];
         sequence(topic, self.log(topic, 0).as_deref(), end, &restore.report.lacks)

@@ -1,7 +1,7 @@
-//! A consumer of the compacted topic misses no key and no deletion, whichever copies it reads.
+//! A consumer of the compacted topic misses no key and no deletion, whichever replicas it reads.
 //!
-//! Once any member has served a value, each member serves the key's tombstone for the topic's time of tombstones. So
-//! the check covers each consumer that could have combined two of the responses.
+//! Once any member has served a value, each member serves the key's tombstone for the topic's tombstone retention time.
+//! The check therefore covers every consumer that could have combined two of the responses.
 
 use super::compaction::{self, record};
 use super::{Checked, check};

@@ -53,7 +53,8 @@ impl Watermarks {
         )
     }
 
-    /// A fetch at or below the reader's position is out of range.
+    /// Checks an out-of-range error for a fetch at or below the consumer's fetch position. The offset must have been
+    /// deleted.
     pub fn out_of_range(&self, partition: u32, offset: i64) -> Checked {
         let [_, requested] = self.starts(partition);
         check(NAME, offset < requested, || {

@@ -33,7 +33,7 @@ pub struct Call {
     pump: Option<AbortHandle>,
     /// When the last piece of each direction comes.
     last: [u64; 2],
-    /// It will never be answered.
+    /// True if the call is lost, and will never get a response.
     pub lost: bool,
     /// The events that wait for its [`Event::Resume`].
     pub stuck: Option<Vec<Event>>,
@@ -316,7 +316,7 @@ impl Inner {
                 let len = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
                 self.trace.note(self.now, format_args!("ask {id} {len}"));
                 match piece {
-                    // Who answers may want no more.
+                    // Ignore a failed send: the handler may have stopped reading the request.
                     Some(piece) => drop(call.ask.as_ref().map(|ask| ask.send(Ok(piece)))),
                     None => call.ask = None,
                 }
@@ -328,7 +328,7 @@ impl Inner {
             }
             Event::ResponsePiece { piece, .. } => {
                 let len = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
-                self.trace.note(self.now, format_args!("answer {id} {len}"));
+                self.trace.note(self.now, format_args!("response {id} {len}"));
                 match piece {
                     Some(piece) => drop(call.response.as_ref().map(|response| response.send(Ok(piece)))),
                     None => self.over(id),

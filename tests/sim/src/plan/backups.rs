@@ -36,7 +36,7 @@ pub enum Deletion {
     Drop,
 }
 
-/// A fault that lasts for several times `KEEP`, while a partition with a single copy has a backlog.
+/// A fault that lasts for several times `KEEP`, while a partition with a single replica has a backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub enum LastingFault {
     /// A batch of the backlog is damaged.

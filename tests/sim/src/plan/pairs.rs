@@ -91,7 +91,7 @@ fn episode(random: &mut StdRng, fault: Fault) -> Episode {
     Episode { at, until, fault }
 }
 
-/// Lets a fault that may remove a copy begin only when all members know of the other fault's outage.
+/// Delays each fault that may remove a replica until all members know of the outage that the pair's other fault causes.
 fn delay_behind_outage(episodes: &mut [Episode]) {
     let is_outage = |fault: &Fault| matches!(fault, Fault::Full { .. } | Fault::Kill { .. } | Fault::Slow { .. });
     let Some(outage) = episodes.iter().find(|episode| is_outage(&episode.fault)) else {
@@ -131,7 +131,7 @@ pub fn needs_entry_cache(plan: &Plan) -> bool {
 /// Whether the pair may leave a range without a majority for good, or can't be carried out.
 fn conflicts(one: &Fault, other: &Fault, is_same_member: bool) -> bool {
     match one {
-        // There is one spare machine, and one place for a data directory that is put aside.
+        // Two operator errors conflict: there is only one spare machine, and only one data directory can be put aside.
         Fault::OperatorError { .. } if matches!(other, Fault::OperatorError { .. }) => true,
         // The operator would wait for a node that no longer exists, or name a member that does not.
         Fault::Replace { .. } if is_same_member => true,

@@ -1,5 +1,5 @@
-//! One fault keeps a backlog out of the backup for several times `KEEP`. The bucket must stay bounded. If the fault is the
-//! partition's own, the rest of the store must still be saved, and old points must expire.
+//! One fault keeps a backlog out of the backup for several times `KEEP`. The bucket must stay bounded. If the fault
+//! affects only the backlog's partition, the rest of the store must still be saved, and old restore points must expire.
 
 use super::restored::drill;
 use super::{pass, step};

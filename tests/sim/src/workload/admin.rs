@@ -102,8 +102,9 @@ pub async fn run(clients: Clients, object: Object) {
     }
 }
 
-/// Changes the retention at the majority, and tries to change it back at a member that is absent from `at` milliseconds
-/// on. If that fails, it continues at the majority. The last acknowledged value must stay.
+/// Changes the retention through a member of the majority. Then tries to change it back through the member `absent`,
+/// which is away from `at` milliseconds on. If that fails, continues at the majority. The last acknowledged value must
+/// remain in effect.
 pub async fn alter_around_absence(clients: Clients, absent: usize, at: u64) {
     let topic = topic_name(&clients.administered);
     let request = |value: i64| config_request(topic.clone(), RETENTION, value.to_string());

@@ -33,7 +33,7 @@ pub const SCHEDULE: BackupSchedule = BackupSchedule {
 /// A statement that has failed.
 struct Failure {
     error: BackupError,
-    /// The last time at which its restore point could expire.
+    /// The last time at which the statement's restore point could have expired.
     at: u64,
 }
 
@@ -181,7 +181,7 @@ impl Operator {
         };
         let taken = endpoints.history.now();
         let bucket = self.bucket.snapshot();
-        // These faults may have cost the other copy of a manifest.
+        // These faults may have destroyed the other copy of a manifest.
         let is_intact = !matches!(plan.backup.fault, Some(BucketFault::Damage | BucketFault::Differs));
         let damaged = if is_intact { bucket.damage_manifest() } else { None };
         let is_exact = progress.is_empty() && taken < point.requested + SCHEDULE.keep_ms && endpoints.any(3) == 0;
@@ -211,8 +211,8 @@ impl Operator {
         }
     }
 
-    /// An error needs a reason: a fault that the backup can't hide, or the expiry of a restore point that was
-    /// `requested` then.
+    /// Reports a violation unless the failure has a valid reason: a fault that the backup can't hide, or the expiry of
+    /// the restore point that was requested at the time `requested`.
     fn judge(&self, Failure { error, at }: &Failure, requested: u64) {
         let Clients { endpoints, plan, .. } = &self.clients;
         let error = error.to_string();

@@ -119,7 +119,7 @@ impl Consumer {
         }
     }
 
-    /// Fetches once. Returns whether the member has answered for the partitions.
+    /// Fetches once. Returns whether the member has responded for the partitions.
     async fn poll(&mut self, node: usize, wait_ms: i32) -> bool {
         let clients = self.client.clients.clone();
         let mut session = self.sessions.remove(&node).unwrap_or_default();
@@ -143,7 +143,7 @@ impl Consumer {
             .eq(wanted.iter().map(|wanted| wanted.partition as i32))
         {
             self.client
-                .wrong(format!("{wanted:?} gets answers for {:?}", responses.keys()));
+                .wrong(format!("{wanted:?} gets responses for {:?}", responses.keys()));
             return false;
         }
         let is_empty = responses.values().all(has_nothing);

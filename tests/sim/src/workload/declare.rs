@@ -17,7 +17,7 @@ use cluster::raft::ProposeError;
 use consumer_groups::GroupType;
 use uuid::Uuid;
 
-/// The topic that has a single copy, in a namespace of its own.
+/// The topic that has a single replica, in a namespace of its own.
 pub const BACKLOG: &str = "backlog";
 
 /// Declares the members and the topics, and waits until all members know them.

@@ -19,7 +19,8 @@ pub async fn run(clients: Clients, number: u32) {
     let history = &endpoints.history;
     for offset in (1..).take_while(|_| !clients.is_over()) {
         let mut request = commit(&group, topic, partition, offset);
-        // Like a pipeline, it commits after records were written. A restore with this position must have them.
+        // Like a pipeline, this consumer commits after records were written. A restore with this committed offset must
+        // have those records.
         let written = history
             .report(|i| Ok(i.watermarks.acknowledged(partition)))
             .unwrap_or(0);
@@ -57,7 +58,8 @@ pub fn fetch(group: &GroupId, topic: &Topic, partition: u32) -> OffsetFetchReque
         .with_topics(Some(vec![topic]))
 }
 
-/// Asks once for a committed offset, which has this `key` in the invariant of positions. 0 stands for no offset.
+/// Fetches a committed offset once, and checks it. `key` identifies the offset in the invariant of committed offsets. A
+/// missing offset counts as 0.
 pub async fn check_offset(client: &mut Client, group: &GroupId, partition: u32, key: u32) -> Option<i64> {
     let history = client.clients.endpoints.history.clone();
     let before = history.report(|i| Ok(i.committed_offsets.acknowledged(key)))?;

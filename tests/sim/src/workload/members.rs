@@ -21,8 +21,8 @@ use uuid::Uuid;
 pub const MEMBERS: u32 = 2;
 /// Milliseconds.
 pub const SESSION_TIMEOUT: u32 = 6_000;
-/// A member uses its partitions so long after it has sent a heartbeat that was answered. A replaced coordinator may
-/// answer for another second.
+/// How many milliseconds a group member keeps using its partitions after it sent a successful heartbeat. This is less
+/// than the session timeout, because a replaced coordinator may respond for another second.
 pub const LEASE: u64 = SESSION_TIMEOUT as u64 - 1_100;
 /// Longer than a simulation.
 const REBALANCE_TIMEOUT: i32 = 3_600_000;
@@ -45,7 +45,7 @@ struct Member {
     owned: Option<BTreeSet<u32>>,
 }
 
-/// Takes part until the faults are over and a coordinator has answered. Then checks the group's offsets.
+/// Runs a group member until the faults are over and a coordinator has responded. Then checks the group's offsets.
 pub async fn run(clients: Clients, group_type: GroupType, number: u32) {
     let endpoints = &clients.endpoints;
     let mut member = Member {
@@ -212,12 +212,12 @@ impl Member {
         }
     }
 
-    /// The key of a partition's offset in the invariant of committed offsets. Lower ones belong to other clients.
+    /// The key of a partition's offset in the invariant of committed offsets. Keys below 1000 belong to other clients.
     fn committed(&self, index: u32) -> u32 {
         1000 * (1 + self.group_type as u32) + index
     }
 
-    /// The committed offset, if the coordinator answers.
+    /// The committed offset, if the coordinator responds.
     async fn offset(&mut self, index: u32) -> Option<i64> {
         let key = self.committed(index);
         groups::check_offset(&mut self.client, &self.group, index, key).await

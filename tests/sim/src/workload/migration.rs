@@ -1,4 +1,4 @@
-//! Two migrators feed one topic at once, through any members. It must appear with all its records and its group.
+//! Two migrators feed one topic at once, through any members. The topic must appear with all its records and its group.
 
 use super::Clients;
 use crate::history::Violation;
@@ -92,7 +92,7 @@ async fn send(clients: &Clients, request: MigrationRequest, batches: &[u8]) -> O
     });
     match response.await.ok()? {
         Ok(body) => return Some(body.into()),
-        Err(MigrationError::Invalid(why)) if !why.contains("disk") => clients.wrong("a mover", why),
+        Err(MigrationError::Invalid(why)) if !why.contains("disk") => clients.wrong("a migrator", why),
         Err(_) => {}
     }
     None

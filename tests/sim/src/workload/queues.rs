@@ -1,5 +1,5 @@
-//! Workers on two queues: with sessions and dead letters on the plain topic, and without on the compacted one. They
-//! accept, release, reject, renew and abandon records, each through any node.
+//! Workers on two queues. The queue on the plain topic has sessions and dead letters, and the queue on the compacted
+//! topic has neither. The workers accept, release, reject, renew and abandon records, each through any node.
 
 use super::declare::propose;
 use super::{Clients, Stage, share_member};
@@ -67,7 +67,7 @@ pub async fn run(clients: Clients) {
     endpoints.history.report(|i| i.queues.end(&dead_letters));
 }
 
-/// The queue of a restored copy of the plain topic must not begin behind an unfinished record.
+/// Checks the queue of a restored copy of the plain topic. The queue must not start after an unfinished record.
 pub async fn check_restored(clients: &Clients, copy: TopicId) {
     let starts = ask(clients, move |broker| async move {
         let view = broker.catalog().view();
@@ -266,7 +266,7 @@ impl<'c> SimulatedQueue<'c> {
         }
     }
 
-    /// The records of a response, which must have all that it has acquired.
+    /// Returns the ids of the records in a response, and checks that the response contains every acquired record.
     fn receive(&self, target: QueuePartition, response: &Records, requested: u64) -> Vec<RecordId> {
         let mut records = Vec::new();
         let visited = response.visit(|found| {

@@ -4,8 +4,8 @@ use super::declare::propose;
 use crate::endpoints::{Endpoints, Life};
 use cluster::catalog::{Acknowledge, CatalogCommand, MemberCommand};
 
-/// Tries for some time to begin the split of a range. Unlike the controller, it does not care whether all copies are
-/// in sync.
+/// Tries for some time to begin the split of a range. Unlike the controller, this function does not wait until all
+/// replicas are in sync.
 pub async fn split(endpoints: Endpoints, which: usize) {
     let begin = move |life: Life| async move {
         let broker = life.node().broker.clone();

@@ -24,7 +24,7 @@ struct Reader {
     position: i64,
     /// The leader epoch of the last record that was read.
     read_epoch: Option<i32>,
-    /// The leader epoch in which the position was validated.
+    /// The leader epoch in which the fetch position was validated.
     valid_epoch: i32,
 }
 

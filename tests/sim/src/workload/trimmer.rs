@@ -43,7 +43,7 @@ pub async fn run(clients: Clients) {
     }
 }
 
-/// Fetches one batch, and checks the response. Returns whether there is one without an error.
+/// Fetches one batch, and checks the response. Returns whether a response without an error arrived.
 async fn read_batch(client: &mut Client, partition: u32, from: i64) -> bool {
     let expected = expected(&client.clients, partition);
     let request = fetch_request(&client.clients.topic, -1, 1, [(partition, from)]);

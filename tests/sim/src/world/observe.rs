@@ -53,8 +53,9 @@ impl World {
         }
     }
 
-    /// A power cut undoes damage to bytes that were not synced. If the store has given the node's place away by then,
-    /// the node ends and asks for an empty data directory. The operator does that. Pairs have no power cuts.
+    /// Whether a power cut may have undone the node's damage, which happens to bytes that were not synced. If the store
+    /// has replaced the node by then, the node exits and asks for an empty data directory, which the simulated operator
+    /// provides. Plans with a pair of faults have no power cuts.
     fn may_have_lost_its_damage(&self, number: usize) -> bool {
         self.machines[number].may_be_damaged && !self.plan.is_pair
     }
@@ -71,11 +72,12 @@ impl World {
 
     fn gives_up_data_dir(&self, number: usize) {
         let machine = &self.machines[number];
-        self.history.note(format_args!("node {number} gives up its folder"));
+        self.history
+            .note(format_args!("node {number} gives up its data directory"));
         if !machine.may_be_damaged {
             self.history.violate(Violation {
                 invariant: LIVENESS,
-                what: format!("node {number} gives up a sound folder"),
+                what: format!("node {number} gives up an intact data directory"),
             });
         }
         // On a bad network, a decision may take effect much later.

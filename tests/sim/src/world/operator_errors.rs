@@ -7,8 +7,8 @@ use std::io;
 use std::path::Path;
 use storage::fs::{self, FileSystem, MemoryFs};
 
-/// Milliseconds in which a running member reports the end of its log. The others notice an old data directory only by
-/// that.
+/// A running member reports the end of its log within this many milliseconds. Only these reports let the other members
+/// notice an outdated data directory.
 const REPORTED_AFTER: u64 = 2_000;
 
 impl World {
@@ -57,7 +57,7 @@ impl World {
         self.swap_data_dir(self.plan.nodes, data_dir, launch);
     }
 
-    /// Restarts a node on another data directory, and returns the one that it had.
+    /// Restarts a node on another data directory, and returns its previous data directory.
     fn swap_data_dir(&mut self, node: usize, data_dir: MemoryFs, launch: Launch) -> MemoryFs {
         self.kill(node, false, false);
         let before = std::mem::replace(&mut self.machines[node].files, data_dir);

@@ -92,7 +92,7 @@ fn a_row_without_a_node_takes_the_one_found_at_its_address() {
     let first = s.member(FIRST).unwrap().broker;
     for (name, node) in [("one", 7), ("two", 8)] {
         let Ok(CatalogReply::Broker(broker)) = s.apply(define(spec(name, None))) else {
-            panic!("a row is answered its broker id")
+            panic!("the definition of a member must return its broker id")
         };
         let node = NodeId(node);
         s.apply(CatalogCommand::Member(MemberCommand::Bind { broker, node }))
@@ -216,7 +216,7 @@ fn the_last_voter_and_the_last_data_holder_stay() {
     };
     let give = |roles| CatalogCommand::Member(MemberCommand::NodeRoles { node: FIRST, roles });
     let before = s.clone();
-    // The second has not joined yet.
+    // The second member has not joined yet, so the first must keep its roles.
     for refused in [give(roles(true, false)), give(roles(false, true)), drop_member("one")] {
         assert!(matches!(s.apply(refused), Err(CatalogError::InvalidValue(_))));
         assert_eq!(s, before);
@@ -365,7 +365,8 @@ fn the_groups_of_the_store_keep_their_range_and_three_replicas_whatever_a_namesp
     }
 }
 
-/// Founders that lost a range since could elect each other over an empty log.
+/// If a reassigned range were created again, founders that have lost their replicas could elect a leader with an empty
+/// log.
 #[test]
 fn a_moved_range_is_never_created_anew() {
     let mut s = three();

@@ -9,16 +9,16 @@ use storage::machine::RangeUsage;
 
 const GB: u64 = 1_000_000_000;
 
-/// A store with one topic. Moves and splits take no time.
+/// A model of a store with one topic, in which reassignments and splits take no time.
 struct Store {
     state: CatalogState,
     live: BTreeSet<NodeId>,
     absent: BTreeSet<NodeId>,
-    /// By partition: stored bytes, and bytes per second.
+    /// The stored bytes and the bytes per second of each partition.
     usage: Vec<(u64, u64)>,
-    /// Free bytes of the members that are short of them.
+    /// The free bytes of the members that are low on disk space.
     free: BTreeMap<u128, u64>,
-    /// Bytes that moves have copied.
+    /// The bytes that reassignments have copied.
     copied: u64,
 }
 
@@ -155,7 +155,8 @@ impl Store {
         }
     }
 
-    /// For each member that holds data, the sum of a weight over the ranges that it leads, or else that it holds.
+    /// For each member that holds data, sums `weight` over the member's ranges. If `is_led` is set, only the ranges
+    /// that the member leads count.
     fn loads(&self, is_led: bool, weight: impl Fn(&RangeRow) -> u64) -> Vec<u64> {
         let has = |row: &RangeRow, node| {
             if is_led {

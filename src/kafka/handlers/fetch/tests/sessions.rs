@@ -17,7 +17,7 @@ struct SessionClient {
 }
 
 impl SessionClient {
-    /// All partitions must be empty, so that they become idle.
+    /// Opens a session. All partitions must be empty, so that they become idle.
     async fn open(mut client: Client, topic: &Arc<Topic>) -> Self {
         let full = fetch(topic, &BTreeMap::new()).with_session_epoch(0).with_max_wait_ms(0);
         let id = client.call(VERSION, &full).await.session_id;

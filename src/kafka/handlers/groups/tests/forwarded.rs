@@ -11,7 +11,7 @@ use storage::ids::{NodeId, RangeId};
 
 pub(in crate::handlers) struct KafkaCluster {
     pub(in crate::handlers) many: ReplicatedCluster,
-    /// Has three partitions.
+    /// A topic with three partitions.
     pub(in crate::handlers) topic: Arc<Topic>,
     servers: Vec<(KafkaServer, Arc<Coordinator>)>,
     /// The range whose leader coordinates the groups of the namespace.
@@ -148,7 +148,7 @@ async fn a_member_lives_at_any_node_in_every_version() {
     cluster.stop().await;
 }
 
-/// Regression: the empty group id was answered with NOT_COORDINATOR by other nodes.
+/// Regression: other nodes returned NOT_COORDINATOR for the empty group id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_of_the_group_without_a_name_are_taken_at_any_node() {
     let cluster = KafkaCluster::new().await;
@@ -184,7 +184,7 @@ async fn members_at_two_nodes_are_one_group_and_one_that_goes_is_missed() {
     let joined = three.receive::<JoinGroupRequest>(9).await;
     assert_eq!((joined.error_code, joined.generation_id), (0, 2));
 
-    // ListGroups, and requests with groups of several coordinators.
+    // Test ListGroups, and requests that name groups of several coordinators.
     let catalog = cluster.many.member(1).broker.catalog();
     let define = CatalogCommand::Batch(catalog.view().commands_to_define("other", "db"));
     catalog.propose(define).await.unwrap();
@@ -279,7 +279,7 @@ async fn a_new_coordinator_keeps_offsets_and_members() {
     });
     assert_eq!(reported.await.expect("a response"), 100);
     cluster.known(cluster.coordinator_range, 3).await;
-    // The unfinished rebalance is forgotten, and the member goes on.
+    // The unfinished rebalance is forgotten, and the member continues in its generation.
     assert_eq!(client.call(4, &heartbeat("g", &id, 1)).await.error_code, 0);
     let joined = client.call(9, &join("g", &id)).await;
     assert_eq!((joined.error_code, joined.generation_id), (0, 2));
@@ -288,7 +288,7 @@ async fn a_new_coordinator_keeps_offsets_and_members() {
 
 /// Regression: after NOT_COORDINATOR, librdkafka never asked for its offsets again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_are_asked_for_at_the_same_member_until_there_is_a_coordinator() {
+async fn offsets_are_requested_from_the_same_member_until_there_is_a_coordinator() {
     let mut cluster = KafkaCluster::new().await;
     let mut client = cluster.client(1).await;
     client.call(9, &commit("g", "", -1, &[(TOPIC, 0, 100)])).await;
@@ -298,7 +298,8 @@ async fn offsets_are_asked_for_at_the_same_member_until_there_is_a_coordinator()
     cluster.stop().await;
 }
 
-/// Regression: after a move, the new coordinator reported epochs of its own, and clients that check them started over.
+/// Regression: after a change of the coordinator, the new coordinator reported other epochs for committed offsets, and
+/// clients that check epochs started over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_epoch_of_a_committed_offset_is_the_same_at_every_coordinator() {
     let cluster = KafkaCluster::new().await;
@@ -324,14 +325,14 @@ async fn the_epoch_of_a_committed_offset_is_the_same_at_every_coordinator() {
     cluster.stop().await;
 }
 
-/// A consumer gives up after error 82.
+/// A consumer gives up after FENCED_INSTANCE_ID (82), so a change of the coordinator must not cause that error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_static_member_is_never_fenced_by_a_move_of_the_coordinator() {
     let cluster = KafkaCluster::new().await;
     let mut client = cluster.client(1).await;
     let instance = || Some("i".into());
     let joining = join("g", "").with_group_instance_id(instance());
-    // Also back to a former coordinator, whose state is outdated.
+    // The coordinator also moves back to a former coordinator, whose state is outdated.
     for coordinator in [3, 2, 1, 2] {
         let joined = client.call(9, &joining).await;
         let generation = joined.generation_id;
@@ -343,7 +344,7 @@ async fn a_static_member_is_never_fenced_by_a_move_of_the_coordinator() {
         assert_eq!(client.call(4, &response).await.error_code, 0);
 
         cluster.many.give(cluster.coordinator_range, coordinator).await;
-        // During the move the client gets NOT_COORDINATOR, until the new one answers.
+        // During the change the client gets NOT_COORDINATOR, until the new coordinator responds.
         let reported = tokio::time::timeout(Duration::from_secs(60), async {
             loop {
                 match client.call(4, &response).await.error_code {
@@ -353,7 +354,7 @@ async fn a_static_member_is_never_fenced_by_a_move_of_the_coordinator() {
             }
         });
         cluster.known(cluster.coordinator_range, coordinator).await;
-        assert_eq!(reported.await.expect("the new coordinator answers"), 0);
+        assert_eq!(reported.await.expect("the new coordinator responds"), 0);
         let commits = commit("g", &id, generation, &[(TOPIC, 0, 1)]).with_group_instance_id(instance());
         assert_eq!(committed(&client.call(9, &commits).await), [0]);
     }
@@ -381,7 +382,8 @@ async fn declare_members(cluster: &KafkaCluster) {
     }
 }
 
-/// Regression: a member forwarded until it was gone. Clients that knew no other member then had none left.
+/// Regression: a leaving member forwarded requests until it was gone. Clients that knew no other member then had no
+/// broker left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_a_leaving_member_are_sent_to_the_leader() {
     let cluster = KafkaCluster::new().await;

@@ -100,7 +100,7 @@ async fn two_members_share_a_generation() {
             _ => String::new(),
         };
         two.send(version, &join(group, &known)).await;
-        // The first member learns of it by a heartbeat.
+        // The first member learns of the rebalance from a heartbeat.
         let reported = tokio::time::timeout(Duration::from_secs(30), async {
             loop {
                 let heartbeat_now = one.call(0, &heartbeat(group, &a, first.generation_id)).await;

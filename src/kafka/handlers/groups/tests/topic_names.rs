@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bare_names_and_full_names_are_one_committed_offset() {
+async fn short_and_full_topic_names_share_one_committed_offset() {
     let node = Node::start(Some(("shop", "orders"))).await;
     let mut client = node.client().await;
     client.call(8, &commit("g", "", -1, &[("orders", 0, 6)])).await;
