@@ -161,7 +161,7 @@ impl Forward {
     }
 
     /// Whether this node has a network layer for calls to other members. The members need not be reachable now.
-    pub fn reaches_others(&self) -> bool {
+    pub fn has_peers(&self) -> bool {
         self.inner.parts.peers.is_some()
     }
 
@@ -185,7 +185,7 @@ impl Forward {
                 .get(&range)
                 .is_some_and(|stream| stream.is_busy())
         };
-        self.reaches_others() && is_busy()
+        self.has_peers() && is_busy()
     }
 
     /// Sends a command to the range's leader. Waits for a leader until `deadline`, and waits while too many bytes are

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// Two clocks agree if they differ by less than this many milliseconds.
-const FAR_MS: i64 = 60_000;
+const MAX_SKEW_MS: i64 = 60_000;
 
 /// How long a starting node waits for the first comparison of clocks. Members report their clocks at least once a
 /// second.
@@ -102,7 +102,7 @@ impl Clock {
             return own;
         };
         let expected = time(compared.times).saturating_add(elapsed_ms(compared.at));
-        if own.abs_diff(expected) < FAR_MS.unsigned_abs() {
+        if own.abs_diff(expected) < MAX_SKEW_MS.unsigned_abs() {
             own
         } else {
             expected
@@ -115,7 +115,7 @@ impl Clock {
     }
 
     /// Trusts this node's clock without a comparison, because the store has no other member.
-    pub fn believe(&self) {
+    pub fn trust_own_clock(&self) {
         *self.compared.lock() = None;
         self.confirm();
     }
@@ -162,7 +162,7 @@ impl Clock {
 /// Chooses the trusted times from this node's clock and the clocks of the other members. `expected` is the time
 /// according to the last comparison, if that comparison had a clear result.
 fn choose_times(own: i64, others: &[i64], expected: Option<i64>) -> Times {
-    let agree = |one: i64, other: i64| one.abs_diff(other) < FAR_MS.unsigned_abs();
+    let agree = |one: i64, other: i64| one.abs_diff(other) < MAX_SKEW_MS.unsigned_abs();
     let believed = |time| Times {
         now: time,
         passed: time,

@@ -22,7 +22,7 @@ pub use topic_tag::TopicTag;
 
 use crate::config::Order;
 use crate::scheduler::OrderingKey;
-use metadata::{Head, Position};
+use metadata::{Head, Progress};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// How many keys with unfinished records fit into a commit's metadata. With more keys, finished records may be
@@ -65,7 +65,7 @@ impl Ledger {
     /// offset and order.
     pub fn restore(offset: i64, order: Order, metadata: &str) -> Result<Self, MetadataError> {
         let (rest, topic) = TopicTag::split(metadata).unzip();
-        let Position { end, heads } = metadata::decode(offset, order, rest.unwrap_or(metadata))?;
+        let Progress { end, heads } = metadata::decode(offset, order, rest.unwrap_or(metadata))?;
         let failed = heads.iter().filter(|head| head.attempts > 0);
         Ok(Self {
             topic,
@@ -190,12 +190,12 @@ impl Ledger {
             key,
             attempts: self.attempts(offset),
         };
-        let position = Position {
+        let progress = Progress {
             end: self.next.max(self.inherited_end),
             heads: open.chain(unread).map(head).collect(),
         };
         let tag = self.topic.map(|tag| tag.to_string()).unwrap_or_default();
-        metadata::encode(self.frontier(), self.order, &position) + &tag
+        metadata::encode(self.frontier(), self.order, &progress) + &tag
     }
 
     /// How many keys have unfinished records.

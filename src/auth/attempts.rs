@@ -148,7 +148,7 @@ impl Attempts {
         } else if is_first_for_a_while
             && recorded.is_none_or(|known| now_ms.saturating_sub(known.authenticated_ms) > DAY_MS)
         {
-            tasks::spawn("sign-in-record", record);
+            tasks::spawn("record-authentication", record);
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::attempts::Attempts;
 use super::audit::Audit;
 use super::hasher::Hasher;
-use super::password::{self, Cost, HashError, MAX_PASSWORD, burn, cost, verify};
+use super::password::{self, Cost, HashError, MAX_PASSWORD, cost, dummy_hash, verify};
 use super::principal::{Origin, Principal, Subject, Surface};
 use super::queue::{AuthClient, ClientClass};
 use super::quotas::Quotas;
@@ -146,7 +146,7 @@ fn verify_evenly<'v>(view: &'v CatalogState, name: &str, password: &[u8]) -> Res
         }
     }
     for cost in other_costs(view, &done) {
-        let burnt = burn(cost, name, password);
+        let burnt = dummy_hash(cost, name, password);
         guess.get_or_insert(burnt);
     }
     Err(guess.expect("at least one hash was computed"))

@@ -100,7 +100,7 @@ fn argon2((memory, passes, parallelism): Cost) -> Option<Argon2<'static>> {
 
 /// Computes a dummy hash, which takes as long as verifying a hash of this cost. Returns a fingerprint that
 /// distinguishes this password from other guesses for `name`.
-pub(super) fn burn(cost: Cost, name: &str, password: &[u8]) -> Guess {
+pub(super) fn dummy_hash(cost: Cost, name: &str, password: &[u8]) -> Guess {
     let salt = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
     let mut output = [0; 32];
     // The cost comes from a hash that was parsed, so neither step fails.

@@ -206,7 +206,7 @@ impl TopicNames {
         match self.topic(state, name) {
             Ok(topic) if permissions.is_some_and(|s| s.may(action, AccessTarget::Topic(topic))) => Ok(topic),
             Err(NameError::Invalid) => Err(NameError::Invalid.into()),
-            Err(NameError::Unknown) if self.may_where(state, permissions, action, name) => {
+            Err(NameError::Unknown) if self.may_on_name(state, permissions, action, name) => {
                 Err(NameError::Unknown.into())
             }
             Ok(_) | Err(NameError::Unknown) => Err(TopicAccessError::Forbidden),
@@ -214,7 +214,7 @@ impl TopicNames {
     }
 
     /// Whether `permissions` would allow the action on a topic of this name, if there were one.
-    pub fn may_where(
+    pub fn may_on_name(
         &self,
         state: &CatalogState,
         permissions: Option<&Permissions<'_>>,

@@ -86,7 +86,7 @@ impl Backup {
             let outcome = if objects.is_empty() && !lacks_manifest {
                 "all of this is repaired now, so run the check again"
             } else {
-                self.ask_backup_leader(RepairRequest { objects }).await?;
+                self.call_backup_leader(RepairRequest { objects }).await?;
                 "not all of this could be repaired. The members upload what new restore points need. The restore \
                  points with the damage need SKIP DAMAGED, and fail this check until they expire"
             };

@@ -55,7 +55,7 @@ impl Drops {
         }
         let calls = by_range.into_iter().map(|(range, topics)| async move {
             let request = CloseRequest { range: range.0, topics };
-            Result::Ok((range, backup.ask(backup.leader_of(range).await?, request).await?))
+            Result::Ok((range, backup.call(backup.leader_of(range).await?, request).await?))
         });
         for (range, response) in join_all(calls).await.into_iter().flatten() {
             drops.closed.insert(range);

@@ -135,7 +135,7 @@ impl Backup {
         let mut why = "the round is still running".to_owned();
         let attempts = async {
             loop {
-                match self.ask_backup_leader(request).await {
+                match self.call_backup_leader(request).await {
                     Err(BackupError::Unavailable(reason)) => why = reason,
                     result => return result,
                 }

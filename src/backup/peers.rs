@@ -60,21 +60,21 @@ impl Backup {
         .await
     }
 
-    pub(crate) async fn ask_backup_leader<C: Call>(&self, request: C) -> Result<C::Response> {
-        self.ask(self.leader_of(SYSTEM_RANGE).await?, request).await
+    pub(crate) async fn call_backup_leader<C: Call>(&self, request: C) -> Result<C::Response> {
+        self.call(self.leader_of(SYSTEM_RANGE).await?, request).await
     }
 
-    pub(crate) async fn ask<C: Call>(&self, node: NodeId, request: C) -> Result<C::Response> {
+    pub(crate) async fn call<C: Call>(&self, node: NodeId, request: C) -> Result<C::Response> {
         let request = request.into_kind();
         let response = if node == self.broker.node() {
             self.respond(request)
         } else {
-            self.ask_remote(node, request).boxed()
+            self.call_remote(node, request).boxed()
         };
         C::Response::decode(response.await?).map_err(BackupError::unavailable)
     }
 
-    async fn ask_remote(&self, node: NodeId, request: Kind) -> Result<Bytes> {
+    async fn call_remote(&self, node: NodeId, request: Kind) -> Result<Bytes> {
         let member = self.name_of(node);
         let request = Request::Backup(BackupRequest { kind: Some(request) }.encode_to_vec().into());
         let sent = self.broker.forward().request_stream(node, request, REQUEST_TIMEOUT);

@@ -163,6 +163,6 @@ impl Repair<'_> {
         let topic = self.backup.broker.catalog().view().stored_topic(id.topic)?.clone();
         let partition = PartitionAddress::all_of(&topic).nth(id.index as usize)?;
         let leader = self.backup.leader_of(RangeId(partition.range)).await.ok()?;
-        self.backup.ask(leader, RunQuery { partition, run }).await.ok()
+        self.backup.call(leader, RunQuery { partition, run }).await.ok()
     }
 }

@@ -205,14 +205,14 @@ pub(crate) async fn run(backup: Arc<Backup>) {
         let restore = backup.wait_for(|| backup.own_restore()).await;
         let id = restore.spec.id;
         tokio::select! {
-            () = carry_out(&backup, &restore).boxed() => {}
+            () = execute(&backup, &restore).boxed() => {}
             () = backup.wait_for(|| backup.own_restore().is_none_or(|now| now.spec.id != id).then_some(())) => {}
         }
         backup.status.lock().restore = RestoreProgress::default();
     }
 }
 
-async fn carry_out(backup: &Arc<Backup>, restore: &Restore) {
+async fn execute(backup: &Arc<Backup>, restore: &Restore) {
     let id = restore.spec.id;
     tracing::info!(%id, topics = restore.topics.len(), point = datetime(restore.spec.point_ms), "restoring from the backup");
     let last = fill(backup, restore).await.unwrap_or_else(|error| {

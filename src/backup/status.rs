@@ -35,7 +35,7 @@ impl Backup {
     }
 
     async fn query_status(&self, query: StatusQuery) -> Result<Status> {
-        within(STATUS_TIMEOUT, "the catalog's leader", self.ask_backup_leader(query)).await
+        within(STATUS_TIMEOUT, "the catalog's leader", self.call_backup_leader(query)).await
     }
 
     /// The status on this member. It is empty unless the member leads the catalog, or has just lost that leadership.

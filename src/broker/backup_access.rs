@@ -207,7 +207,7 @@ impl BackupAccess {
         let set = |(id, committed)| ReaderChange::SetIf(id, None, committed);
         let changes = committed_offsets.into_iter().map(set).collect();
         match self.change_offsets(database, reader, account, changes).await {
-            Err(OffsetStoreError::Moved) => Ok(()),
+            Err(OffsetStoreError::Conflict) => Ok(()),
             result => result,
         }
     }

@@ -199,7 +199,7 @@ impl OffsetTable {
             _ => true,
         };
         if !changes.iter().all(holds) {
-            return OffsetChangeResult::Moved;
+            return OffsetChangeResult::Conflict;
         }
         let more = growth(name, reader, &changes);
         let before = reader.map(|reader| charge(name, reader)).unwrap_or_default();

@@ -134,12 +134,12 @@ impl Hosting {
     }
 
     /// A signal that fires whenever a replica on this node has applied a split.
-    pub fn splits_passed(&self) -> watch::Receiver<()> {
+    pub fn splits_applied(&self) -> watch::Receiver<()> {
         self.machines.stored_ranges.changed()
     }
 
     /// Whether this node's replica of `parent` is running, and has given up the partitions of `child` for good.
-    pub fn has_passed(&self, parent: RangeId, child: RangeId) -> bool {
+    pub fn has_applied_split(&self, parent: RangeId, child: RangeId) -> bool {
         self.ranges
             .get(parent)
             .is_some_and(|replica| replica.view.saved_child.load(Acquire) >= child.0)

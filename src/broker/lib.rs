@@ -208,7 +208,7 @@ pub enum OffsetStoreError {
     Propose(#[from] ProposeError),
     /// Invalid: the reader's committed offset was changed concurrently.
     #[error("the reader's committed offset was changed by another client")]
-    Moved,
+    Conflict,
     /// Invalid: the committed offsets would exceed their account's memory limit.
     #[error("too many committed offsets are stored for this user; delete unused readers or groups")]
     NoCapacity,

@@ -293,7 +293,7 @@ impl Machine for PartitionMachine {
             Some(RangeCommand::Append(append)) => response.verdicts = self.append(at, &append, &command),
             Some(RangeCommand::TrimLogStart(trims)) => response.log_starts = self.trim(&trims),
             Some(RangeCommand::ChangeOffsets { term: Some(term), .. }) if term != at.term => {
-                response.committed_offsets = Some(OffsetChangeResult::Moved);
+                response.committed_offsets = Some(OffsetChangeResult::Conflict);
             }
             Some(RangeCommand::ChangeOffsets {
                 database,

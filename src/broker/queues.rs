@@ -53,7 +53,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use waiting::WaitingLines;
+use waiting::WaitQueues;
 
 /// Maximum number of records that one request acquires, reads or lists.
 pub const MAX_RECORDS: usize = 10_000;
@@ -112,7 +112,7 @@ pub struct Queues {
     follower_reads: Arc<FollowerReads>,
     forward: Forward,
     routes: Routes,
-    waiting: WaitingLines,
+    waiting: WaitQueues,
 }
 
 impl Queues {
@@ -135,7 +135,7 @@ impl Queues {
             follower_reads,
             forward: parts.forward.clone(),
             routes: parts.routes.clone(),
-            waiting: WaitingLines::default(),
+            waiting: WaitQueues::default(),
         });
         let weak = Arc::downgrade(&queues);
         let stop = machines.stop.clone();

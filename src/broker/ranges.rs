@@ -233,7 +233,7 @@ impl Ranges {
     }
 
     /// The topic of a partition, and this node's replica of the partition's range.
-    pub(super) fn holder_of(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
+    pub(super) fn topic_and_replica(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
         let topic = self.catalog.view().stored_topic(id.topic)?.clone();
         let replica = self.get(*topic.partitions.get(id.index as usize)?)?;
         Some((topic, replica))

@@ -19,10 +19,10 @@ const AVERAGING_TIME: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct UsageMeter {
     is_changed: AtomicBool,
-    measured: Mutex<(RangeUsage, Option<Window>)>,
+    measured: Mutex<(RangeUsage, Option<AveragingWindow>)>,
 }
 
-struct Window {
+struct AveragingWindow {
     /// The term in which this node leads, and the range's last child. A change of either begins a new window.
     tenure: (Option<u64>, u32),
     begun: Instant,
@@ -51,11 +51,11 @@ impl UsageMeter {
             now.filter(|now| now.serves_here).map(|now| now.term),
             view.saved_child.load(Relaxed),
         );
-        let is_over = |window: &Window| window.tenure != tenure || window.begun.elapsed() >= AVERAGING_TIME;
+        let is_over = |window: &AveragingWindow| window.tenure != tenure || window.begun.elapsed() >= AVERAGING_TIME;
         let is_due = window.as_ref().is_none_or(is_over);
         if is_due {
             let ended = window.take().filter(|window| window.tenure == tenure);
-            let rates = ended.map(|Window { begun, totals, .. }| {
+            let rates = ended.map(|AveragingWindow { begun, totals, .. }| {
                 let bytes = logs
                     .iter()
                     .map(|(id, log)| total(log).saturating_sub(*totals.get(id).unwrap_or(&0)));
@@ -67,7 +67,7 @@ impl UsageMeter {
                 .iter()
                 .map(|(id, log)| (*id, total(log)))
                 .filter(|(_, total)| *total > 0);
-            *window = Some(Window {
+            *window = Some(AveragingWindow {
                 tenure,
                 begun: Instant::now(),
                 totals: totals.collect(),

@@ -84,7 +84,7 @@ pub struct MemoryPressure {
 pub struct BytePool {
     budget: usize,
     free: Arc<Semaphore>,
-    beyond: Arc<Semaphore>,
+    overdraft: Arc<Semaphore>,
     waiting: Arc<Mutex<Waiters>>,
     all_shares: Arc<ShareTable>,
     /// The shares that limit this view of the pool. See [`Self::for_holder`].
@@ -106,7 +106,7 @@ pub struct BytePermit {
     permits: Option<OwnedSemaphorePermit>,
     shares: SharePermits,
     /// Set if this is the one permit that may exceed the budget. `permits` then covers fewer than `bytes`.
-    beyond: Option<OwnedSemaphorePermit>,
+    overdraft: Option<OwnedSemaphorePermit>,
 }
 
 impl BytePool {
@@ -114,7 +114,7 @@ impl BytePool {
         Self {
             budget,
             free: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
-            beyond: Arc::new(Semaphore::new(1)),
+            overdraft: Arc::new(Semaphore::new(1)),
             waiting: Arc::default(),
             all_shares: Arc::default(),
             shares: Shares::default(),
@@ -170,7 +170,7 @@ impl BytePool {
             bytes,
             permits: Some(permits),
             shares,
-            beyond: None,
+            overdraft: None,
         })
     }
 
@@ -197,7 +197,7 @@ impl BytePool {
         let count = u32::try_from(bytes).unwrap_or(u32::MAX);
         let earlier = permit.shares.source();
         let shares = earlier.as_ref().unwrap_or(&self.shares);
-        if permit.beyond.is_some() {
+        if permit.overdraft.is_some() {
             // A permit that already exceeds the budget grows without taking more from the pool.
         } else if let Some((of_shares, more)) = self.try_acquire(shares, count) {
             permit.add(of_shares, more);
@@ -213,7 +213,7 @@ impl BytePool {
             tokio::select! {
                 biased;
                 (of_shares, Ok(more)) = Box::pin(within) => permit.add(of_shares, more),
-                beyond = self.beyond.clone().acquire_owned() => permit.beyond = beyond.ok(),
+                overdraft = self.overdraft.clone().acquire_owned() => permit.overdraft = overdraft.ok(),
             }
         }
         permit.bytes += bytes;
@@ -248,7 +248,7 @@ impl BytePermit {
             self.add(other.shares, more);
         }
         self.bytes += other.bytes;
-        self.beyond = self.beyond.or(other.beyond);
+        self.overdraft = self.overdraft.or(other.overdraft);
         self
     }
 
@@ -263,7 +263,7 @@ impl BytePermit {
         self.shares.shrink_to(bytes);
         let within = self.permits.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         if within >= bytes {
-            self.beyond = None;
+            self.overdraft = None;
             drop(self.permits.as_mut().and_then(|permits| permits.split(within - bytes)));
         }
     }

@@ -35,7 +35,7 @@ struct OpenConnections {
     /// Evicted connections that have not ended yet. They count against neither the port nor their address.
     evicted: usize,
     /// Connections that began unauthenticated, oldest first. Some may have authenticated since.
-    newcomers: BTreeMap<u64, (IpAddr, OpenConnection)>,
+    unauthenticated_connections: BTreeMap<u64, (IpAddr, OpenConnection)>,
     /// Bytes received and sent by closed connections.
     bytes: (u64, u64),
 }
@@ -96,26 +96,26 @@ impl ConnectionRegistry {
         }
         let number = open.next;
         if !activity.is_admitted() {
-            if open.newcomers.len() >= self.limits.unauthenticated {
+            if open.unauthenticated_connections.len() >= self.limits.unauthenticated {
                 open.forget_admitted();
             }
-            if open.newcomers.len() >= self.limits.unauthenticated {
+            if open.unauthenticated_connections.len() >= self.limits.unauthenticated {
                 // Spare connections whose authentication is in progress.
                 let silent = open
-                    .newcomers
+                    .unauthenticated_connections
                     .iter()
                     .find(|(_, (_, (activity, _)))| activity.open() == 0);
                 let Some((&silent, (_, (_, close)))) = silent else {
                     return refused(CloseReason::Unauthenticated);
                 };
                 close.cancel();
-                open.newcomers.remove(&silent);
+                open.unauthenticated_connections.remove(&silent);
                 self.closed(CloseReason::Unauthenticated);
                 self.log.log_limited(|more| {
                     tracing::warn!(more, "idle connection closed: too many connections are authenticating")
                 });
             }
-            open.newcomers
+            open.unauthenticated_connections
                 .insert(number, (address, (activity.clone(), close.clone())));
         }
         open.by_address.entry(address).or_default().insert(number);
@@ -149,7 +149,9 @@ impl ConnectionRegistry {
         let (received, sent) = open.traffic();
         let metrics = &self.metrics;
         metrics.connections.set(open.by_number.len() as i64);
-        metrics.connections_unauthenticated.set(open.newcomers.len() as i64);
+        metrics
+            .connections_unauthenticated
+            .set(open.unauthenticated_connections.len() as i64);
         metrics.received_bytes.inner().store(received, Relaxed);
         metrics.sent_bytes.inner().store(sent, Relaxed);
         metrics
@@ -304,15 +306,18 @@ impl OpenConnections {
     /// charged to no tenant, so they must not use up the capacity that the tenants' shares leave free.
     fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
         self.forget_admitted();
-        let evicted = self.newcomers.iter().find(|(_, (address, (activity, _)))| {
-            only.is_none_or(|only| only == *address) && activity.open() == 0 && activity.try_evict()
-        });
+        let evicted = self
+            .unauthenticated_connections
+            .iter()
+            .find(|(_, (address, (activity, _)))| {
+                only.is_none_or(|only| only == *address) && activity.open() == 0 && activity.try_evict()
+            });
         let Some((&number, &(address, (_, ref close)))) = evicted else {
             return false;
         };
         close.cancel();
         self.evicted += 1;
-        self.newcomers.remove(&number);
+        self.unauthenticated_connections.remove(&number);
         self.leave_address(address, number);
         true
     }
@@ -333,7 +338,8 @@ impl OpenConnections {
     }
 
     fn forget_admitted(&mut self) {
-        self.newcomers.retain(|_, (_, (activity, _))| !activity.is_admitted());
+        self.unauthenticated_connections
+            .retain(|_, (_, (activity, _))| !activity.is_admitted());
     }
 }
 
@@ -347,7 +353,7 @@ impl Drop for ConnectionSlot {
             open.bytes.1 += sent;
             open.evicted -= usize::from(activity.is_evicted());
         }
-        open.newcomers.remove(&self.number);
+        open.unauthenticated_connections.remove(&self.number);
         open.leave_address(self.address, self.number);
     }
 }

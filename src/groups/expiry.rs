@@ -68,7 +68,7 @@ impl Coordinator {
     /// Like [`Self::expire`], but with the given retention of offsets. `None` keeps all offsets.
     async fn sweep(&self, now_ms: i64, retention: Option<Duration>) {
         self.remove_moved();
-        for (group_scope, (_, term)) in self.placement.coordinated_group_scopes() {
+        for (group_scope, (_, term)) in self.placement.coordinated_scopes() {
             if let Err(error) = self.expire_groups(group_scope, term, now_ms, retention).await {
                 tracing::info!(%error, "can't delete expired groups, will retry");
             }
@@ -163,7 +163,7 @@ impl Coordinator {
             .change_in(term, group_scope.storage_id(), &name, changes)
             .await
         {
-            Err(OffsetStoreError::Moved) => return Ok(false),
+            Err(OffsetStoreError::Conflict) => return Ok(false),
             changed => changed?,
         }
 

@@ -145,7 +145,7 @@ impl GroupPlacement {
     }
 
     /// The group scopes whose stored groups this node coordinates.
-    pub(super) fn coordinated_group_scopes(&self) -> BTreeMap<Scope, CoordinatorTerm> {
+    pub(super) fn coordinated_scopes(&self) -> BTreeMap<Scope, CoordinatorTerm> {
         let group_scopes = self.group_scopes(Scope::Store).into_iter();
         let led = group_scopes.filter_map(|group_scope| Some((group_scope, self.leadership(group_scope).ok()?)));
         led.filter(|(_, (range, _))| *range != SYSTEM_RANGE).collect()

@@ -108,7 +108,7 @@ impl From<OffsetStoreError> for GroupError {
     fn from(error: OffsetStoreError) -> Self {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
-            OffsetStoreError::Moved => Self::CoordinatorNotAvailable,
+            OffsetStoreError::Conflict => Self::CoordinatorNotAvailable,
             OffsetStoreError::NoCapacity => Self::NoCapacityForOffsets,
             OffsetStoreError::NoDatabase => Self::NotCoordinator,
         }

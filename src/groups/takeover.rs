@@ -39,7 +39,7 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
     drop(groups);
     let mut loaded = BTreeMap::new();
     while let Some(groups) = coordinator.upgrade() {
-        let coordinated = groups.placement.coordinated_group_scopes();
+        let coordinated = groups.placement.coordinated_scopes();
         loaded.retain(|group_scope, term| coordinated.get(group_scope) == Some(term));
         for (&group_scope, &term) in &coordinated {
             if !loaded.contains_key(&group_scope) && groups.load_all(group_scope).await.is_ok() {

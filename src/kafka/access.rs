@@ -144,9 +144,9 @@ impl<'s> Access<'s> {
     }
 
     /// True if the caller would have the permission to `action` on a topic of this name.
-    pub(crate) fn may_where(&self, action: Action, name: &str) -> bool {
+    pub(crate) fn may_on_name(&self, action: Action, name: &str) -> bool {
         let names = &self.names;
-        names.may_where(self.state, self.permissions.as_ref(), action, name)
+        names.may_on_name(self.state, self.permissions.as_ref(), action, name)
     }
 
     /// Finds a topic by id and checks the permission to `action`. A client that knows the id knows that the topic
@@ -280,7 +280,7 @@ impl<'s> Access<'s> {
     pub(crate) fn refused(&self, action: Action, what: &str, error: ResponseError) -> ResponseError {
         let call = self.call;
         let permissions_version = self.state.progress().permissions_version;
-        call.peer.denied_by.lock().get_or_insert(permissions_version);
+        call.peer.denied_at_version.lock().get_or_insert(permissions_version);
         if call.peer.refusals.is_new((call.api.key as i16, what)) {
             let line = format!("{:?}: {action:?} {what}", call.api.key);
             call.shared

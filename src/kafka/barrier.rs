@@ -26,8 +26,8 @@ pub(crate) async fn before(call: &KafkaCall) -> Result<(), RequestError> {
 /// Runs after the handler of each request. Fails if the handler has denied something by permissions that may be
 /// outdated.
 pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
-    let denied_by = call.peer.denied_by.lock().take();
-    if let Some(permissions_version) = denied_by
+    let denied_at_version = call.peer.denied_at_version.lock().take();
+    if let Some(permissions_version) = denied_at_version
         && call.api.consistency != Consistency::Confirmed
         && !Box::pin(call.catalog().confirms_denial(permissions_version)).await
     {

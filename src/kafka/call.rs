@@ -89,12 +89,12 @@ impl KafkaPeer {
             ended: CancellationToken::new(),
             disconnected: CancellationToken::new(),
             refusals: RepeatFilter::default(),
-            denied_by: Mutex::default(),
+            denied_at_version: Mutex::default(),
             refused_batches: RefusedBatches::default(),
             redirects: Redirects::default(),
             subscribed: SubscribedNames::default(),
             share_sessions: ShareSessions::default(),
-            fetch_turn: AtomicUsize::new(0),
+            next_fetch_index: AtomicUsize::new(0),
             library: OnceLock::new(),
         }
     }
@@ -152,7 +152,7 @@ pub(crate) struct KafkaPeer {
     /// Denials that were logged already.
     pub refusals: RepeatFilter,
     /// The version of the permissions at the first denial of the running request, if anything was denied.
-    pub denied_by: Mutex<Option<u64>>,
+    pub denied_at_version: Mutex<Option<u64>>,
     /// The refused batches that the producers of this connection must send again.
     pub refused_batches: RefusedBatches,
     pub redirects: Redirects,
@@ -160,7 +160,7 @@ pub(crate) struct KafkaPeer {
     pub share_sessions: ShareSessions,
     /// The index of the partition at which the connection's next fetch begins. Used only for fetches that have no
     /// session and are limited by a quota.
-    pub fetch_turn: AtomicUsize,
+    pub next_fetch_index: AtomicUsize,
     /// The client library, as the connection's first ApiVersions request named it.
     pub library: OnceLock<ClientLibrary>,
 }

@@ -79,7 +79,7 @@ pub(super) async fn respond<Q: GroupRequest>(
 
 /// The coordinator of each group in the request; `None` stands for this node. Empty if the request is never forwarded.
 fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<NodeId>> {
-    if call.is_forwarded || !call.broker().forward().reaches_others() {
+    if call.is_forwarded || !call.broker().forward().has_peers() {
         return Vec::new();
     }
     let state = call.view();
@@ -151,7 +151,7 @@ pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, Requ
 }
 
 fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, GroupError> {
-    if call.is_forwarded || !call.broker().forward().reaches_others() {
+    if call.is_forwarded || !call.broker().forward().has_peers() {
         return Ok(Vec::new());
     }
     let state = call.view();

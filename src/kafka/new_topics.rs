@@ -90,7 +90,7 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         let count = counts
             .entry(database)
             .or_insert_with(|| database.map_or(0, |id| state.topics_in(id).count()));
-        if !access.may_where(Action::Create, name) {
+        if !access.may_on_name(Action::Create, name) {
             let error = access.refused(Action::Create, name, ResponseError::TopicAuthorizationFailed);
             not_created.insert(name.clone(), error);
         } else if *count >= max as usize {

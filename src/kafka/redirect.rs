@@ -54,7 +54,7 @@ impl Redirects {
 
     /// Whether to refuse this request in order to redirect the client to `leader`, to which this member lost a
     /// leadership at `lost`. Each loss causes one redirect, which lasts `NOTICE_TIME`.
-    fn gives_notice(&self, request: Repeatable, leader: NodeId, lost: Instant) -> bool {
+    fn should_redirect(&self, request: Repeatable, leader: NodeId, lost: Instant) -> bool {
         let mut notices = self.notices.lock();
         match notices.get(&(request, leader)) {
             Some(began) if began.elapsed() < NOTICE_TIME => return true,
@@ -90,7 +90,7 @@ impl KafkaCall {
             return false;
         };
         let lost = self.broker().routes().table().lost_leadership_to(leader);
-        lost.is_some_and(|lost| self.peer.redirects.gives_notice(request, leader, lost))
+        lost.is_some_and(|lost| self.peer.redirects.should_redirect(request, leader, lost))
     }
 
     /// Whether the response for a stored batch names `leader` as a hint (KIP-951). A producer without idempotence gets
@@ -123,7 +123,7 @@ mod tests {
         let redirects = Redirects::default();
         for _ in 0..2 {
             let lost = Instant::now();
-            let is_refused = || redirects.gives_notice(Repeatable::Heartbeat, NodeId(2), lost);
+            let is_refused = || redirects.should_redirect(Repeatable::Heartbeat, NodeId(2), lost);
             assert!(!is_refused());
             advance(NOTICE_PERIOD.start).await;
             assert!(is_refused());

@@ -120,7 +120,7 @@ impl FileCache {
     }
 
     /// Syncs the directory if files were created.
-    pub fn sync_names(&self) -> io::Result<()> {
+    pub fn sync_dir_if_changed(&self) -> io::Result<()> {
         if self.named.swap(false, Ordering::AcqRel) {
             self.sync_dir()?;
         }

@@ -59,7 +59,7 @@ pub use rewrite::{OnRead, RewriteError, RewriteResult};
 pub use scrub::Scrubbed;
 pub use shared::LogHealth;
 pub use times::UNKNOWN_TIME;
-pub use transfer::{CopyMark, decode_chunk, has_lost_times};
+pub use transfer::{TransferMark, decode_chunk, has_lost_times};
 
 use bytes::{Buf, Bytes};
 use record::{BatchHeader, HEADER_LEN, empty_batch};

@@ -307,7 +307,7 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
         }
         done
     })?;
-    shared.files.sync_names()
+    shared.files.sync_dir_if_changed()
 }
 
 pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {

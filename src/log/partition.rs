@@ -320,7 +320,7 @@ impl PartitionLog {
 
     /// The log start that retention by append time and by size would set at `now_ms`. It deletes whole segments. The
     /// active segment can expire by time, if its newest batch is old enough, but not by size.
-    pub fn retention_point(&self, now_ms: i64, retain_ms: Option<u64>, retain_bytes: Option<u64>) -> Offset {
+    pub fn retention_start(&self, now_ms: i64, retain_ms: Option<u64>, retain_bytes: Option<u64>) -> Offset {
         let segments = self.segments();
         let mut point = self.log_start();
         let mut size = segments.iter().map(|(.., len)| len).sum::<u64>();

@@ -173,7 +173,7 @@ impl LogContext {
 
     /// Notifies the writer thread of an append. `log` is the partition, or `None` if the partition is already queued.
     pub fn appended(&self, log: Option<Arc<PartitionLog>>) {
-        let mut wake = self.is_much();
+        let mut wake = self.is_round_due();
         if let Some(log) = log {
             let mut queue = self.queue.lock();
             queue.logs.push(log);
@@ -187,7 +187,7 @@ impl LogContext {
         }
     }
 
-    fn is_much(&self) -> bool {
+    fn is_round_due(&self) -> bool {
         self.unwritten.load(Ordering::Acquire) >= self.round_bytes.load(Ordering::Acquire)
     }
 
@@ -202,7 +202,7 @@ impl LogContext {
                 None => self.queue_changed.wait(&mut queue),
                 Some(since) => {
                     let until = since + ROUND_WAIT;
-                    if closing || self.is_much() || self.queue_changed.wait_until(&mut queue, until) {
+                    if closing || self.is_round_due() || self.queue_changed.wait_until(&mut queue, until) {
                         queue.since = None;
                         self.round_bytes.store(round_bytes(0, &self.config), Ordering::Release);
                         return Some(std::mem::take(&mut queue.logs));

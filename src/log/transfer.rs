@@ -21,16 +21,16 @@ mod proto {
 
 /// How far a log was compacted when the transfer of its batches to another member began.
 #[derive(Clone, Copy, Debug)]
-pub struct CopyMark {
+pub struct TransferMark {
     rewrites: u32,
     compacted_end: Offset,
 }
 
 impl PartitionLog {
     /// Records how far the log is compacted. Call this before reading the first chunk of a transfer.
-    pub fn copy_mark(&self) -> CopyMark {
+    pub fn transfer_mark(&self) -> TransferMark {
         let state = self.state.lock();
-        CopyMark {
+        TransferMark {
             rewrites: state.rewrites,
             compacted_end: state.compacted_end(),
         }
@@ -38,7 +38,7 @@ impl PartitionLog {
 
     /// Whether compaction has overtaken the transfer that began at `mark`. The chunks read since then may contain a
     /// deleted key, but lack its tombstone.
-    pub fn has_overtaken(&self, mark: CopyMark) -> bool {
+    pub fn has_overtaken(&self, mark: TransferMark) -> bool {
         let state = self.state.lock();
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
     }

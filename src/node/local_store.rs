@@ -188,7 +188,7 @@ impl LocalStore {
             config: settings.broker.scrub,
             rounds: broker.metrics().data_dir_scrub_rounds.clone(),
         };
-        tasks::spawn_in(&mut tasks, "folder-scrubber", scrubber.run(report));
+        tasks::spawn_in(&mut tasks, "data-dir-scrubber", scrubber.run(report));
         Ok(Self {
             id,
             broker,

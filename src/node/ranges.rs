@@ -84,8 +84,8 @@ pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, 
 
 async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, membership: Option<Membership>) {
     let mut changed = broker.catalog().changed();
-    let mut passed = broker.hosting.splits_passed();
-    let mut leaving = MovedRanges::default();
+    let mut passed = broker.hosting.splits_applied();
+    let mut leaving = ReassignedRanges::default();
     let mut removals = storage::clock::ticks(REMOVAL_INTERVAL);
     // Run once immediately: the catalog and the splits may have changed since the node first started its ranges.
     changed.mark_changed();
@@ -116,7 +116,7 @@ type LastEntry = Option<(u64, u64)>;
 
 /// Ranges that are being reassigned from this node to other members.
 #[derive(Default)]
-struct MovedRanges {
+struct ReassignedRanges {
     /// Ranges that are stable without this node, each with the time since when, and with its last local entry.
     settled: BTreeMap<RangeId, (Instant, LastEntry)>,
     /// The settled ranges for which a warning was logged that the other replicas still need the local data.
@@ -129,7 +129,7 @@ struct MovedRanges {
     kept: BTreeSet<RangeId>,
 }
 
-impl MovedRanges {
+impl ReassignedRanges {
     fn stopped(&self) -> BTreeSet<RangeId> {
         &self.removing | &self.kept
     }
@@ -203,7 +203,7 @@ impl MovedRanges {
 }
 
 /// Completes removals that were interrupted by the last stop. Call it before the ranges start.
-pub async fn remove_rest(host: &RangeHost, meta: &MetaStore) -> anyhow::Result<()> {
+pub async fn finish_removals(host: &RangeHost, meta: &MetaStore) -> anyhow::Result<()> {
     for id in given_up(meta)? {
         host.forget(id).await?;
         // Only the checkpoint is removed here. Opening the partition logs then deletes the files that have no
@@ -278,7 +278,7 @@ mod tests {
         let _held = checkpoints.recv().await.unwrap();
 
         let due = [1, 2].map(|id| (RangeId(id), host.last(RangeId(id))));
-        let mut leaving = MovedRanges::default();
+        let mut leaving = ReassignedRanges::default();
         leaving.stop(&host, due.into()).await;
         assert_eq!(leaving.stopped(), [RangeId(2)].into());
         assert!(host.range(RangeId(1)).is_some(), "it goes on until it can be stopped");

@@ -311,7 +311,7 @@ impl LocalStore {
             match (&members.no_majority, disk) {
                 _ if !*serving.borrow() => Err("the node is starting or stopping".to_owned()),
                 (Some(missing), _) => Err(format!("no majority, so nothing can be stored: {missing}")),
-                (None, Some(disk)) if members.steps_back => Err(disk),
+                (None, Some(disk)) if members.avoids_clients => Err(disk),
                 _ if broker.catalog().lags() => Err("the catalog lags behind that of the other members".to_owned()),
                 (None, disk) => {
                     if let (Readiness::InSync, Some(membership)) = (wanted, &membership) {

@@ -3,7 +3,7 @@
 use super::command;
 use super::grammar::{expected, is_keyword};
 use super::names::Names;
-use super::text::harmless;
+use super::text::escape_for_terminal;
 use ql::{SourceWord, SourceWordKind, source_words};
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::{CmdKind, Highlighter};
@@ -84,7 +84,7 @@ impl Completer for Assistant {
                 let names = self.names.of(next, typed, namespace(&script)).into_iter();
                 // Completions are printed without escaping, and a group can have any name. Skip names with control
                 // characters.
-                let names = names.filter(|name| begins(name, typed) && harmless(name) == name.as_str());
+                let names = names.filter(|name| begins(name, typed) && escape_for_terminal(name) == name.as_str());
                 found.extend(names.map(|name| {
                     let space = if name.ends_with('.') { "" } else { " " };
                     pair(name, space)

@@ -1,11 +1,11 @@
 //! `READ FROM .. FOLLOW`: shows the last messages, then new ones as they arrive. The shell repeats
 //! `READ .. AFTER [..] WAIT ..` to get the new messages.
 
-use super::place::split_span;
+use super::error_span::split_span;
 use super::response::{JsonResponse, Part, parts};
 use super::store::JSON;
 use super::table::message;
-use super::text::{harmless, shown};
+use super::text::{escape_for_terminal, shown};
 use super::{ScriptTarget, Shell, StoreError};
 use ql::{SourceWord, SourceWordKind, Value, source_words};
 use std::io::Write;
@@ -169,7 +169,7 @@ impl Shell {
                 response => return response,
             };
             if !reported {
-                let _ = writeln!(errors, "{}; trying again", harmless(&error.to_string()));
+                let _ = writeln!(errors, "{}; trying again", escape_for_terminal(&error.to_string()));
                 reported = true;
             }
             match &self.interrupts {
@@ -197,7 +197,7 @@ impl Shell {
             Part::Value(value) => shown(&value),
             Part::Other(text) => text.to_owned(),
         };
-        let lines = parts(response).map(|part| harmless(&line(part)).trim_end().to_owned() + "\n");
+        let lines = parts(response).map(|part| escape_for_terminal(&line(part)).trim_end().to_owned() + "\n");
         lines.collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::remote::Formation;
 use super::store::{ScriptTarget, StoreError, TEXT};
-use super::text::harmless;
+use super::text::escape_for_terminal;
 use super::{Shell, ShellOutcome};
 use cluster::catalog::identifier::Identifier;
 use ql::Value;
@@ -53,7 +53,7 @@ impl Shell {
             };
             match self.formation(members) {
                 Formation::Formed if !has_declared => {
-                    eprintln!("note: {}", harmless(&why));
+                    eprintln!("note: {}", escape_for_terminal(&why));
                     println!("the store is formed: all members have joined before");
                     return ShellOutcome::Done;
                 }
@@ -62,12 +62,12 @@ impl Shell {
                 _ => {}
             }
             if why != printed {
-                eprintln!("waiting: {}", harmless(&why));
+                eprintln!("waiting: {}", escape_for_terminal(&why));
                 printed = why;
             }
             thread::sleep(POLL_INTERVAL);
         };
-        eprintln!("the store is not formed: {}", harmless(&failure));
+        eprintln!("the store is not formed: {}", escape_for_terminal(&failure));
         ShellOutcome::Failed
     }
 

@@ -5,7 +5,7 @@ use super::editor::Assistant;
 use super::interrupt::Interrupts;
 use super::names::Names;
 use super::store::TEXT;
-use super::text::{harmless, shown};
+use super::text::{escape_for_terminal, shown};
 use super::{ScriptTarget, Shell, ShellOutcome, StoreError, response};
 use cluster::catalog::identifier::Identifier;
 use ql::{SourceWordKind, Value, source_words};
@@ -114,7 +114,7 @@ impl Shell {
         self.plain_database = store
             .field("kafka_plain_names")
             .as_str()
-            .map(|name| harmless(name).into_owned());
+            .map(|name| escape_for_terminal(name).into_owned());
         let version = match store.field("version") {
             Value::None => String::new(),
             version => format!(", version {}", shown(version)),
@@ -126,7 +126,7 @@ impl Shell {
             count => format!(", one of {count} members"),
         };
         let greeting = format!("Connected to tessaridb at {}{version}{members}.", self.store.name());
-        Ok(harmless(&greeting).into_owned())
+        Ok(escape_for_terminal(&greeting).into_owned())
     }
 
     /// Whether the user sees a part of the store only.

@@ -11,13 +11,13 @@
 mod command;
 mod confirm;
 mod editor;
+mod error_span;
 mod follow;
 mod form;
 mod grammar;
 mod interactive;
 mod interrupt;
 mod names;
-mod place;
 mod prompt;
 mod remote;
 mod response;
@@ -225,7 +225,7 @@ impl Shell {
         if !can_ask() {
             return false;
         }
-        eprintln!("{}: {}", remote.address(), text::harmless(why));
+        eprintln!("{}: {}", remote.address(), text::escape_for_terminal(why));
         let Some(user) = remote.user().or_else(prompt::ask_user) else {
             return false;
         };

@@ -1,6 +1,6 @@
 //! The namespace and database that `USE` selected. Each script starts with them, as the server keeps no session.
 
-use super::place::split_span;
+use super::error_span::split_span;
 use ql::ast::{Declaration, Statement};
 use std::collections::BTreeMap;
 

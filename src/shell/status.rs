@@ -2,7 +2,7 @@
 
 use super::interrupt::run_within;
 use super::table::Row;
-use super::text::{harmless, shown};
+use super::text::{escape_for_terminal, shown};
 use super::{Shell, StoreError};
 use ql::Value;
 use std::fmt::Write;
@@ -36,7 +36,7 @@ impl Shell {
                 health.status
             }
             Err(error) => {
-                eprintln!("{}", harmless(&error.to_string()));
+                eprintln!("{}", escape_for_terminal(&error.to_string()));
                 EXIT_DOWN
             }
         }
@@ -58,7 +58,7 @@ impl Shell {
             "degraded" => (1, "something needs attention"),
             _ => (EXIT_DOWN, "the store is down"),
         };
-        let mut out = format!("{}: {state}\n\n", harmless(&self.store.name()));
+        let mut out = format!("{}: {state}\n\n", escape_for_terminal(&self.store.name()));
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
             out += &reassignments(node.field("moves"));
@@ -67,13 +67,16 @@ impl Shell {
             } else {
                 ""
             };
-            out += &format!("\nstore version {}{held}\n", harmless(&text(node, "store_version")));
+            out += &format!(
+                "\nstore version {}{held}\n",
+                escape_for_terminal(&text(node, "store_version"))
+            );
         }
         if *health.field("backup_lag") != Value::None {
-            out += &format!("last backup {} ago\n", harmless(&text(health, "backup_lag")));
+            out += &format!("last backup {} ago\n", escape_for_terminal(&text(health, "backup_lag")));
         }
         for problem in problems {
-            let part = |name| harmless(&text(problem, name)).into_owned();
+            let part = |name| escape_for_terminal(&text(problem, name)).into_owned();
             // Writing to a string cannot fail.
             let _ = writeln!(out, "\n{}: {}", part("severity"), part("what"));
             let _ = writeln!(out, "  {}", part("advice"));

@@ -1,7 +1,7 @@
 //! Formats responses as tables, or as lists where a table would not fit.
 
 use super::response::{Part, parts};
-use super::text::{harmless, headers, shown, width};
+use super::text::{escape_for_terminal, headers, shown, width};
 use ql::{Object, Value};
 use std::fmt::Alignment;
 use std::fmt::Write;
@@ -113,7 +113,7 @@ impl<'r> Column<'r> {
         let values = fields.map(|field| field.map_or(&Value::None, |(_, value)| value));
         let cells: Vec<String> = values
             .clone()
-            .map(|value| harmless(&shown(value)).into_owned())
+            .map(|value| escape_for_terminal(&shown(value)).into_owned())
             .collect();
         let is_number = |value: &Value| {
             matches!(
@@ -140,7 +140,7 @@ fn table(out: &mut String, columns: &[Column<'_>], screen: usize) {
         format!(" {}", cells.join(" | ")).trim_end().to_owned() + "\n"
     };
     out.push_str(&row(&|column| {
-        pad(&harmless(column.name), column.width, Alignment::Left)
+        pad(&escape_for_terminal(column.name), column.width, Alignment::Left)
     }));
     let dashes: Vec<String> = columns.iter().map(|column| "-".repeat(column.width + 2)).collect();
     out.extend(dashes.join("+").chars().take(screen));
@@ -178,14 +178,14 @@ fn flatten(name: &str, value: &Value, into: &mut Vec<(String, String)>) {
             let fields = fields.iter();
             fields.for_each(|(inner, value)| flatten(&format!("{name}.{inner}"), value, into));
         }
-        value => into.push((harmless(name).into_owned(), shown(value))),
+        value => into.push((escape_for_terminal(name).into_owned(), shown(value))),
     }
 }
 
 fn line(out: &mut String, text: &str) {
     let (breaks, text) = text.split_at(text.len() - text.trim_start_matches('\n').len());
     // Writing to a string cannot fail.
-    let _ = writeln!(out, "{breaks}{}", harmless(text).trim_end());
+    let _ = writeln!(out, "{breaks}{}", escape_for_terminal(text).trim_end());
 }
 
 fn is_table(value: &Value) -> bool {

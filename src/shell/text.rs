@@ -8,7 +8,7 @@ const MAX_HEX_BYTES: usize = 32;
 
 /// Escapes characters that a terminal interprets as commands, or that reorder text. Names, keys and values can come
 /// from any client, so they are not trusted.
-pub(super) fn harmless(text: &str) -> Cow<'_, str> {
+pub(super) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
     if !text.contains(is_harmful) {
         return Cow::Borrowed(text);
     }
@@ -131,9 +131,12 @@ mod tests {
     /// A key that contains `ESC ] 0 ;` would change the terminal's title. Other escape sequences do more harm.
     #[test]
     fn no_client_can_send_commands_to_the_terminal() {
-        assert_eq!(harmless("plain é 漢"), "plain é 漢");
-        assert_eq!(harmless("a\u{1b}]0;b\u{7}\n"), "a\\u{1b}]0;b\\u{7}\\n");
-        assert_eq!(harmless("\u{202e}txt.exe\u{9b}2J"), "\\u{202e}txt.exe\\u{9b}2J");
+        assert_eq!(escape_for_terminal("plain é 漢"), "plain é 漢");
+        assert_eq!(escape_for_terminal("a\u{1b}]0;b\u{7}\n"), "a\\u{1b}]0;b\\u{7}\\n");
+        assert_eq!(
+            escape_for_terminal("\u{202e}txt.exe\u{9b}2J"),
+            "\\u{202e}txt.exe\\u{9b}2J"
+        );
     }
 
     #[test]

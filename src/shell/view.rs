@@ -1,9 +1,9 @@
 //! How responses and errors are shown.
 
-use super::place::underlined;
+use super::error_span::underlined;
 use super::store::StoreError;
 use super::table::Layout;
-use super::text::harmless;
+use super::text::escape_for_terminal;
 use std::io::{IsTerminal, stderr, stdout};
 
 /// The output format.
@@ -24,7 +24,7 @@ pub(super) struct View {
     /// Whether a terminal shows the responses.
     terminal: bool,
     /// Whether errors underline the faulty part of the script.
-    places: bool,
+    underlines_errors: bool,
 }
 
 impl View {
@@ -35,7 +35,7 @@ impl View {
             tables: format.map_or(terminal, |format| format == Format::Table),
             expanded: false,
             terminal,
-            places: stderr().is_terminal(),
+            underlines_errors: stderr().is_terminal(),
         }
     }
 
@@ -44,7 +44,7 @@ impl View {
             (true, _) => self.layout().show(response),
             (false, true) => response
                 .lines()
-                .map(|line| harmless(line).into_owned() + "\n")
+                .map(|line| escape_for_terminal(line).into_owned() + "\n")
                 .collect(),
             (false, false) => response.to_owned(),
         }
@@ -59,7 +59,7 @@ impl View {
 
     /// Formats an error that `script` caused.
     pub(super) fn error(self, script: &str, error: &StoreError) -> String {
-        if self.places {
+        if self.underlines_errors {
             underlined(script, &error.to_string())
         } else {
             error.to_string()

@@ -72,7 +72,7 @@ pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters
 }
 
 /// Whether clients should avoid `me`, because its disk is full or slow while most members have healthy disks.
-pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
+pub(super) fn avoids_clients(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
     let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();
     let is_healthy = |node: NodeId| {
         seen.recent(node)

@@ -183,7 +183,7 @@ impl Gossip {
     }
 
     /// Resolves after a call of [`Self::set_ended`]. Only one task may wait here.
-    pub async fn until_one_ends(&self) {
+    pub async fn until_member_ends(&self) {
         self.one_ended.notified().await;
     }
 
@@ -225,16 +225,16 @@ impl Gossip {
 
     /// A snapshot of the reports, in which members with a recent report count as live.
     pub fn seen(&self) -> ClusterView {
-        self.seen_within(SILENT_AFTER)
+        self.view_within(SILENT_AFTER)
     }
 
     /// Like [`Self::seen`], but a member counts as live if its last report is more recent than `silence`.
-    pub fn seen_within(&self, silence: Duration) -> ClusterView {
+    pub fn view_within(&self, silence: Duration) -> ClusterView {
         self.view(self.reporting_within(silence))
     }
 
     /// Like [`Self::seen`], but only [running](Self::running) members count as live.
-    pub fn seen_running(&self) -> ClusterView {
+    pub fn view_of_running(&self) -> ClusterView {
         self.view(self.running())
     }
 

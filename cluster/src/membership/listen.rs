@@ -75,7 +75,7 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
                 for LeaderReport { range, term, leader } in leaders? {
                     routes.hear(range, term, leader);
                     if let (Some(range), Some(leader)) = (host.range(range), leader) {
-                        range.hear_of_leader(term, leader);
+                        range.note_new_leader(term, leader);
                     }
                 }
             }

@@ -13,12 +13,12 @@ use storage::planted::{self, Bug};
 pub struct Replica {
     pub voter: bool,
     /// Whether the replica is close to the end of the log.
-    pub near: bool,
+    pub is_caught_up: bool,
     /// Whether the replica has responded to the leader recently.
     pub heard: bool,
     /// Whether the member must not get a leadership or a vote: it is stopping, its link to the leader is broken in
     /// either direction, or its disk is full or slow.
-    pub declines: bool,
+    pub is_ineligible: bool,
     /// Whether the member has lost a leadership recently, or is restarting. It then gets a leadership only if the
     /// current leader must step down and no other voter is ready.
     pub is_held_down: bool,
@@ -33,7 +33,7 @@ pub struct Replica {
 impl Replica {
     /// Whether the replica may become a voter or the leader.
     pub fn ready(&self) -> bool {
-        self.heard && self.near && !self.declines
+        self.heard && self.is_caught_up && !self.is_ineligible
     }
 }
 
@@ -90,7 +90,7 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     };
     let complete: Vec<_> = others
         .iter()
-        .filter(|(_, replica)| replica.heard && replica.near)
+        .filter(|(_, replica)| replica.heard && replica.is_caught_up)
         .collect();
     let spare = complete.len().checked_sub(needed).ok_or(Obstacle::Incomplete)?;
     if loss == Loss::Id || loss == Loss::Vote && !own.heard {
@@ -105,7 +105,7 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     // directories on other members, because waiting would keep both damaged.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
-        if replica.declines {
+        if replica.is_ineligible {
             Some(Obstacle::NotWritable(**other))
         } else {
             (replica.has_damaged_data_dir && can_stand_in).then_some(Obstacle::Damaged(**other))
@@ -134,9 +134,9 @@ pub fn replicas(
         let own = seen.recent(node);
         let replica = Replica {
             voter: report.voter,
-            near: report.is_caught_up() && !report.lacks_committed,
+            is_caught_up: report.is_caught_up() && !report.lacks_committed,
             heard: report.heard,
-            declines: seen.stopping(node) || seen.disk(node) != DiskState::Healthy,
+            is_ineligible: seen.stopping(node) || seen.disk(node) != DiskState::Healthy,
             is_held_down: false,
             gone: !report.heard && state.is_banned(node),
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),
@@ -192,7 +192,7 @@ pub fn check_range(
             name(other)
         ),
         Obstacle::CannotReplicate if state.reassignments().is_paused => {
-            "moves are paused; run ALTER STORE RESUME MOVES".to_owned()
+            "reassignments are paused; run ALTER STORE RESUME MOVES".to_owned()
         }
         Obstacle::CannotReplicate => format!("the disk of node {node} is full or slow"),
     })

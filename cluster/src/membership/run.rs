@@ -183,7 +183,7 @@ impl Membership {
     /// # Errors
     /// The node must not rejoin yet. The message says what it must wait for.
     pub fn may_rejoin(&self, state: &CatalogState) -> Result<(), String> {
-        let seen = self.inner.gossip.seen_running();
+        let seen = self.inner.gossip.view_of_running();
         let loss = Loss::DataDir {
             is_serving: true,
             can_replicate: !state.reassignments().is_paused && seen.disk(self.me()) == DiskState::Healthy,
@@ -197,7 +197,7 @@ impl Membership {
     /// # Errors
     /// The files must stay for now. The message says what the node must wait for.
     pub fn may_delete(&self, state: &CatalogState, host: &RangeHost, range: RangeId) -> Result<(), String> {
-        let seen = self.inner.gossip.seen_running();
+        let seen = self.inner.gossip.view_of_running();
         let in_use = state.ranges().filter(|row| !row.is_empty());
         let mut affected =
             in_use.filter(|row| row.id == range || row.ancestors.contains(&range) && host.range(row.id).is_none());
@@ -231,7 +231,7 @@ impl Membership {
             let seen = self.inner.gossip.seen();
             let mut voters = replicas(self.me(), range, &progress, &store.catalog.view(), &seen);
             voters.retain(|node, replica| {
-                let is_there = replica.heard && !replica.declines && seen.live.contains(node);
+                let is_there = replica.heard && !replica.is_ineligible && seen.live.contains(node);
                 *node != self.me() && replica.voter && is_there
             });
             if voters.is_empty() {
@@ -283,7 +283,7 @@ impl Membership {
         store.routes.set_members(if self.is_alone(&state) {
             MemberStatus::default()
         } else {
-            let seen = self.inner.gossip.seen_within(HIDDEN_AFTER);
+            let seen = self.inner.gossip.view_within(HIDDEN_AFTER);
             let system = store.host.range(SYSTEM_RANGE);
             let voters = system.map(|range| range.voters()).unwrap_or_default();
             let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
@@ -344,7 +344,7 @@ impl Membership {
             let has_peers = system.is_none_or(|range| range.members().iter().any(|node| *node != self.me()));
             self.inner.clock.set_has_peers(has_peers);
             if is_alone {
-                self.inner.clock.believe();
+                self.inner.clock.trust_own_clock();
                 for range in store.host.running_ranges() {
                     range.set_shortage(None);
                     range.set_isolated(false);
@@ -364,7 +364,7 @@ impl Membership {
             tokio::select! {
                 // A store's only member has nothing to report or to reassign until the catalog changes.
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
-                () = self.inner.gossip.until_one_ends() => {}
+                () = self.inner.gossip.until_member_ends() => {}
                 Ok(()) = broken_links.changed() => {}
                 Ok(()) = silent.changed() => {}
                 Some(_) = work.proposals.join_next() => {}
@@ -544,7 +544,7 @@ fn replicas(
     let report = RangeReport::of(progress, EarlierCommits::default());
     let mut replicas = redundancy::replicas(state, seen, range, &report);
     for (node, replica) in &mut replicas {
-        replica.declines |= !are_connected(seen, me, *node);
+        replica.is_ineligible |= !are_connected(seen, me, *node);
     }
     replicas
 }

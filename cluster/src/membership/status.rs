@@ -60,7 +60,7 @@ pub(super) fn status(
         full: seen.live.iter().copied().filter(is_full).collect(),
         reassignment_time_left: time_left(seen, &reassignments),
         reassignments,
-        steps_back: disks::steps_back(state, seen, me),
+        avoids_clients: disks::avoids_clients(state, seen, me),
         diverged: disks::diverged(seen),
         moved: Default::default(),
         stuck: Default::default(),

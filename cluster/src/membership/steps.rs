@@ -110,10 +110,10 @@ mod tests {
         nodes.into_iter().map(NodeId).collect()
     }
 
-    fn replica(voter: bool, near: bool, heard: bool) -> Replica {
+    fn replica(voter: bool, is_caught_up: bool, heard: bool) -> Replica {
         Replica {
             voter,
-            near,
+            is_caught_up,
             heard,
             ..Replica::default()
         }
@@ -157,7 +157,7 @@ mod tests {
 
         /// Lets all learners catch up.
         fn catch_up(&mut self) {
-            self.members.values_mut().for_each(|m| m.near |= m.heard);
+            self.members.values_mut().for_each(|m| m.is_caught_up |= m.heard);
         }
 
         fn run(&mut self, goal: &Goal) -> Vec<Step> {
@@ -202,15 +202,15 @@ mod tests {
             voters: [other].into(),
             ..Goal::default()
         };
-        for (declines, expected) in [(false, Some(Step::Transfer(other))), (true, None)] {
+        for (is_ineligible, expected) in [(false, Some(Step::Transfer(other))), (true, None)] {
             let learner = Replica {
-                near: true,
+                is_caught_up: true,
                 heard: true,
                 ..Replica::default()
             };
             let voter = Replica {
                 voter: true,
-                declines,
+                is_ineligible,
                 ..learner
             };
             assert_eq!(next_step(me, &goal, &[(me, learner), (other, voter)].into()), expected);
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn a_drain_waits_while_a_remaining_disk_is_full() {
         let mut sim = Sim::of([1, 2, 3]);
-        sim.members.get_mut(&NodeId(3)).unwrap().declines = true;
+        sim.members.get_mut(&NodeId(3)).unwrap().is_ineligible = true;
         assert_eq!(next_step(sim.me, &goal([1, 3], 1), &sim.members), None);
         assert_eq!(sim.run(&goal([1], 1))[0], Step::Voters(nodes([1, 2])));
     }
@@ -307,9 +307,9 @@ mod tests {
     fn leadership_is_not_transferred_to_a_member_that_declines() {
         let mut sim = Sim::of([1, 2]);
         let two = sim.members.get_mut(&NodeId(2)).unwrap();
-        two.declines = true;
+        two.is_ineligible = true;
         assert_eq!(next_step(sim.me, &goal([1, 2], 2), &sim.members), None);
-        sim.members.get_mut(&NodeId(2)).unwrap().declines = false;
+        sim.members.get_mut(&NodeId(2)).unwrap().is_ineligible = false;
         assert_eq!(
             next_step(sim.me, &goal([1, 2], 2), &sim.members),
             Some(Step::Transfer(NodeId(2)))

@@ -17,7 +17,7 @@ const MAX_TRANSFER_LAG: u64 = 4096;
 
 /// If the log has more bytes than this, a new replica gets a snapshot instead of the log. The reason is that only
 /// snapshots are throttled to the reassignment rate.
-const MAX_UNPACED_BYTES: u64 = 1 << 20;
+const MAX_UNTHROTTLED_BYTES: u64 = 1 << 20;
 
 /// Why a membership change or leader transfer failed. Each variant names its outcome class.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,7 +97,7 @@ impl RangeHost {
         let has_whole_log = self.progress(range).is_some_and(|progress| progress.purged.is_none());
         if let Some(local) = self.range(range)
             && has_whole_log
-            && self.group(range).bytes_from(0) > MAX_UNPACED_BYTES
+            && self.group(range).bytes_from(0) > MAX_UNTHROTTLED_BYTES
         {
             // Ignore a failure: if the range has stopped, the membership change below reports the error.
             purge_start(local.raft(), local.state(), &self.inner.log).await;

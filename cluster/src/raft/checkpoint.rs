@@ -176,7 +176,7 @@ impl NodeLog {
         };
         // For a range with few writes, even its share may reach far back. Limit that too, because the shared log can't
         // release anything after its oldest kept entry.
-        group.first_of_last(share, keep)
+        group.first_index_to_keep(share, keep)
     }
 }
 

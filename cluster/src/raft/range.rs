@@ -177,7 +177,7 @@ impl Range {
 
     /// Records that another member leads in `term`, so that this node stops serving at once. openraft reports a new
     /// leader only once this node's vote is on disk, and the disk may hang.
-    pub(crate) fn hear_of_leader(&self, term: u64, leader: NodeId) {
+    pub(crate) fn note_new_leader(&self, term: u64, leader: NodeId) {
         self.inner.leadership.send_if_modified(|now| {
             let is_replaced = now.serves_here && now.term < term && leader != *self.raft().node_id();
             if is_replaced {

@@ -32,13 +32,13 @@ const START_DELAY: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ElectionOrder {
     /// Position of this node among the candidates.
-    place: u32,
+    position: u32,
     count: u32,
 }
 
 impl ElectionOrder {
     /// The order of a single candidate.
-    pub const ALONE: Self = Self { place: 0, count: 1 };
+    pub const ALONE: Self = Self { position: 0, count: 1 };
 
     /// Computes this node's position among the voters other than `ended`. The order begins with a different member for
     /// each range, so that leadership is spread over the members.
@@ -50,14 +50,14 @@ impl ElectionOrder {
         let at = candidates.range(..me).count() as u32;
         let count = candidates.len() as u32;
         Self {
-            place: (at + range.0 % count) % count,
+            position: (at + range.0 % count) % count,
             count,
         }
     }
 
     /// The start times of this node's turns, counted from the moment when the leader was reported as down.
     fn turns(self) -> impl Iterator<Item = Duration> {
-        let before = move |round: u32| self.count * ((1 << round) - 1) + (self.place << round);
+        let before = move |round: u32| self.count * ((1 << round) - 1) + (self.position << round);
         (0..16).map(move |round| START_DELAY + FIRST_TURN_TIME * before(round))
     }
 }
@@ -306,7 +306,7 @@ mod tests {
             let first = [5, 9].map(|me| order(range, me).turns().next());
             assert_ne!(first[0], first[1], "range {range}");
         }
-        assert_ne!(order(0, 5).place, order(1, 5).place);
+        assert_ne!(order(0, 5).position, order(1, 5).position);
         // In each round the candidates stand one after the other, and the gap between them grows.
         let turns = [5, 9].map(|me| order(0, me).turns());
         let [mut one, mut other] = turns;

@@ -22,7 +22,7 @@ pub struct MemberStatus {
     pub no_majority: Option<NoMajority>,
     /// Whether this node's disk is full or slow, while the disks of most members are healthy. Clients should then use
     /// other members.
-    pub steps_back: bool,
+    pub avoids_clients: bool,
     /// The replicas whose state differs from that of the other replicas at the same index.
     pub diverged: BTreeSet<(NodeId, RangeId)>,
     /// The members that this node has found at another address than the declared one.

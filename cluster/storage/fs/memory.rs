@@ -21,14 +21,14 @@ use std::time::Duration;
 #[debug("MemoryFs")]
 pub struct MemoryFs {
     state: Arc<Mutex<State>>,
-    /// The value of `State::life` when the process that uses this clone started. `None` for the test's own clone, which
-    /// outlives crashes.
+    /// The value of `State::generation` when the process that uses this clone started. `None` for the test's own clone,
+    /// which outlives crashes.
     process: Option<u64>,
 }
 
 struct State {
     /// The number of crashes and kills so far. Handles and locks from before the last of them are invalid.
-    life: u64,
+    generation: u64,
     names: BTreeMap<PathBuf, Node>,
     /// Names that survive a crash, without the `unsynced` changes.
     durable_names: BTreeMap<PathBuf, Node>,
@@ -74,7 +74,7 @@ impl MemoryFs {
         let root = BTreeMap::from([(PathBuf::from("/"), Node::Dir)]);
         Self {
             state: Arc::new(Mutex::new(State {
-                life: 0,
+                generation: 0,
                 names: root.clone(),
                 durable_names: root,
                 unsynced: Vec::new(),
@@ -95,7 +95,7 @@ impl MemoryFs {
     pub fn for_process(&self) -> Arc<dyn FileSystem> {
         Arc::new(Self {
             state: self.state.clone(),
-            process: Some(self.state.lock().life),
+            process: Some(self.state.lock().generation),
         })
     }
 
@@ -103,7 +103,7 @@ impl MemoryFs {
     fn enter(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state.lock();
         state.alive()?;
-        if self.process.is_some_and(|life| life != state.life) {
+        if self.process.is_some_and(|generation| generation != state.generation) {
             return Err(io::Error::other("the process has ended"));
         }
         Ok(state)
@@ -175,14 +175,14 @@ impl MemoryFs {
     /// Simulates killing the process: its handles become invalid and its locks are released, but no data is lost.
     pub fn kill(&self) {
         let state = &mut *self.state.lock();
-        state.life += 1;
+        state.generation += 1;
         state.locks.clear();
     }
 
     /// Simulates a power failure. Faults are cleared, locks are released, and existing handles become invalid.
     pub fn crash(&self) {
         let state = &mut *self.state.lock();
-        state.life += 1;
+        state.generation += 1;
         state.faults = Faults::default();
         state.locks.clear();
         // Metadata is journalled: a prefix of the unsynced name changes survives.
@@ -203,7 +203,7 @@ impl MemoryFs {
         Arc::new(MemoryFile {
             fs: self.clone(),
             content,
-            life: state.life,
+            generation: state.generation,
             path: path.to_path_buf(),
         })
     }
@@ -414,7 +414,7 @@ impl FileSystem for MemoryFs {
         Ok(Box::new(LockGuard {
             fs: self.clone(),
             path: path.to_path_buf(),
-            life: state.life,
+            generation: state.generation,
         }))
     }
 
@@ -431,13 +431,13 @@ impl FileSystem for MemoryFs {
 struct LockGuard {
     fs: MemoryFs,
     path: PathBuf,
-    life: u64,
+    generation: u64,
 }
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
         let state = &mut *self.fs.state.lock();
-        if state.life == self.life {
+        if state.generation == self.generation {
             state.locks.remove(&self.path);
         }
     }

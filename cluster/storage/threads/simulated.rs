@@ -23,7 +23,7 @@ type Wait = *mut (dyn Future<Output = ()> + 'static);
 
 thread_local! {
     static ON: Cell<bool> = const { Cell::new(false) };
-    static RUNS: Cell<*const Yielder<(), Wait>> = const { Cell::new(ptr::null()) };
+    static CURRENT_YIELDER: Cell<*const Yielder<(), Wait>> = const { Cell::new(ptr::null()) };
     /// The stacks of finished jobs, kept for reuse. Mapping a new stack takes longer than most jobs.
     static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
@@ -53,7 +53,7 @@ impl Job {
             .with_borrow_mut(Vec::pop)
             .unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("a coroutine's stack"));
         let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Wait>, ()| {
-            RUNS.set(yielder);
+            CURRENT_YIELDER.set(yielder);
             run();
         });
         Self {
@@ -77,9 +77,9 @@ impl Future for Job {
                 }
                 self.waits = None;
             }
-            let outer = RUNS.replace(ptr::null());
+            let outer = CURRENT_YIELDER.replace(ptr::null());
             let went = self.coroutine.as_mut().expect("a job that runs").resume(());
-            RUNS.set(outer);
+            CURRENT_YIELDER.set(outer);
             match went {
                 CoroutineResult::Yield(waits) => self.waits = Some(waits),
                 CoroutineResult::Return(()) => {
@@ -125,7 +125,7 @@ impl Ended {
     /// Waits for the simulated thread's end, and returns `false` if it panicked. Outside a coroutine, this returns
     /// `true` at once: waiting is impossible there, and such a call happens only when a whole node is dropped.
     pub fn join(mut self) -> bool {
-        if RUNS.get().is_null() {
+        if CURRENT_YIELDER.get().is_null() {
             return true;
         }
         // The sender is gone if the thread panicked.
@@ -135,13 +135,13 @@ impl Ended {
 
 /// Suspends the current coroutine until the future completes. Outside a coroutine, this returns at once.
 pub(super) fn wait_here(until: impl Future<Output = ()>) {
-    if !RUNS.get().is_null() {
+    if !CURRENT_YIELDER.get().is_null() {
         wait_for(until);
     }
 }
 
 pub(super) fn wait_for<F: Future>(until: F) -> F::Output {
-    let runs = RUNS.get();
+    let runs = CURRENT_YIELDER.get();
     assert!(!runs.is_null(), "only a simulated thread may wait");
     let mut output = None;
     {
@@ -153,7 +153,7 @@ pub(super) fn wait_for<F: Future>(until: F) -> F::Output {
             unsafe { std::mem::transmute(Pin::into_inner_unchecked(waits) as *mut dyn Future<Output = ()>) };
         // SAFETY: the yielder lives as long as its coroutine, on whose stack this runs.
         unsafe { &*runs }.suspend(waits);
-        RUNS.set(runs);
+        CURRENT_YIELDER.set(runs);
     }
     output.expect("a coroutine resumes only after its future has completed")
 }

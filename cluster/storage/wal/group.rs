@@ -170,7 +170,7 @@ impl GroupLog {
 
     /// The index of the oldest entry to keep, if the kept entries may have at most `bytes` bytes, and must all lie in
     /// the last `span` bytes of the node's log. `span` is rounded up to whole segments.
-    pub fn first_of_last(&self, bytes: u64, span: u64) -> u64 {
+    pub fn first_index_to_keep(&self, bytes: u64, span: u64) -> u64 {
         let segments = span.div_ceil(self.shared.config.segment_bytes);
         let oldest = self.shared.segments.newest().saturating_sub(segments);
         let log = self.log.lock();

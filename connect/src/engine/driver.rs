@@ -155,8 +155,8 @@ impl Driver {
                 self.observer.cluster_trouble(&reason);
             }
             Signal::Statistics(statistics) => {
-                self.membership.take_statistics(&statistics, partitions);
-                self.monitor.poll(partitions.take_statistics(&statistics));
+                self.membership.on_statistics(&statistics, partitions);
+                self.monitor.poll(partitions.on_statistics(&statistics));
             }
             Signal::EndOffset(assignment, end) => {
                 if let Some(partition) = partitions.get_mut(assignment) {

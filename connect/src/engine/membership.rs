@@ -100,7 +100,7 @@ impl Membership {
 
     /// With KIP-848, librdkafka does not report an empty assignment. So a member without partitions counts as assigned
     /// while it is connected to the coordinator.
-    pub fn take_statistics(&mut self, statistics: &Statistics, partitions: &Partitions) {
+    pub fn on_statistics(&mut self, statistics: &Statistics, partitions: &Partitions) {
         let is_idle = self.subscribed && self.is_settled() && partitions.is_empty();
         if self.environment.uses_consumer_protocol
             && is_idle

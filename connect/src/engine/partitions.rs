@@ -317,7 +317,7 @@ impl Partitions {
 
     /// Updates the partitions' end offsets from librdkafka's statistics. Returns the partitions with unread fetched
     /// records, whose end offset may be outdated.
-    pub fn take_statistics(&mut self, statistics: &Statistics) -> Vec<Backlog> {
+    pub fn on_statistics(&mut self, statistics: &Statistics) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (assignment, partition) in &mut self.owned {
             // A wake-up that was lost would otherwise leave the partition unread for ever.

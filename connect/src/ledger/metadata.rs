@@ -37,7 +37,7 @@ pub enum MetadataError {
 
 /// The progress beyond a committed offset. Every record below `end` is finished, except those at or after the head of
 /// their key.
-pub(super) struct Position {
+pub(super) struct Progress {
     pub end: i64,
     pub heads: BTreeSet<Head>,
 }
@@ -52,11 +52,11 @@ pub(super) struct Head {
 
 /// Encodes `position` as commit metadata. If a head does not fit, the encoded position ends at that head, and later
 /// records are delivered again after a restart.
-pub(super) fn encode(frontier: i64, order: Order, position: &Position) -> String {
+pub(super) fn encode(frontier: i64, order: Order, progress: &Progress) -> String {
     let mut heads = Vec::new();
     let mut from = frontier;
-    let mut end = position.end;
-    for head in &position.heads {
+    let mut end = progress.end;
+    for head in &progress.heads {
         let before = heads.len();
         let hash = match head.key {
             OrderingKey::Key(hash) => Some(hash),
@@ -82,9 +82,9 @@ pub(super) fn encode(frontier: i64, order: Order, position: &Position) -> String
     format!("{FORMAT_PREFIX}{}", URL_SAFE_NO_PAD.encode(content))
 }
 
-pub(super) fn decode(frontier: i64, order: Order, text: &str) -> Result<Position, MetadataError> {
+pub(super) fn decode(frontier: i64, order: Order, text: &str) -> Result<Progress, MetadataError> {
     if text.is_empty() {
-        return Ok(Position {
+        return Ok(Progress {
             end: frontier,
             heads: BTreeSet::new(),
         });
@@ -98,7 +98,7 @@ pub(super) fn decode(frontier: i64, order: Order, text: &str) -> Result<Position
     parse(frontier, order, body).ok_or(MetadataError::Damaged)
 }
 
-fn parse(frontier: i64, order: Order, mut body: &[u8]) -> Option<Position> {
+fn parse(frontier: i64, order: Order, mut body: &[u8]) -> Option<Progress> {
     let end = frontier.checked_add_unsigned(get(&mut body)?)?;
     let mut heads = BTreeSet::new();
     let mut offset = frontier;
@@ -114,7 +114,7 @@ fn parse(frontier: i64, order: Order, mut body: &[u8]) -> Option<Position> {
             attempts: u32::try_from(number / 2).ok()?,
         });
     }
-    Some(Position { end, heads })
+    Some(Progress { end, heads })
 }
 
 fn checksum(frontier: i64, order: Order, body: &[u8]) -> u32 {

@@ -73,11 +73,11 @@ impl Migrator {
         std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
         let mut first_request = None;
         let migrated = repeat(|| {
-            let (mut survey, source) = self.look_again(&first, &groups)?;
+            let (mut survey, source) = self.resurvey(&first, &groups)?;
             self.dry_run(source)?;
             self.round(&mut survey)?;
             self.check_keys(&mut survey)?;
-            let (_, mut source) = self.look_again(&first, &groups)?;
+            let (_, mut source) = self.resurvey(&first, &groups)?;
             self.report.check()?;
             // Only the copies that were just checked may become visible, and not copies that another migrator has
             // started since.
@@ -103,7 +103,7 @@ impl Migrator {
     }
 
     /// Surveys Kafka again. Reports a blocker if a client uses the topics, or has used them since the `first` survey.
-    fn look_again(&mut self, first: &Survey, first_groups: &[KafkaGroup]) -> Result<(Survey, Source), StepError> {
+    fn resurvey(&mut self, first: &Survey, first_groups: &[KafkaGroup]) -> Result<(Survey, Source), StepError> {
         let groups = self.kafka.groups()?;
         let survey = self.survey()?;
         self.check_stopped(&survey, &groups);

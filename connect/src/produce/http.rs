@@ -1,7 +1,7 @@
 //! `POST /topics/{topic}`: publishes a record, a CloudEvent, or a stream of records.
 
 use super::encoder::Encoder;
-use super::repeats::Repeats;
+use super::repeats::IdempotencyCache;
 use super::token::BearerToken;
 use super::{PublishError, PublishResponse, Publisher, cloud_event, lines};
 use crate::config::{ConfigError, ConnectorConfig, Produce};
@@ -40,7 +40,7 @@ pub struct PublishEndpoint {
     topics: Vec<String>,
     token: Option<BearerToken>,
     observer: Arc<Observer>,
-    repeats: Repeats,
+    repeats: IdempotencyCache,
     capacity: Semaphore,
     streams: Arc<Semaphore>,
 }
@@ -62,7 +62,7 @@ impl PublishEndpoint {
             topics: produce.topics.clone(),
             token: produce.token.as_ref().map(BearerToken::new).transpose()?,
             observer,
-            repeats: Repeats::default(),
+            repeats: IdempotencyCache::default(),
             capacity: Semaphore::new(BODY_MEMORY_BYTES),
             streams: Arc::new(Semaphore::new(MAX_STREAMS)),
         })

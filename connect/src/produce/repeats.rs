@@ -20,7 +20,7 @@ const MAX_KEY_BYTES: usize = 255;
 
 /// The outcomes of recent requests that had an idempotency key. They are not shared with other processes.
 #[derive(Debug, Default)]
-pub(super) struct Repeats {
+pub(super) struct IdempotencyCache {
     hasher: RandomState,
     known: Mutex<RecentRequests>,
 }
@@ -39,7 +39,7 @@ struct Request {
     outcome: Shared<Receipt>,
 }
 
-impl Repeats {
+impl IdempotencyCache {
     /// Submits a record, unless an earlier request had the same key, in which case that request's outcome is returned.
     /// A failed request is forgotten, so that it can be retried.
     pub async fn once(
@@ -124,7 +124,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_repeated_request_gets_the_first_outcome() {
-        let repeats = Repeats::default();
+        let repeats = IdempotencyCache::default();
         let one = record(b"1");
         let two = record(b"2");
         let stored = Stored {
@@ -141,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_request_can_be_tried_again() {
-        let repeats = Repeats::default();
+        let repeats = IdempotencyCache::default();
         let one = record(b"1");
         let failure = PublishError::Unavailable("down".into());
         let first = repeats.once("t", "k", &one, || Ok(receipt(Err(failure.clone()))));

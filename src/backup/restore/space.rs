@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 /// The time between two checks of the disks, which other writers fill, too.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a restore waits for space before it fails.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SPACE_WAIT: Duration = Duration::from_secs(3);
 /// A member that takes longer to respond is left out of a check, because a restore must also work while members are
 /// down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -70,7 +70,7 @@ impl Backup {
 
 /// Fails with [`BackupError::Invalid`] unless each member has space for the missing bytes of its partitions.
 pub(super) async fn check_disks(backup: &Backup, missing: Vec<(PartitionId, u64)>) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + SPACE_WAIT;
     loop {
         let needs = bytes_by_member(backup, &missing).into_iter();
         let checks = join_all(needs.map(|(node, bytes)| check_disk(backup, node, bytes)));
@@ -98,7 +98,7 @@ fn bytes_by_member(backup: &Backup, missing: &[(PartitionId, u64)]) -> BTreeMap<
 
 async fn check_disk(backup: &Backup, node: NodeId, bytes: u64) -> Result<()> {
     let member = backup.name_of(node);
-    let response = within(QUERY_TIMEOUT, &member, backup.ask(node, SpaceQuery {})).await;
+    let response = within(QUERY_TIMEOUT, &member, backup.call(node, SpaceQuery {})).await;
     let Ok(DiskSpace {
         free: Some(free),
         headroom,

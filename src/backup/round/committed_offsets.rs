@@ -246,7 +246,7 @@ async fn read_readers(
         range: range.0,
         ..query
     };
-    backup.ask(backup.leader_of(range).await?, query).await
+    backup.call(backup.leader_of(range).await?, query).await
 }
 
 /// Reads the first unfinished offset of each queue partition in a range. Dropped queues are left out.

@@ -97,7 +97,7 @@ async fn ask_leaders<T, C: Call>(
     for (leader, items) in by_leader {
         let (partitions, items): (Vec<_>, Vec<_>) = items.into_iter().unzip();
         let request = request(items);
-        calls.push(async move { (partitions, backup.ask(leader, request).await) });
+        calls.push(async move { (partitions, backup.call(leader, request).await) });
     }
     responses.extend(join_all(calls).await);
     responses

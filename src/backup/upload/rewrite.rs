@@ -147,7 +147,7 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
     // completely before it is packed.
     let is_small = is_small(source);
     let mut unpacked = Vec::new();
-    let mark = log.copy_mark();
+    let mark = log.transfer_mark();
     let mut end = source.offsets.end;
     while update.replaces_to < end {
         let read = source.read(update.replaces_to..end, packer.chunk_bytes()).await;

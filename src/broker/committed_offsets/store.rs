@@ -343,7 +343,7 @@ fn stored(row: CommittedOffsetRow) -> StoredOffset {
 pub(crate) fn changed(response: &[u8]) -> Result<(), OffsetStoreError> {
     match RangeResponse::decode(response).committed_offsets {
         Some(OffsetChangeResult::Changed) => Ok(()),
-        Some(OffsetChangeResult::Moved) => Err(OffsetStoreError::Moved),
+        Some(OffsetChangeResult::Conflict) => Err(OffsetStoreError::Conflict),
         Some(OffsetChangeResult::NoCapacity) => Err(OffsetStoreError::NoCapacity),
         None => Err(ProposeError::Unknown("the range's response cannot be read").into()),
     }

@@ -187,7 +187,7 @@ impl Compactor {
             .unwrap_or_default()
         {
             let id = log.id();
-            let Some((topic, replica)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
+            let Some((topic, replica)) = self.ranges.topic_and_replica(id).filter(|_| !failed.contains_key(&id)) else {
                 continue;
             };
             let rules = self.compaction_rules(&topic, offsets.end, Offset(0));

@@ -82,7 +82,7 @@ impl Repairer {
         if !threads::blocking(move || examined.is_still_damaged(offset)).await? {
             return Ok(());
         }
-        let holder = self.ranges.holder_of(partition);
+        let holder = self.ranges.topic_and_replica(partition);
         let Some((_, replica)) = holder.filter(|(_, replica)| !self.sources(replica).is_empty()) else {
             return Ok(());
         };

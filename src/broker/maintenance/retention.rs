@@ -115,7 +115,7 @@ impl Retention {
 fn abandoned_readers(catalog: &CatalogState, committed_offsets: &OffsetTable) -> Vec<(DatabaseId, String)> {
     let ended = committed_offsets
         .databases()
-        .filter(|database| catalog.has_ended(*database));
+        .filter(|database| catalog.was_scope_dropped(*database));
     let readers = ended.flat_map(|database| {
         committed_offsets
             .readers(database)
@@ -145,7 +145,7 @@ fn with_retention(
 fn expired(catalog: &CatalogState, logs: &Logs, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
     let mut trims = Vec::new();
     for (id, log, ms, bytes) in with_retention(catalog, logs, range) {
-        let to = log.retention_point(now_ms, ms, bytes);
+        let to = log.retention_start(now_ms, ms, bytes);
         if to > log.log_start() {
             trims.push((id, to));
         }

@@ -41,7 +41,7 @@ impl Candidates {
     /// Finds the candidates that come after the `reserved` records, with enough available spans for `records` records.
     pub fn find(led: &LedWindow, reserved: &[Reserved], records: i64) -> Self {
         let stored = led.stored();
-        led.look(|window, table| {
+        led.with_window(|window, table| {
             let from = reserved.iter().map(|one| one.available_end).max().unwrap_or(0);
             let unapplied = reserved.iter().filter(|one| one.new_end > window.next);
             let next = unapplied.clone().map(|one| one.new_end).max().unwrap_or(window.next);

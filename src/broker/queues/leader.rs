@@ -219,7 +219,7 @@ impl QueueLeader {
     /// Up to `most` spans of records that wait for their dead letters, in a window that this node leads.
     pub fn dead_spans(&self, target: QueuePartition, most: usize) -> Result<Vec<Span>, QueueError> {
         let led = self.find(target, None)?;
-        Ok(led.look(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
+        Ok(led.with_window(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
     }
 
     /// Ends locks and delays when they are due, and deletes the windows of dropped queues, until the future is dropped.

@@ -46,7 +46,7 @@ impl LedWindow {
             return Err(QueueError::Dropped);
         }
         let queue = catalog.queue(id.topic, target.queue()).ok_or(QueueError::NotLeader)?;
-        let (_, replica) = ranges.holder_of(id).ok_or(QueueError::NotLeader)?;
+        let (_, replica) = ranges.topic_and_replica(id).ok_or(QueueError::NotLeader)?;
         let rules = catalog.queue_rules(queue);
         let stream_start = queue.stream_start.filter(|start| start.partition == id.index);
         let command = WindowCommand {
@@ -95,18 +95,18 @@ impl LedWindow {
         Ok(())
     }
 
-    /// Calls `look` with the window, under the lock that all windows of the range share.
-    pub fn look<T>(&self, look: impl FnOnce(&Window, &WindowTable) -> T) -> T {
+    /// Calls `read` with the window, under the lock that all windows of the range share.
+    pub fn with_window<T>(&self, read: impl FnOnce(&Window, &WindowTable) -> T) -> T {
         let table = self.replica.view.windows.lock();
         match table.get(self.command.target) {
-            Some(window) => look(window, &table),
-            None => look(&Window::new(&self.command), &table),
+            Some(window) => read(window, &table),
+            None => read(&Window::new(&self.command), &table),
         }
     }
 
     /// See [`Window::has_expired`] and [`Window::lacks_deadlines`].
     pub fn has_expired(&self) -> bool {
-        self.look(|window, _| {
+        self.with_window(|window, _| {
             window.has_expired(self.command.term, self.command.now_ms) || window.lacks_deadlines(&self.command)
         })
     }
@@ -160,7 +160,7 @@ impl LedWindow {
         if matches!(change, Some(WindowChange::Claim(_))) {
             self.note_seen();
         }
-        let is_new = self.look(|window, _| window.known(&self.command.worker).is_none());
+        let is_new = self.with_window(|window, _| window.known(&self.command.worker).is_none());
         if self.has_no_effect(change.as_ref()) {
             // Confirm the leadership first, because a newer leader may know other workers.
             self.replica.range.read_barrier().await?;
@@ -179,7 +179,7 @@ impl LedWindow {
     }
 
     fn has_no_effect(&self, change: Option<&WindowChange>) -> bool {
-        let is_known = || self.look(|window, _| window.known(&self.command.worker).is_some());
+        let is_known = || self.with_window(|window, _| window.known(&self.command.worker).is_some());
         match change {
             Some(WindowChange::EndSession(())) => !is_known(),
             Some(WindowChange::Claim(claim)) => claim.ids.is_empty() && is_known(),
@@ -210,7 +210,7 @@ impl LedWindow {
     pub fn inspect(&self, inspection: Inspection) -> QueueResult<InspectedWindow> {
         let stored = self.stored();
         let now_ms = self.command.now_ms;
-        let mut response = self.look(|window, _| InspectedWindow {
+        let mut response = self.with_window(|window, _| InspectedWindow {
             summary: summary(window, stored, now_ms),
             ..list(window, inspection, now_ms)
         });

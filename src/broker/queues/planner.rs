@@ -84,7 +84,7 @@ impl Planner {
             led.change(Some(WindowChange::Acquire(Acquisition::default()))).await?;
         }
         let worker = &led.command.worker;
-        if worker.is_listed && led.look(|window, _| window.known(worker).is_none()) {
+        if worker.is_listed && led.with_window(|window, _| window.known(worker).is_none()) {
             led.change(Some(WindowChange::AddWorker(()))).await?;
         }
         led.note_seen();
@@ -136,7 +136,7 @@ impl Planner {
 
 /// Whether some locks have ended, so that an acquisition would first make their records available.
 fn has_ended_locks(led: &LedWindow) -> bool {
-    led.has_expired() || led.look(|window, _| window.has_other_session(&led.command.worker))
+    led.has_expired() || led.with_window(|window, _| window.has_other_session(&led.command.worker))
 }
 
 /// Reads the first candidates from the log. Also returns the offsets that the read has examined.
@@ -157,7 +157,7 @@ async fn select(
         spans: candidates.available,
         limits,
     };
-    let cursor = led.look(|window, _| window.cursor);
+    let cursor = led.with_window(|window, _| window.cursor);
     let found = led.read(query, move |selection| {
         selection.limits.records = selection.limits.records.min(candidates.capacity);
         match cursor.last_id {

@@ -17,7 +17,7 @@ pub(super) struct LeaderTargets {
     /// them.
     node: Option<NodeId>,
     /// The index of each of `targets` in the original request.
-    places: Vec<usize>,
+    request_indexes: Vec<usize>,
     targets: Vec<QueuePartition>,
 }
 
@@ -34,12 +34,12 @@ impl Queues {
                 .and_then(|topic| ranges.remote_leader(topic, id.index));
             match parts.iter_mut().find(|part| part.node == node) {
                 Some(part) => {
-                    part.places.push(index);
+                    part.request_indexes.push(index);
                     part.targets.push(target);
                 }
                 None => parts.push(LeaderTargets {
                     node,
-                    places: vec![index],
+                    request_indexes: vec![index],
                     targets: vec![target],
                 }),
             }
@@ -56,7 +56,7 @@ impl Queues {
     ) -> Vec<QueueResult<R::Response>> {
         let mut calls = Vec::new();
         for part in self.by_leader(targets) {
-            let request = request(&part.places);
+            let request = request(&part.request_indexes);
             calls.push(self.send(part, request));
         }
         let mut results: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
@@ -80,10 +80,10 @@ impl Queues {
             None => Ok(Box::pin(self.leader.serve(request)).await),
             Some(node) => Box::pin(self.ask_leader(node, request)).await,
         };
-        let places = part.places.into_iter();
+        let request_indexes = part.request_indexes.into_iter();
         match responses {
-            Ok(responses) => places.zip(responses.into_iter().map(R::result)).collect(),
-            Err(error) => places.map(|place| (place, Err(error))).collect(),
+            Ok(responses) => request_indexes.zip(responses.into_iter().map(R::result)).collect(),
+            Err(error) => request_indexes.map(|place| (place, Err(error))).collect(),
         }
     }
 

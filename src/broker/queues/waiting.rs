@@ -34,12 +34,12 @@ const ALL_RECORDS: i64 = i64::MAX;
 /// Keeps other workers from being woken for the same records. Drop it after the next [`Queues::acquire`].
 #[derive(Default)]
 pub struct WakePermit {
-    _line: Option<watch::Receiver<()>>,
+    _receiver: Option<watch::Receiver<()>>,
 }
 
 /// The wait queues of this node, keyed by their sorted partitions.
 #[derive(Default)]
-pub(super) struct WaitingLines(Mutex<BTreeMap<Vec<QueuePartition>, Arc<WaitQueue>>>);
+pub(super) struct WaitQueues(Mutex<BTreeMap<Vec<QueuePartition>, Arc<WaitQueue>>>);
 
 struct WaitQueue {
     targets: Vec<QueuePartition>,
@@ -69,7 +69,7 @@ struct Waiter {
 
 /// A worker's entry in a wait queue. Dropping the entry removes the worker from the queue.
 struct WaitEntry<'l> {
-    wait_queues: &'l WaitingLines,
+    wait_queues: &'l WaitQueues,
     wait_queue: Arc<WaitQueue>,
     number: u64,
 }
@@ -94,7 +94,7 @@ impl Queues {
         if entry.number == 0 && !targets.is_empty() {
             // A separate task must serve the wait queue. A worker's own request is not polled while its client is slow
             // to read.
-            storage::tasks::spawn("queue-line", self.clone().serve_wait_queue(entry.wait_queue.clone()));
+            storage::tasks::spawn("queue-waiters", self.clone().serve_wait_queue(entry.wait_queue.clone()));
         }
         match timeout(wait.min(MAX_WAIT), woken).await {
             Ok(Ok(permit)) => permit,
@@ -138,7 +138,7 @@ impl Queues {
     }
 }
 
-impl WaitingLines {
+impl WaitQueues {
     fn join(&self, targets: &[QueuePartition], waiter: Waiter) -> WaitEntry<'_> {
         let mut targets = targets.to_vec();
         targets.sort_unstable();
@@ -171,7 +171,7 @@ impl WaitQueue {
             && let Some((_, waiter)) = state.waiters.pop_first()
         {
             let permit = WakePermit {
-                _line: Some(self.permits.subscribe()),
+                _receiver: Some(self.permits.subscribe()),
             };
             if waiter.wake.send(permit).is_ok() {
                 records -= waiter.records;

@@ -78,7 +78,7 @@ pub struct ReadPass {
     /// The partitions whose leadership was confirmed for this fetch.
     confirmed: BTreeSet<PartitionId>,
     /// The unconfirmed partitions whose reads were refused because the client is ahead of their logs.
-    doubted: BTreeSet<PartitionId>,
+    unconfirmed: BTreeSet<PartitionId>,
 }
 
 impl ReadPass {
@@ -90,7 +90,7 @@ impl ReadPass {
             next: Vec::new(),
             is_next_cold: false,
             confirmed,
-            doubted: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
         }
     }
 
@@ -108,7 +108,7 @@ impl ReadPass {
     ) -> Result<Option<Fetched>, AccessError> {
         let fetched = fetch(self.left, self.disk);
         if is_client_ahead(&fetched) && !self.confirmed.contains(&partition) {
-            self.doubted.insert(partition);
+            self.unconfirmed.insert(partition);
             return Err(AccessError::NotLeader);
         }
         let fetched = fetched?;
@@ -203,10 +203,10 @@ impl LocalReader {
         for _ in 0..MAX_WARM_PASSES {
             let mut reads = ReadPass::new(limit, DiskAccess::Avoid, confirmed.clone().unwrap_or_default());
             let result = pass(&mut reads);
-            if confirmed.is_none() && !reads.doubted.is_empty() {
+            if confirmed.is_none() && !reads.unconfirmed.is_empty() {
                 drop(result);
                 // Boxed, because this case is rare and would otherwise enlarge the future of every fetch.
-                confirmed = Some(Box::pin(self.confirm_leaderships(&reads.doubted)).await);
+                confirmed = Some(Box::pin(self.confirm_leaderships(&reads.unconfirmed)).await);
                 continue;
             }
             if reads.is_next_cold || !reads.cold.is_empty() {

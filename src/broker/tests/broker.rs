@@ -456,7 +456,7 @@ async fn committed_offsets_are_kept_per_reader_and_survive() {
         .committed_offsets
         .change(topic.database, "kafka:billing", set)
         .await;
-    assert_eq!(moved, Err(OffsetStoreError::Moved));
+    assert_eq!(moved, Err(OffsetStoreError::Conflict));
     let readers = broker
         .committed_offsets
         .local_page(topic.database, "", 10, |reader| reader.group.clone());

@@ -1,6 +1,6 @@
 //! Tests that commands and responses survive encoding, and that no input crashes the decoder.
 
-use crate::command::OffsetChangeResult::{Changed, Moved, NoCapacity};
+use crate::command::OffsetChangeResult::{Changed, Conflict, NoCapacity};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use crate::{CommittedOffset, GroupMetadata, ReaderChange};
 use partition_log::Offset;
@@ -110,7 +110,7 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
 
 fn response() -> impl Strategy<Value = RangeResponse> {
     let log_starts = vec(proptest::option::of((0..=i64::MAX).prop_map(Offset)), 0..30);
-    let committed_offsets = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoCapacity][..]));
+    let committed_offsets = proptest::option::of(proptest::sample::select(&[Changed, Conflict, NoCapacity][..]));
     (vec(verdict(), 0..30), log_starts, committed_offsets).prop_map(|(verdicts, log_starts, committed_offsets)| {
         RangeResponse {
             restored_end: None,

@@ -107,7 +107,7 @@ impl Rig {
     }
 
     /// Sends `member` as a full heartbeat, updates it from the response, and returns its partition indexes.
-    fn beat(&mut self, member: &mut ConsumerHeartbeat) -> Vec<u32> {
+    fn heartbeat(&mut self, member: &mut ConsumerHeartbeat) -> Vec<u32> {
         let response = self.send(member).unwrap();
         member.epoch = response.epoch;
         member.owned = response.assignment.map(BTreeSet::from_iter);
@@ -116,7 +116,7 @@ impl Rig {
 
     fn settle(&mut self, members: &mut [&mut ConsumerHeartbeat]) {
         for _ in 0..4 {
-            members.iter_mut().for_each(|member| drop(self.beat(member)));
+            members.iter_mut().for_each(|member| drop(self.heartbeat(member)));
         }
         assert_eq!(self.group.state(), GroupState::Stable);
     }
@@ -185,16 +185,19 @@ fn a_partition_moves_only_after_its_owner_has_released_it() {
     let mut rig = Rig::new();
     let mut a = joining("a");
     let mut b = joining("b");
-    assert_eq!(rig.beat(&mut a).len(), 6);
-    assert!(rig.beat(&mut b).is_empty());
+    assert_eq!(rig.heartbeat(&mut a).len(), 6);
+    assert!(rig.heartbeat(&mut b).is_empty());
     let epoch = a.epoch;
-    assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch));
+    assert_eq!((rig.heartbeat(&mut a), a.epoch), (vec![0, 1, 2], epoch));
     assert_eq!(rig.send(&plain(&a)).unwrap().assignment.unwrap().len(), 3);
     rig.fail_over();
-    assert_eq!((rig.beat(&mut b), rig.group.state()), (vec![], GroupState::Reconciling));
-    assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch + 1));
     assert_eq!(
-        (rig.beat(&mut b), rig.group.state()),
+        (rig.heartbeat(&mut b), rig.group.state()),
+        (vec![], GroupState::Reconciling)
+    );
+    assert_eq!((rig.heartbeat(&mut a), a.epoch), (vec![0, 1, 2], epoch + 1));
+    assert_eq!(
+        (rig.heartbeat(&mut b), rig.group.state()),
         (vec![3, 4, 5], GroupState::Stable)
     );
 }
@@ -218,7 +221,7 @@ fn a_failover_changes_nothing_and_heartbeats_write_nothing() {
 fn the_interval_is_short_after_a_change_and_then_grows() {
     let mut rig = Rig::new();
     let mut a = joining("a");
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     let intervals = [0, 2_000, 20_000].map(|pause| {
         rig.advance(pause);
         rig.send(&plain(&a)).unwrap().interval
@@ -235,16 +238,16 @@ fn an_assignment_is_repeated_until_the_member_reports_it() {
     let told =
         |rig: &mut Rig, member: &ConsumerHeartbeat| rig.send(&plain(member)).unwrap().assignment.map(|all| all.len());
     rig.settle(&mut [&mut a]);
-    rig.beat(&mut b);
+    rig.heartbeat(&mut b);
     assert_eq!([told(&mut rig, &a), told(&mut rig, &a)], [Some(3); 2], "a revocation");
     rig.settle(&mut [&mut a, &mut b]);
     assert_eq!(told(&mut rig, &a), None);
 
     let mut c = joining("c");
-    rig.beat(&mut c);
+    rig.heartbeat(&mut c);
     for _ in 0..2 {
-        rig.beat(&mut a);
-        rig.beat(&mut b);
+        rig.heartbeat(&mut a);
+        rig.heartbeat(&mut b);
     }
     assert_eq!([told(&mut rig, &c), told(&mut rig, &c)], [Some(2); 2], "new partitions");
     rig.fail_over();
@@ -260,9 +263,9 @@ fn an_assignment_is_repeated_until_the_member_reports_it() {
 fn a_member_that_has_lost_several_responses_is_not_fenced() {
     let mut rig = Rig::new();
     let mut a = joining("a");
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     for other in ["b", "c"] {
-        rig.beat(&mut ConsumerHeartbeat {
+        rig.heartbeat(&mut ConsumerHeartbeat {
             topics: Some(BTreeSet::new()),
             ..joining(other)
         });
@@ -278,7 +281,7 @@ fn an_old_epoch_with_released_partitions_is_fenced() {
     let mut rig = Rig::new();
     let mut a = joining("a");
     let mut b = joining("b");
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     let old = a.clone();
     rig.settle(&mut [&mut a, &mut b]);
     assert_eq!(rig.send(&old), Err(GroupError::FencedEpoch));
@@ -290,7 +293,7 @@ fn an_older_epoch_commits_the_partitions_that_it_had() {
     let mut rig = Rig::new();
     let mut a = joining("a");
     let mut b = joining("b");
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     let first = a.epoch;
     rig.settle(&mut [&mut a, &mut b]);
     assert_eq!(rig.commit("a", first, 0), Ok(true));
@@ -305,13 +308,13 @@ fn a_member_that_does_not_release_its_partitions_is_removed_also_after_a_failove
     let mut rig = Rig::new();
     let mut a = joining("a");
     let mut b = joining("b");
-    rig.beat(&mut a);
-    rig.beat(&mut b);
+    rig.heartbeat(&mut a);
+    rig.heartbeat(&mut b);
     rig.send(&plain(&a)).unwrap();
     rig.fail_over();
     rig.advance(REBALANCE.into());
     assert_eq!(rig.send(&plain(&a)), Err(GroupError::UnknownMember));
-    assert_eq!(rig.beat(&mut b).len(), 6);
+    assert_eq!(rig.heartbeat(&mut b).len(), 6);
 }
 
 /// Regression: librdkafka reported no partitions while it waited for the topic's name, and then took all six.
@@ -321,10 +324,10 @@ fn a_report_from_before_the_assignment_releases_nothing() {
     let mut a = joining("a");
     let mut b = joining("b");
     a.epoch = rig.send(&a).unwrap().epoch;
-    rig.beat(&mut b);
+    rig.heartbeat(&mut b);
     for _ in 0..2 {
         assert_eq!(rig.send(&a).unwrap().epoch, a.epoch);
-        assert!(rig.beat(&mut b).is_empty());
+        assert!(rig.heartbeat(&mut b).is_empty());
     }
     rig.settle(&mut [&mut a, &mut b]);
 }
@@ -336,12 +339,12 @@ fn a_partition_that_returns_during_its_revocation_keeps_one_holder() {
     let mut a = joining("a");
     let mut b = joining("b");
     let mut c = joining("c");
-    rig.beat(&mut a);
-    rig.beat(&mut b);
+    rig.heartbeat(&mut a);
+    rig.heartbeat(&mut b);
     rig.send(&plain(&a)).unwrap();
     rig.send(&ConsumerHeartbeat { epoch: -1, ..b }).unwrap();
     rig.send(&a).unwrap();
-    assert!(rig.beat(&mut c).is_empty());
+    assert!(rig.heartbeat(&mut c).is_empty());
 }
 
 #[test]
@@ -349,13 +352,13 @@ fn a_static_member_inherits_its_partitions_without_a_rebalance() {
     let mut rig = Rig::new();
     let mut old = with_instance("old");
     let mut new = with_instance("new");
-    rig.beat(&mut old);
+    rig.heartbeat(&mut old);
     assert_eq!(rig.send(&new), Err(GroupError::UnreleasedInstance));
     assert!(rig.send(&with_instance("old")).is_ok(), "it may repeat its own join");
     let epoch = std::mem::replace(&mut old.epoch, STATIC_LEAVE_EPOCH);
     rig.send(&old).unwrap();
     rig.fail_over();
-    assert_eq!((rig.beat(&mut new).len(), new.epoch), (6, epoch));
+    assert_eq!((rig.heartbeat(&mut new).len(), new.epoch), (6, epoch));
     assert_eq!(
         rig.send(&ConsumerHeartbeat { epoch, ..old }),
         Err(GroupError::FencedInstance)
@@ -367,12 +370,12 @@ fn a_static_member_that_returns_to_a_smaller_share_gets_an_epoch() {
     let mut rig = Rig::new();
     let mut old = with_instance("old");
     let mut new = with_instance("new");
-    rig.beat(&mut old);
+    rig.heartbeat(&mut old);
     old.epoch = STATIC_LEAVE_EPOCH;
     rig.send(&old).unwrap();
     let mut other = joining("other");
-    rig.beat(&mut other);
-    assert_eq!((rig.beat(&mut new).len(), new.epoch), (3, other.epoch));
+    rig.heartbeat(&mut other);
+    assert_eq!((rig.heartbeat(&mut new).len(), new.epoch), (3, other.epoch));
 }
 
 #[test]
@@ -380,16 +383,16 @@ fn topics_that_come_grow_and_go_change_the_assignment() {
     let mut rig = Rig::new();
     let mut a = joining("a");
     a.topics = Some(["t".to_owned(), "u".to_owned()].into());
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     rig.define("u", 1);
-    assert_eq!(rig.beat(&mut a).len(), 7);
+    assert_eq!(rig.heartbeat(&mut a).len(), 7);
     let topic = rig.view.state.topic("main", "main", "u").unwrap().id;
     let changes = vec![TopicChange::Partitions(3)];
     rig.declare(CatalogCommand::AlterTopic { topic, changes });
     rig.fail_over();
-    assert_eq!(rig.beat(&mut a).len(), 9);
+    assert_eq!(rig.heartbeat(&mut a).len(), 9);
     rig.declare(CatalogCommand::DropTopic { topic });
-    assert_eq!(rig.beat(&mut a).len(), 6);
+    assert_eq!(rig.heartbeat(&mut a).len(), 6);
 }
 
 #[test]
@@ -401,7 +404,7 @@ fn a_full_group_refuses_members_and_bytes() {
         ..joining("large")
     };
     assert_eq!(rig.send(&large), Err(GroupError::GroupFull));
-    (0..LIMITS.max_members).for_each(|n| drop(rig.beat(&mut joining(&n.to_string()))));
+    (0..LIMITS.max_members).for_each(|n| drop(rig.heartbeat(&mut joining(&n.to_string()))));
     assert_eq!(rig.send(&joining("late")), Err(GroupError::GroupFull));
     rig.advance(SESSION);
     assert_eq!((rig.group.state(), rig.group.bytes()), (GroupState::Empty, 0));
@@ -424,7 +427,7 @@ fn a_subscription_is_charged_for_each_member_that_stores_it() {
 fn a_full_coordinator_refuses_only_what_grows() {
     let mut rig = Rig::new();
     let mut a = joining("a");
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     rig.group.set_free_bytes(0);
     assert!(rig.send(&joining("a")).is_ok());
     a.topics = Some(["t".to_owned(), "more".to_owned()].into());
@@ -435,13 +438,13 @@ fn a_full_coordinator_refuses_only_what_grows() {
 fn commits_for_a_dropped_topic_succeed_and_do_not_reach_its_successor() {
     let mut rig = Rig::new();
     let mut a = joining("a");
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     let topic = rig.view.state.topic("main", "main", "t").unwrap().id;
     rig.declare(CatalogCommand::DropTopic { topic });
     rig.define("t", 6);
     for _ in 0..2 {
         assert_eq!(rig.commit("a", a.epoch, 0), Ok(false));
-        rig.beat(&mut a);
+        rig.heartbeat(&mut a);
     }
     assert_eq!(rig.commit("a", a.epoch, 0), Ok(true));
 }

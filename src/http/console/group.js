@@ -9,7 +9,7 @@ import {
   address, button, dim, facts, clientName, link, note, ownName, table, title, topicLabel, topicPath,
 } from "./parts.js";
 import { reset } from "./reset.js";
-import { mayReset } from "./rights.js";
+import { mayReset } from "./permissions.js";
 import { Samples, sparkPoints } from "./series.js";
 
 const known = new Map();

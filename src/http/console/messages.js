@@ -7,7 +7,7 @@ import { bytes, clock, exact, plural } from "./format.js";
 import { button, copy } from "./parts.js";
 import { produce } from "./produce.js";
 import { brief, kindOf, record, whole, withKey } from "./record.js";
-import { mayTopic } from "./rights.js";
+import { mayTopic } from "./permissions.js";
 import { addTypes } from "./typed.js";
 import { rest, visible } from "./view.js";
 

@@ -5,7 +5,7 @@ import { form } from "./dialog.js";
 import { h } from "./dom.js";
 import { count, exact } from "./format.js";
 import { clientName, toast } from "./parts.js";
-import { mayReset } from "./rights.js";
+import { mayReset } from "./permissions.js";
 import { name, string, topicName } from "./tessariql.js";
 
 const TARGETS = [

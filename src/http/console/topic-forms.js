@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { confirm, form } from "./dialog.js";
 import { milliseconds } from "./format.js";
 import { address, toast, topicPath } from "./parts.js";
-import { me } from "./rights.js";
+import { me } from "./permissions.js";
 import { name, topicName } from "./tessariql.js";
 
 const DURATION = "(\\d+(ms|s|m|h|d|w))+";

@@ -7,7 +7,7 @@ import { bytes, count, exact, rate } from "./format.js";
 import { messages } from "./messages.js";
 import { address, button, dim, facts, isPlain, link, note, status, table, title, topicPath } from "./parts.js";
 import { produce } from "./produce.js";
-import { mayTopic } from "./rights.js";
+import { mayTopic } from "./permissions.js";
 import { Samples } from "./series.js";
 import { alterTopic, dropTopic } from "./topic-forms.js";
 import { health, kept, messageCount } from "./topics.js";

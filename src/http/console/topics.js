@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, rate } from "./format.js";
 import { button, empty, clientName, link, note, status, table, title, topicLabel, topicPath } from "./parts.js";
-import { mayDeclare } from "./rights.js";
+import { mayDeclare } from "./permissions.js";
 import { Samples } from "./series.js";
 import { declareTopic } from "./topic-forms.js";
 

@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { confirm, form } from "./dialog.js";
 import { h } from "./dom.js";
 import { button, empty, table, title, toast } from "./parts.js";
-import { grantsOf, me, mayManageUsers, rightsInWords } from "./rights.js";
+import { grantsOf, me, mayManageUsers, rightsInWords } from "./permissions.js";
 import { name, string, topicName } from "./tessariql.js";
 
 const ROLES = [["viewer", "viewer: reads"], ["editor", "editor: also writes, and manages topics"],

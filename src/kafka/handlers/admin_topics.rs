@@ -95,7 +95,7 @@ async fn create(
 ) -> Result<(CreatableTopicResult, Option<DeclarationTarget>), AdminError> {
     let state = access.state();
     let parts = access.parse(&requested.name).map_err(errors::name)?;
-    if !access.may_where(Action::Create, &requested.name) {
+    if !access.may_on_name(Action::Create, &requested.name) {
         let error = ResponseError::TopicAuthorizationFailed;
         return Err(access.refused(Action::Create, &requested.name, error).into());
     }

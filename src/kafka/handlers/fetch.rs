@@ -123,7 +123,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     // Rotate the partitions for a client that has a quota but no session. Such a client rotates them itself, but it
     // can't know which fetches its quota leaves empty.
     let must_rotate = session.is_none() && allowed_bytes != Some(usize::MAX);
-    let first_index = call.peer.fetch_turn.load(Relaxed).min(wants.partitions.len());
+    let first_index = call.peer.next_fetch_index.load(Relaxed).min(wants.partitions.len());
     if must_rotate {
         wants.sort(first_index);
     }
@@ -143,14 +143,14 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             call.broker().local.count_sent(id, response.bytes);
         }
     }
-    let next_turn = next_turn(&fetcher.wants, &responses);
+    let next_first_index = next_first_index(&fetcher.wants, &responses);
     let mut active = RequestedPartitions::default();
     if session.is_some() {
-        active = fetcher.record_sent(&mut responses, changed_only, next_turn);
+        active = fetcher.record_sent(&mut responses, changed_only, next_first_index);
     } else if must_rotate && !responses.is_empty() {
         call.peer
-            .fetch_turn
-            .store((first_index + next_turn) % responses.len(), Relaxed);
+            .next_fetch_index
+            .store((first_index + next_first_index) % responses.len(), Relaxed);
     }
     let endpoints = if call.version >= 12 && pass.needs_reaction {
         name_leaders(&mut fetcher, &mut responses)
@@ -180,7 +180,7 @@ async fn read_at_once(fetcher: &mut Fetcher<'_>, bounds: &FetchLimits, rack: &st
 
 /// The index of the partition at which the next fetch begins: the first partition whose records did not fit, or else
 /// the partition after the last one that returned records.
-fn next_turn(wants: &RequestedPartitions, responses: &[FetchPartitionResponse]) -> usize {
+fn next_first_index(wants: &RequestedPartitions, responses: &[FetchPartitionResponse]) -> usize {
     let Some(first) = responses.iter().position(|response| response.bytes > 0) else {
         return 0;
     };

@@ -339,7 +339,7 @@ fn merges_do_not_keep_old_records_from_expiring() {
             },
         );
     }
-    assert_eq!(store.log(0).retention_point(30, Some(10), None), Offset(20));
+    assert_eq!(store.log(0).retention_start(30, Some(10), None), Offset(20));
 }
 
 #[test]

@@ -139,11 +139,11 @@ fn retention_by_time_works_with_a_damaged_index() {
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
     // The first segment has batches 0 to 12. The next segment's first batch was appended at 4 ms.
-    assert_eq!(log.retention_point(1_000, Some(996), None), Offset(0));
+    assert_eq!(log.retention_start(1_000, Some(996), None), Offset(0));
     drop(logs);
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
-    assert_eq!(log.retention_point(1_000, Some(995), None), Offset(26));
+    assert_eq!(log.retention_start(1_000, Some(995), None), Offset(26));
 }
 
 #[test]

@@ -204,7 +204,7 @@ fn a_power_cut_during_a_repair_leaves_the_old_segment_or_the_new_one() {
 #[test]
 fn records_do_not_expire_early_because_files_are_lost_or_cut() {
     let source = Replica::new();
-    let expired = |replica: &Replica, now_ms| replica.log().retention_point(now_ms, Some(0), None);
+    let expired = |replica: &Replica, now_ms| replica.log().retention_start(now_ms, Some(0), None);
     let cuts = source
         .files(".index")
         .into_iter()

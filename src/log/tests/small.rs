@@ -111,7 +111,7 @@ fn a_clock_that_was_ahead_does_not_stop_retention() {
         let append_ms = if (7..21).contains(&n) { AHEAD + n } else { n };
         log.append(batch(Offset(n), 1, 500, 1, append_ms, 5));
     }
-    let by_time = |now, age| log.retention_point(now, Some(age), None);
+    let by_time = |now, age| log.retention_start(now, Some(age), None);
     assert_eq!(by_time(100, 95), Offset(0));
     assert_eq!(
         by_time(100, 90),
@@ -126,8 +126,8 @@ fn a_clock_that_was_ahead_does_not_stop_retention() {
     ahead.append(batch(Offset(0), 1, 500, 1, AHEAD, 5));
     ahead.roll_if(100, Some(50), None);
     ahead.append(batch(Offset(1), 1, 500, 1, 101, 5));
-    assert_eq!(ahead.retention_point(200, Some(50), None), Offset(2));
-    assert_eq!(ahead.retention_point(110, Some(50), None), Offset(0));
+    assert_eq!(ahead.retention_start(200, Some(50), None), Offset(2));
+    assert_eq!(ahead.retention_start(110, Some(50), None), Offset(0));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn retention_lets_whole_segments_go() {
     let logs = open(&fs, &config("/logs"), &at);
     let log = logs.partition(id(0));
     assert_eq!(log.size(), 30 * 561);
-    let by_time = |now, age| log.retention_point(now, Some(age), None);
+    let by_time = |now, age| log.retention_start(now, Some(age), None);
     assert_eq!(by_time(100, 100), Offset(0));
     assert_eq!(
         by_time(100, 94),
@@ -154,13 +154,13 @@ fn retention_lets_whole_segments_go() {
     assert_eq!(by_time(100, 71), Offset(28), "the newest came 71 ms ago");
     assert_eq!(by_time(100, 70), Offset(30), "all of it is too old");
     assert_eq!(by_time(100, u64::MAX), Offset(0));
-    let by_bytes = |bytes| log.retention_point(100, None, Some(bytes));
+    let by_bytes = |bytes| log.retention_start(100, None, Some(bytes));
     assert_eq!(by_bytes(30 * 561), Offset(0));
     assert_eq!(by_bytes(23 * 561), Offset(7));
     assert_eq!(by_bytes(23 * 561 + 1), Offset(0));
     assert_eq!(by_bytes(0), Offset(28), "the segment being written stays");
-    assert_eq!(log.retention_point(100, Some(80), Some(10 * 561)), Offset(14));
-    assert_eq!(log.retention_point(100, None, None), Offset(0));
+    assert_eq!(log.retention_start(100, Some(80), Some(10 * 561)), Offset(14));
+    assert_eq!(log.retention_start(100, None, None), Offset(0));
 
     log.trim(Offset(17));
     assert_eq!((log.log_start(), log.size()), (Offset(17), 16 * 561));

@@ -54,7 +54,7 @@ fn assert_times(store: &Store, known: u64) {
     for offset in 0..END.0 {
         let expected = if offset < known as i64 { offset } else { UNKNOWN_TIME };
         assert_eq!(log.append_ms(Offset(offset)), Some(expected), "offset {offset}");
-        assert_eq!(log.retention_point(offset, Some(0), None), Offset(0));
+        assert_eq!(log.retention_start(offset, Some(0), None), Offset(0));
     }
 }
 
@@ -101,7 +101,7 @@ fn records_with_unknown_append_times_age_with_the_next_segment() {
             ..rules()
         };
         assert_eq!(log.is_compaction_due(&rules), is_old);
-        assert_eq!(log.retention_point(now_ms, Some(10), None) >= END, is_old);
+        assert_eq!(log.retention_start(now_ms, Some(10), None) >= END, is_old);
     }
 }
 

@@ -43,7 +43,7 @@ impl Storage {
         let host = host.map_err(|error| mark_damage(error.into()))?;
         let rest = async {
             let meta = metadata_store(files.clone(), dir, &host, node)?;
-            ranges::remove_rest(&host, &meta).await?;
+            ranges::finish_removals(&host, &meta).await?;
             check_is_current(&host, &meta, dir)?;
             let log_config = LogConfig {
                 extents: Some(host.wal().extents()),

@@ -100,7 +100,7 @@ pub(super) fn may_start(
     // create the next ancestor.
     let children = row.ancestors.iter().skip(1).chain([&row.id]);
     for (parent, child) in row.ancestors.iter().zip(children) {
-        if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_passed(*parent, *child) {
+        if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_applied_split(*parent, *child) {
             return Ok(false);
         }
     }

@@ -88,7 +88,7 @@ impl From<OffsetStoreError> for ErrorKind {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
             OffsetStoreError::NoCapacity => Self::InvalidPosition(error.to_string()),
-            OffsetStoreError::Moved | OffsetStoreError::NoDatabase => Self::Retry(error.to_string()),
+            OffsetStoreError::Conflict | OffsetStoreError::NoDatabase => Self::Retry(error.to_string()),
         }
     }
 }

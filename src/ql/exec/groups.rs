@@ -249,7 +249,7 @@ impl GroupDirectory {
                 .into_iter()
                 .find(|group| group_scope_of(group) == group_scope && is_listed(group, permissions))
             {
-                Some(group) if may_know(&group, permissions) => return Ok(group),
+                Some(group) if may_see(&group, permissions) => return Ok(group),
                 Some(_) => return Err(permissions.refusal(Action::Read, name)),
                 None => {}
             }
@@ -407,13 +407,13 @@ fn is_listed(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bo
 }
 
 fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
-    is_listed(group, permissions) && may_know(group, permissions)
+    is_listed(group, permissions) && may_see(group, permissions)
 }
 
 /// Whether the caller may describe all existing topics that the group's members subscribe to. Otherwise the group is
 /// hidden, as in the Kafka protocol. A topic name that is invalid on this node may be valid on a node with other flags,
 /// so it requires the permission to see the whole group scope.
-fn may_know(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
+fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
     let group_scope = AccessTarget::of_scope(permissions.state, group_scope_of(group)).unwrap_or(AccessTarget::Store);
     let names = member_names(group, permissions);
     group

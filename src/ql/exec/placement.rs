@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 #[derive(Default)]
 pub(super) struct Placement {
     /// The round-robin counters. Topics whose ids are equal modulo 32 share a counter.
-    turns: [AtomicU32; 32],
+    round_robin: [AtomicU32; 32],
 }
 
 impl Placement {
@@ -30,7 +30,7 @@ impl Placement {
             Some(key) => partition_of(key, partitions),
             None if partitions == 1 => 0,
             None => {
-                let counter = &self.turns[topic.id.0 as usize % self.turns.len()];
+                let counter = &self.round_robin[topic.id.0 as usize % self.round_robin.len()];
                 counter.fetch_add(1, Ordering::Relaxed) % partitions
             }
         }

@@ -3,7 +3,7 @@
 mod info;
 mod read;
 
-pub(super) use info::{MAX_PARTITIONS, info_queues, may_know};
+pub(super) use info::{MAX_PARTITIONS, info_queues, may_see};
 pub(super) use read::{QueueRead, is_of_group};
 
 use super::check_writable;

@@ -204,7 +204,7 @@ impl MessageReader {
         );
         match with_commit_timeout(self.broker.committed_offsets.change(database, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.finish(scan, notes))),
-            Err(OffsetStoreError::Moved) => Ok(None),
+            Err(OffsetStoreError::Conflict) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

@@ -103,7 +103,7 @@ pub(super) struct FoundMessage {
     size: usize,
     memory: usize,
     /// The index of the message's partition in `Scan::partitions`.
-    place: usize,
+    partition_index: usize,
 }
 
 impl Scan {
@@ -301,7 +301,7 @@ impl Scan {
                     appended_ms: append_ms,
                     size: size(&record),
                     value: record_value(&record, &header),
-                    place: index,
+                    partition_index: index,
                 };
                 self.add(rank, message);
             }
@@ -331,7 +331,7 @@ impl Scan {
             self.bytes -= message.size;
             self.memory.release(message.memory);
             self.cut = Some(rank);
-            let part = &mut self.partitions[message.place];
+            let part = &mut self.partitions[message.partition_index];
             part.dropped = Some(part.dropped.map_or(message.offset, |first| first.min(message.offset)));
         }
     }

@@ -34,7 +34,7 @@ pub struct MemberSettings {
 /// A member.
 pub struct Member {
     number: usize,
-    place: MemberSettings,
+    settings: MemberSettings,
     ports: [u16; 3],
     child: Option<Daemon>,
     agent: ureq::Agent,
@@ -46,8 +46,8 @@ impl Member {
     ///
     /// # Errors
     /// The member's data directory or disk can't be created.
-    pub fn new(number: usize, place: MemberSettings) -> anyhow::Result<Self> {
-        let ports = match &place.namespace {
+    pub fn new(number: usize, settings: MemberSettings) -> anyhow::Result<Self> {
+        let ports = match &settings.namespace {
             // In its own namespace, all ports are free.
             Some(_) => [9080, 9092, 9180],
             None => [free_port(), free_port(), free_port()],
@@ -59,14 +59,14 @@ impl Member {
             .into();
         let mut member = Self {
             number,
-            place,
+            settings,
             ports,
             child: None,
             agent,
             mounted: false,
         };
         fs::create_dir_all(member.disk())?;
-        if member.place.disk {
+        if member.settings.disk {
             let disk = member.disk();
             let size = format!("size={DISK}");
             let done = Command::new("mount")
@@ -85,7 +85,7 @@ impl Member {
     /// # Panics
     /// Never: the address is numeric.
     pub fn kafka(&self) -> SocketAddr {
-        format!("{}:{}", self.place.address, self.ports[1])
+        format!("{}:{}", self.settings.address, self.ports[1])
             .parse()
             .expect("an address of numbers")
     }
@@ -97,7 +97,7 @@ impl Member {
 
     /// The statement that declares the member.
     pub fn row(&self) -> String {
-        let address = &self.place.address;
+        let address = &self.settings.address;
         let peer = self.ports[2];
         let id = self.id();
         format!("DEFINE REPLICA m{} AT '{address}:{peer}' NODE '{id}'", self.number)
@@ -105,11 +105,11 @@ impl Member {
 
     /// Its log file.
     pub fn log(&self) -> PathBuf {
-        self.place.directory.join("log")
+        self.settings.directory.join("log")
     }
 
     fn disk(&self) -> PathBuf {
-        self.place.directory.join("disk")
+        self.settings.directory.join("disk")
     }
 
     /// Starts the process without waiting for it.
@@ -124,7 +124,7 @@ impl Member {
             address,
             namespace,
             ..
-        } = &self.place;
+        } = &self.settings;
         let mut command = match namespace {
             Some(namespace) => {
                 let mut command = Command::new("ip");
@@ -150,7 +150,7 @@ impl Member {
             // Small sizes, so that faults also hit checkpoints and segment rolls.
             .args(["--checkpoint-bytes", "2097152", "--segment-bytes", "1048576"])
             .args(crate::Table::FLAGS);
-        if let Some(library) = &self.place.clock {
+        if let Some(library) = &self.settings.clock {
             command
                 .env("LD_PRELOAD", library)
                 .env("FAKETIME_TIMESTAMP_FILE", self.clock())
@@ -188,7 +188,7 @@ impl Member {
     }
 
     fn url(&self, path: &str) -> String {
-        format!("http://{}:{}{path}", self.place.address, self.ports[0])
+        format!("http://{}:{}{path}", self.settings.address, self.ports[0])
     }
 
     /// The exit status, if the process ended by itself.
@@ -237,7 +237,7 @@ impl Member {
     }
 
     fn clock(&self) -> PathBuf {
-        self.place.directory.join("clock")
+        self.settings.directory.join("clock")
     }
 
     /// Sets its clock to this many seconds from the real time, if its clock can be changed.

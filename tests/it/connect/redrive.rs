@@ -33,7 +33,7 @@ fn connector(node: &Process, group: &str) -> ConnectorFile {
 }
 
 /// Runs a connector until the dead-letter topic has `dead_letters` records.
-fn bury(node: &Process, connector: &ConnectorFile, dead_letters: usize) {
+fn run_until_dead_letters(node: &Process, connector: &ConnectorFile, dead_letters: usize) {
     let running = connector.start("run", &[]);
     until_some("dead letters", || {
         (read(node, "dead").len() == dead_letters).then_some(())
@@ -52,8 +52,8 @@ fn dead_letters_are_copied_back_once_and_as_they_were() {
 {"key":"b","value":{"good":1}}
 {"key":"c","value":{"bad":2},"partition":1}"#;
     assert_eq!(ours.run("produce", &["--topic", "payments"], records).status, Some(0));
-    bury(&node, &ours, 2);
-    bury(&node, &others, 4);
+    run_until_dead_letters(&node, &ours, 2);
+    run_until_dead_letters(&node, &others, 4);
     let bad = |records: Vec<Read>| -> Vec<Read> {
         let is_bad = |r: &Read| r.value.as_ref().is_some_and(|v| v.contains("bad"));
         records.into_iter().filter(is_bad).collect()
@@ -103,7 +103,7 @@ fn dead_letters_that_cannot_be_copied_stay() {
         connector.run("produce", &["--topic", "payments"], record).status,
         Some(0)
     );
-    bury(&node, &connector, 1);
+    run_until_dead_letters(&node, &connector, 1);
     node.script("USE NAMESPACE shop DATABASE orders; DROP TOPIC payments");
     let refused = connector.run("redrive", &[], "");
     assert_ne!(refused.status, Some(0), "{}", refused.out);

@@ -262,9 +262,8 @@ impl SimulatedNetwork for Line {
                 net: net.clone(),
                 call: begun.call,
             };
-            let pump = tokio::spawn(forward(body, net.clone(), begun.call, |call, piece| Event::Ask {
-                call,
-                piece,
+            let pump = tokio::spawn(forward(body, net.clone(), begun.call, |call, piece| {
+                Event::RequestPiece { call, piece }
             }));
             net.inner.lock().pumped_by(begun.call, pump.abort_handle());
             let head = begun.head.await.map_err(|_| broken())??;

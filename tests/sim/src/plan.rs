@@ -406,7 +406,7 @@ impl Plan {
     }
 
     /// Whether the plan makes a member give up replicas.
-    pub fn moves_ranges(&self) -> bool {
+    pub fn reassigns_ranges(&self) -> bool {
         self.grows
             || self.nodes > FIRST_MEMBERS
             || self.has(|fault| matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }))

@@ -92,7 +92,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             _ => false,
         }),
         Bug::AdoptsAnyDataDir => operator_errors(OperatorError::ForeignDataDir),
-        Bug::StartsOutdated => operator_errors(OperatorError::OldDataDir) && !plan.moves_ranges(),
+        Bug::StartsOutdated => operator_errors(OperatorError::OldDataDir) && !plan.reassigns_ranges(),
         Bug::IgnoresRemainingReplicas => match &plan.episodes[..] {
             [first, second] if second.at == first.at + pairs::LATE => matches!(
                 (&first.fault, &second.fault),
@@ -112,8 +112,8 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         _ if plan.is_pair || plan.backup.lasting.is_some() || plan.absent.is_some() => false,
         Bug::TrustsDisk | Bug::RepairsWithoutReplica => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
-        Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && stops_for_damage && !plan.moves_ranges(),
-        Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })) && !plan.moves_ranges(),
+        Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && stops_for_damage && !plan.reassigns_ranges(),
+        Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })) && !plan.reassigns_ranges(),
         Bug::SplitForgetsProducers | Bug::SplitKeepsAppending | Bug::SplitForgetsWindows => plan.grows,
         // The member must come back behind the log that the others keep.
         Bug::DeletesAlone => {

@@ -46,14 +46,14 @@ impl CatalogState {
             .filter(|namespace| namespace.replication.is_none_or(|factor| factor >= DEFAULT_REPLICAS))
             .map(|namespace| namespace.coordinator)
             .find(|range| is_intact(self, *range));
-        if let Some(range) = shared.or_else(|| self.found_range(None)) {
+        if let Some(range) = shared.or_else(|| self.create_range(None)) {
             self.change_range(range, |row| row.coordinates_store = true);
         }
     }
 
     /// Whether the group scope with this storage id was dropped. False for a new scope that this state has not seen
     /// yet.
-    pub fn has_ended(&self, storage_id: DatabaseId) -> bool {
+    pub fn was_scope_dropped(&self, storage_id: DatabaseId) -> bool {
         let group_scope = Scope::of_storage_id(storage_id);
         let was_declared = match group_scope {
             Scope::Store => true,

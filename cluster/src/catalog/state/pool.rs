@@ -60,7 +60,7 @@ impl CatalogState {
     /// The number of replicas for a replication factor, limited by the current number of members that hold data.
     pub fn replicas(&self, replication: Option<u8>) -> usize {
         usize::from(replication.unwrap_or(DEFAULT_REPLICAS))
-            .min(self.holders().count())
+            .min(self.data_members().count())
             .max(1)
     }
 
@@ -83,7 +83,7 @@ impl CatalogState {
     }
 
     /// The members that may hold data.
-    pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn data_members(&self) -> impl Iterator<Item = NodeId> {
         self.members()
             .filter(|member| member.holds_data())
             .filter_map(|member| member.node)
@@ -156,13 +156,13 @@ impl CatalogState {
     }
 
     fn pool_size(&self) -> usize {
-        RANGES_PER_MEMBER * self.holders().count()
+        RANGES_PER_MEMBER * self.data_members().count()
     }
 
     fn grow_pool(&mut self, replication: Option<u8>) {
         let count = self.pool(replication).count();
         let mut wanted = self.pool_size();
-        let founders: Vec<NodeId> = self.holders().filter(|node| !self.is_excluded(*node)).collect();
+        let founders: Vec<NodeId> = self.data_members().filter(|node| !self.is_excluded(*node)).collect();
         if founders.is_empty() {
             return;
         }
@@ -175,18 +175,18 @@ impl CatalogState {
             wanted = (count + 1).clamp(wanted, wanted * MAX_POOL_GROWTH);
         }
         for _ in count..wanted {
-            self.found_range(replication);
+            self.create_range(replication);
         }
     }
 
     /// Adds an empty range to a pool. `None` if no member can hold it.
-    pub(super) fn found_range(&mut self, replication: Option<u8>) -> Option<RangeId> {
+    pub(super) fn create_range(&mut self, replication: Option<u8>) -> Option<RangeId> {
         let candidate = |node| Candidate {
             node,
             is_last_resort: self.avoided.contains(&node),
             rank: self.ranges().filter(|row| row.voters.contains(&node)).count(),
         };
-        let founders = self.holders().filter(|node| !self.is_excluded(*node));
+        let founders = self.data_members().filter(|node| !self.is_excluded(*node));
         let candidates: Vec<_> = founders.map(candidate).collect();
         if candidates.is_empty() {
             return None;

@@ -219,7 +219,10 @@ fn the_settings_of_a_group_end_only_with_its_own_group_scope() {
             s.group_settings(group_scope, "g").is_empty(),
             group_scope != Scope::Store
         );
-        assert_eq!(s.has_ended(group_scope.storage_id()), group_scope != Scope::Store);
+        assert_eq!(
+            s.was_scope_dropped(group_scope.storage_id()),
+            group_scope != Scope::Store
+        );
     }
     assert!(s.ranges().all(|row| row.is_empty()));
     assert_eq!(stored(&s), s);

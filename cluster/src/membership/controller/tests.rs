@@ -159,9 +159,9 @@ impl Cluster {
                 let heard = !away.contains(node);
                 let replica = Replica {
                     voter: *voter,
-                    near: heard,
+                    is_caught_up: heard,
                     heard,
-                    declines: false,
+                    is_ineligible: false,
                     gone: !heard && self.state.is_banned(*node),
                     ..Replica::default()
                 };

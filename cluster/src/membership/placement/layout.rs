@@ -143,7 +143,7 @@ impl<'s> Layout<'s> {
     /// The average number of replicas on a member.
     pub fn replicas_per_member(&self) -> usize {
         let replicas: usize = self.ranges.iter().map(|range| range.voters.len()).sum();
-        replicas / self.state.holders().count().max(1)
+        replicas / self.state.data_members().count().max(1)
     }
 
     /// Builds a spread with even shares for the members that `counts` selects. The load of all other members is left

@@ -22,9 +22,9 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
             let bit = |number: u32| state >> (first + number) & 1 == 1;
             Replica {
                 voter: bit(0),
-                near: bit(1),
+                is_caught_up: bit(1),
                 heard: bit(2),
-                declines: bit(3),
+                is_ineligible: bit(3),
                 has_damaged_records: bit(4),
                 has_damaged_data_dir: bit(5),
                 is_held_down: false,
@@ -54,7 +54,7 @@ fn a_replica_is_given_up_exactly_if_the_range_stays_safe_without_it() {
         if own.voter && matches!(loss, Loss::Id | Loss::DataDir { .. }) {
             voters.push(None);
         }
-        let elects = has_majority(&voters, |replica| replica.heard && replica.near);
+        let elects = has_majority(&voters, |replica| replica.heard && replica.is_caught_up);
         let takes_writes = has_majority(&voters, Replica::ready);
         let survives_restarts = has_majority(&voters, |replica| replica.ready() && !replica.has_damaged_data_dir);
         let has_all_records = voters.iter().flatten().all(|replica| !replica.has_damaged_records);
@@ -77,7 +77,7 @@ fn one_silent_member_of_five_holds_back_only_the_deletion_of_files() {
     let member = |number| {
         let replica = Replica {
             voter: true,
-            near: true,
+            is_caught_up: true,
             heard: number != 4,
             ..Replica::default()
         };

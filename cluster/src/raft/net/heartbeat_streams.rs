@@ -70,7 +70,7 @@ impl HeartbeatStreams {
     }
 
     async fn run(self, peers: Peers, to: NodeId) {
-        let ended = self.carry(&peers, to).await;
+        let ended = self.run_stream(&peers, to).await;
         tracing::debug!(%to, ?ended, "a heartbeat stream has ended");
         self.queues.lock().insert(to, None);
         sleep(REOPEN_DELAY).await;
@@ -78,7 +78,7 @@ impl HeartbeatStreams {
     }
 
     /// Opens a stream to a member, and passes each response to its waiting caller until the stream ends.
-    async fn carry(&self, peers: &Peers, to: NodeId) -> Result<(), PeerError> {
+    async fn run_stream(&self, peers: &Peers, to: NodeId) -> Result<(), PeerError> {
         let in_flight = Arc::new(Mutex::new(BTreeMap::<u64, HeartbeatWaiter>::new()));
         let (queue, queued) = mpsc::channel(MAX_HEARTBEATS);
         let sent = Arc::downgrade(&in_flight);

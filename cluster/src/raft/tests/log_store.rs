@@ -37,25 +37,25 @@ async fn a_truncation_is_durable_when_it_returns() {
 
 /// A state machine that applies nothing and accepts any snapshot. It serves to test the store.
 #[derive(Clone, Default)]
-struct Blind(Arc<Mutex<Sight>>);
+struct NullMachine(Arc<Mutex<NullMachineState>>);
 
 #[derive(Default)]
-struct Sight {
+struct NullMachineState {
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshot: Option<SnapshotMeta>,
 }
 
-impl RaftSnapshotBuilder<Types> for Blind {
+impl RaftSnapshotBuilder<Types> for NullMachine {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
-        let mut sight = self.0.lock();
+        let mut state = self.0.lock();
         let meta = SnapshotMeta {
-            last_log_id: sight.applied,
-            last_membership: sight.membership.clone(),
+            last_log_id: state.applied,
+            last_membership: state.membership.clone(),
         };
-        sight.snapshot = Some(meta.clone());
+        state.snapshot = Some(meta.clone());
         Ok(Snapshot {
             meta,
             snapshot: Bytes::new(),
@@ -63,13 +63,13 @@ impl RaftSnapshotBuilder<Types> for Blind {
     }
 }
 
-impl RaftStateMachine<Types> for Blind {
+impl RaftStateMachine<Types> for NullMachine {
     type SnapshotData = Bytes;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let sight = self.0.lock();
-        Ok((sight.applied, sight.membership.clone()))
+        let state = self.0.lock();
+        Ok((state.applied, state.membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -78,10 +78,10 @@ impl RaftStateMachine<Types> for Blind {
     {
         while let Some(item) = entries.next().await {
             let (entry, _) = item?;
-            let mut sight = self.0.lock();
-            sight.applied = Some(entry.log_id);
+            let mut state = self.0.lock();
+            state.applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = entry.payload {
-                sight.membership = StoredMembership::new(Some(entry.log_id), membership);
+                state.membership = StoredMembership::new(Some(entry.log_id), membership);
             }
         }
         Ok(())
@@ -92,7 +92,7 @@ impl RaftStateMachine<Types> for Blind {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, _snapshot: Bytes) -> io::Result<()> {
-        *self.0.lock() = Sight {
+        *self.0.lock() = NullMachineState {
             applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
             snapshot: Some(meta.clone()),
@@ -110,12 +110,12 @@ impl RaftStateMachine<Types> for Blind {
 
 struct Builder;
 
-impl StoreBuilder<Types, LogStore, Blind, (tempfile::TempDir, Wal)> for Builder {
-    async fn build(&self) -> Result<((tempfile::TempDir, Wal), LogStore, Blind), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, NullMachine, (tempfile::TempDir, Wal)> for Builder {
+    async fn build(&self) -> Result<((tempfile::TempDir, Wal), LogStore, NullMachine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let wal = Wal::open(Arc::new(Disk), dir.path(), small().wal).unwrap();
         let store = LogStore::new(wal.group(RangeId(1)));
-        Ok(((dir, wal), store, Blind::default()))
+        Ok(((dir, wal), store, NullMachine::default()))
     }
 }
 

@@ -38,7 +38,7 @@ enum Change {
 pub(super) struct MemoryFile {
     pub fs: MemoryFs,
     pub content: Arc<Mutex<Content>>,
-    pub life: u64,
+    pub generation: u64,
     /// The path under which the file was opened.
     pub path: PathBuf,
 }
@@ -109,7 +109,7 @@ impl Content {
 
 impl MemoryFile {
     fn alive(&self, state: &State) -> io::Result<()> {
-        if state.life != self.life {
+        if state.generation != self.generation {
             return Err(io::Error::other("a handle from before the crash"));
         }
         state.alive()

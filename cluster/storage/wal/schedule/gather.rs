@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// The minimum time from the start of one write to the start of the next, while gathering is on.
 const INTERVAL: Duration = Duration::from_micros(1500);
 /// Gathering pauses after this many useless waits. Each useful wait cancels two useless ones.
-const PATIENCE: u32 = 8;
+const MAX_USELESS_WAITS: u32 = 8;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl Gather {
             .replace(begun)
             .is_some_and(|last| begun < last + INTERVAL);
         if !self.is_on() && entries > 1 && is_frequent && self.paused_until.is_none_or(|end| begun >= end) {
-            self.credit = PATIENCE;
+            self.credit = MAX_USELESS_WAITS;
         }
     }
 
@@ -52,7 +52,7 @@ impl Gather {
     /// Notes the outcome of a wait. `late_jobs` is the number of jobs that arrived in the second half of the wait.
     pub fn note_wait(&mut self, late_jobs: usize, now: Instant) {
         self.credit = if late_jobs > 0 {
-            PATIENCE.min(self.credit + 2)
+            MAX_USELESS_WAITS.min(self.credit + 2)
         } else {
             self.credit.saturating_sub(1)
         };
@@ -91,6 +91,6 @@ mod tests {
 
     #[test]
     fn only_appends_that_arrive_independently_keep_the_gathering_on() {
-        assert_eq!([delayed(4, 0), delayed(4, 1)], [PATIENCE, 98]);
+        assert_eq!([delayed(4, 0), delayed(4, 1)], [MAX_USELESS_WAITS, 98]);
     }
 }

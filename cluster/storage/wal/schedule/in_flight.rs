@@ -19,7 +19,7 @@ type PermitKey = (Instant, u64);
 
 pub(super) struct InFlightLimit {
     /// The wait queue. It lets commands get their permits in the order of their arrival.
-    first_in_line: Semaphore,
+    wait_queue: Semaphore,
     /// The bytes of each current permit.
     permits: Mutex<BTreeMap<PermitKey, usize>>,
     next_number: AtomicU64,
@@ -43,7 +43,7 @@ impl Drop for WritePermit {
 impl Default for InFlightLimit {
     fn default() -> Self {
         Self {
-            first_in_line: Semaphore::new(1),
+            wait_queue: Semaphore::new(1),
             permits: Mutex::default(),
             next_number: AtomicU64::new(0),
             ended: Notify::new(),
@@ -56,7 +56,7 @@ impl InFlightLimit {
     /// `lasts`, or `None` if the wait timed out. Cancel-safe.
     pub async fn enter(self: &Arc<Self>, bytes: usize, limit: usize, lasts: Duration) -> Option<WritePermit> {
         let entered = async {
-            let _first = self.first_in_line.acquire().await;
+            let _first = self.wait_queue.acquire().await;
             while let Some(next_end) = self.next_end_if_above(limit.saturating_sub(bytes)) {
                 // Whether this is notified or times out, a permit has ended.
                 let _ = timeout_at(next_end, self.ended.notified()).await;

@@ -130,13 +130,13 @@ fn entries_are_kept_if_they_are_in_the_last_part_of_the_log() {
     let idle = wal.group(RangeId(1));
     let busy = wal.group(RangeId(2));
     append(&idle, (0..3).map(|n| entry(1, n, 100)).collect()).unwrap();
-    assert_eq!(idle.first_of_last(u64::MAX, 1), 0);
+    assert_eq!(idle.first_index_to_keep(u64::MAX, 1), 0);
     // Fills three segments or more.
     append(&busy, (0..30).map(|n| entry(1, n, 5000)).collect()).unwrap();
-    assert_eq!(idle.first_of_last(u64::MAX, 1), 3);
-    assert_eq!(idle.first_of_last(u64::MAX, u64::MAX), 0);
-    assert!((1..30).contains(&busy.first_of_last(u64::MAX, 1)));
-    assert_eq!(busy.first_of_last(0, u64::MAX), 30);
+    assert_eq!(idle.first_index_to_keep(u64::MAX, 1), 3);
+    assert_eq!(idle.first_index_to_keep(u64::MAX, u64::MAX), 0);
+    assert!((1..30).contains(&busy.first_index_to_keep(u64::MAX, 1)));
+    assert_eq!(busy.first_index_to_keep(0, u64::MAX), 30);
 }
 
 /// Regression test: a read of a few small entries kept whole segments in memory.

@@ -58,7 +58,7 @@ fn everything() -> Bytes {
 fn a_live_group_becomes_a_consumer_group_and_classic_again() {
     let mut rig = Rig::classic("cooperative-sticky", everything());
     let mut new = joining("new");
-    assert!(rig.beat(&mut new).is_empty());
+    assert!(rig.heartbeat(&mut new).is_empty());
     rig.fail_over();
     assert_eq!(
         (rig.group.group_type(), rig.commit("old", 1, 5)),
@@ -68,10 +68,13 @@ fn a_live_group_becomes_a_consumer_group_and_classic_again() {
     let rejoin = |owned| classic_join("old", "", "cooperative-sticky", owned);
     let joined = rig.join(rejoin(&[0, 1, 2, 3, 4, 5])).unwrap();
     assert_eq!((joined.generation, &*joined.leader), (1, ""));
-    assert_eq!((rig.sync(1, Bytes::new()), rig.beat(&mut new)), (vec![0, 1, 2], vec![]));
+    assert_eq!(
+        (rig.sync(1, Bytes::new()), rig.heartbeat(&mut new)),
+        (vec![0, 1, 2], vec![])
+    );
     let generation = rig.join(rejoin(&[0, 1, 2])).unwrap().generation;
     assert_eq!(
-        (rig.beat(&mut new), rig.classic_heartbeat(generation)),
+        (rig.heartbeat(&mut new), rig.classic_heartbeat(generation)),
         (vec![3, 4, 5], Ok(()))
     );
 
@@ -104,7 +107,7 @@ fn a_custom_assignor_with_user_data_keeps_its_group_classic() {
 fn an_empty_group_changes_its_type_and_its_generation_grows() {
     let mut rig = Rig::new();
     let mut new = joining("new");
-    rig.beat(&mut new);
+    rig.heartbeat(&mut new);
     rig.advance(SESSION);
     assert!(rig.join(classic_join("", "old", "range", &[])).unwrap().generation > new.epoch);
     assert_eq!(rig.group.group_type(), GroupType::Classic);
@@ -115,10 +118,10 @@ fn an_empty_group_changes_its_type_and_its_generation_grows() {
 fn a_group_that_changes_its_type_twice_knows_what_its_members_own() {
     let mut rig = Rig::classic("range", everything());
     let mut new = joining("new");
-    rig.beat(&mut new);
+    rig.heartbeat(&mut new);
     rig.fail_over();
     rig.send(&ConsumerHeartbeat { epoch: -1, ..new }).unwrap();
-    assert!(rig.beat(&mut joining("newer")).is_empty());
+    assert!(rig.heartbeat(&mut joining("newer")).is_empty());
 }
 
 #[test]

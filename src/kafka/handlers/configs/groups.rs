@@ -58,7 +58,7 @@ pub(super) fn alter(
         .map(|(setting, _)| Ok((*setting, None)));
     let changes = removed.chain(resource.configs.iter().map(|config| change(access, config)));
     let changes: Vec<_> = changes.collect::<Result<_, _>>()?;
-    check_copies(access, &address, &changes)?;
+    check_dead_letter_copies(access, &address, &changes)?;
     let (group_scope, mut commands) = declared_group_scope(access, &address)?;
     commands.push(CatalogCommand::AlterGroup {
         scope: group_scope,
@@ -119,7 +119,7 @@ fn declared_group_scope(
 /// letters to another topic. The caller must be allowed to copy the records itself: to write to the dead-letter topic,
 /// and to read all topics of that topic's database. All topics count, because the group may subscribe to any of them
 /// later. Records of other databases are never copied.
-fn check_copies(
+fn check_dead_letter_copies(
     access: &Access<'_>,
     address: &GroupAddress,
     changes: &[(GroupSetting, Option<SettingValue>)],
@@ -197,7 +197,7 @@ fn dead_letter_topic(access: &Access<'_>, name: String) -> Result<Option<Setting
     let path = access
         .parse(&name)
         .map_err(|error| AdminError::new(ResponseError::InvalidConfig, error.to_string()))?;
-    if !access.may_where(Action::Write, &name) {
+    if !access.may_on_name(Action::Write, &name) {
         return Err(access
             .refused(Action::Write, &name, ResponseError::TopicAuthorizationFailed)
             .into());

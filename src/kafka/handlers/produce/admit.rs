@@ -108,7 +108,7 @@ fn resume_earlier_producer(
     let mut is_gap_retriable = false;
     if let Some((sequenced, earlier)) = sequenced.zip(earlier) {
         let refused_batches = &call.peer.refused_batches;
-        let has_peers = call.broker().forward().reaches_others();
+        let has_peers = call.broker().forward().has_peers();
         batch.resumes = refused_batches.may_begin(sequenced, earlier.topic, has_peers);
         is_gap_retriable = has_peers && !batch.resumes && refused_batches.may_be_in_flight(sequenced);
     }

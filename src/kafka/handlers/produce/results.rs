@@ -162,7 +162,7 @@ fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> 
         // Java's producer knows which of its batches are in flight, and retries by itself. If it has given up a batch,
         // only OUT_OF_ORDER_SEQUENCE_NUMBER makes it continue with a new epoch.
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
-        let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().reaches_others());
+        let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().has_peers());
         // Also use `is_gap_retriable`, which was decided when the batch arrived: the time in which a gap is retriable
         // may have run out since.
         let awaits_first = batch.is_gap_retriable && (!is_java || *expected == 0);

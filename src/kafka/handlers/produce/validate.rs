@@ -44,11 +44,11 @@ pub(super) async fn validate(
         work(items, INLINE_DECOMPRESSED)
     } else {
         let _permit = call.shared.validators.acquire().await;
-        off_reactor(move || work(items, USUAL_DECOMPRESSED)).await
+        on_blocking_thread(move || work(items, USUAL_DECOMPRESSED)).await
     };
     if outcomes.iter().any(|(_, outcome)| exceeds_cap(outcome)) {
         let _permit = call.shared.large_validations.acquire().await;
-        outcomes = off_reactor(move || {
+        outcomes = on_blocking_thread(move || {
             for (item, outcome) in &mut outcomes {
                 if exceeds_cap(outcome) {
                     *outcome = check(item, version, walk, now_ms, MAX_DECOMPRESSED);
@@ -70,7 +70,7 @@ fn exceeds_cap(outcome: &Result<AppendBatch, BatchError>) -> bool {
     matches!(fault, Some(RecordFault::Expansion(_)))
 }
 
-async fn off_reactor<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match storage::threads::blocking(work).await {
         Ok(done) => done,
         // The runtime is stopping, or the validation panicked: the connection ends with it.

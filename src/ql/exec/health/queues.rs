@@ -2,7 +2,7 @@
 
 use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING};
 use crate::exec::permissions::StatementPermissions;
-use crate::exec::queues::{MAX_PARTITIONS, may_know};
+use crate::exec::queues::{MAX_PARTITIONS, may_see};
 use broker::Broker;
 use broker::queues::QueueStatus;
 use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
@@ -24,7 +24,7 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
         .queues()
         .filter(|queue| state.queue_rules(queue).dead_letters.is_some())
         .filter_map(|queue| Some((state.topic_by_id(queue.topic)?, queue)))
-        .filter(|(topic, queue)| may_know(permissions, topic, queue))
+        .filter(|(topic, queue)| may_see(permissions, topic, queue))
         .collect();
     // There may be too many queues to inspect, so sort the queues with a known fault first.
     queues.sort_by_cached_key(|(_, queue)| fault(state, queue).is_none());

@@ -32,7 +32,7 @@ pub(in crate::exec) async fn info_queues(
         if partitions < MAX_PARTITIONS
             && let Some(own) = state.topic_by_id(queue.topic)
             && (topic.is_some() || permissions.is_selected(own))
-            && may_know(permissions, own, queue)
+            && may_see(permissions, own, queue)
         {
             partitions += queue.partitions(own).len();
             shown.push((own, queue));
@@ -49,7 +49,7 @@ pub(in crate::exec) async fn info_queues(
     Ok(Value::Array(rows.collect()))
 }
 
-pub(in crate::exec) fn may_know(permissions: &StatementPermissions<'_>, topic: &Topic, queue: &Queue) -> bool {
+pub(in crate::exec) fn may_see(permissions: &StatementPermissions<'_>, topic: &Topic, queue: &Queue) -> bool {
     let knows_group = match queue.share_group_scope() {
         Some(group_scope) => permissions.may_group(Action::Describe, group_scope, &queue.group),
         None => permissions

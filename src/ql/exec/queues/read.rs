@@ -30,14 +30,14 @@ pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogSt
 /// The memory that a READ has reserved before it acquires messages. Decoded messages use this memory first, because no
 /// further memory is free while other READs wait for memory.
 #[derive(Clone, Copy)]
-struct Headroom {
+struct ReservedMemory {
     /// The bytes that neither batches nor messages use.
     spare: usize,
     /// Whether a message was refused because no memory was free.
     is_too_small: bool,
 }
 
-impl Headroom {
+impl ReservedMemory {
     fn take(&mut self, memory: &ResponseReservation, bytes: usize) -> Result<(), NoMemory> {
         if bytes > self.spare {
             let reserved = memory.try_reserve(bytes - self.spare);
@@ -136,7 +136,7 @@ impl<'r> QueueRead<'r> {
                 .acquire(&Worker::unnamed(), &self.targets, AcquireLimits::new(limit, max_bytes))
                 .await;
             let batch_bytes: usize = results.iter().flatten().map(|acquired| acquired.records.bytes()).sum();
-            let mut headroom = Headroom {
+            let mut headroom = ReservedMemory {
                 spare: reserved.saturating_sub(batch_bytes),
                 is_too_small: false,
             };
@@ -166,7 +166,7 @@ impl<'r> QueueRead<'r> {
         target: QueuePartition,
         acquired: Records,
         budget: &mut ResultBudget,
-        headroom: &mut Headroom,
+        headroom: &mut ReservedMemory,
     ) -> Result<Vec<ResultRecord>, ErrorKind> {
         if acquired.is_empty() {
             return Ok(Vec::new());

@@ -99,7 +99,7 @@ fn a_damaged_data_dir_stays_while_reassignments_are_paused() {
     store.script("ALTER STORE PAUSE MOVES");
     fs::remove_file(store.nodes()[1].data().join("wal.anchor")).expect("the anchor");
     store.nodes_mut()[1].begin();
-    store.until_says("INFO FOR NODE", "moves are paused");
+    store.until_says("INFO FOR NODE", "reassignments are paused");
     assert!(!store.nodes()[1].log().contains(REJOINS));
     store.script("ALTER STORE RESUME MOVES");
     store.assert_whole(1);

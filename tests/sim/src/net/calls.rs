@@ -92,7 +92,7 @@ pub enum Event {
     Open {
         call: u64,
     },
-    Ask {
+    RequestPiece {
         call: u64,
         piece: Option<Frame<Bytes>>,
     },
@@ -127,7 +127,7 @@ impl Event {
     pub fn call(&self) -> Option<u64> {
         match self {
             Self::Open { call }
-            | Self::Ask { call, .. }
+            | Self::RequestPiece { call, .. }
             | Self::Head { call, .. }
             | Self::ResponsePiece { call, .. }
             | Self::Cancel { call }
@@ -139,7 +139,7 @@ impl Event {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Ask { piece: Some(piece), .. } | Self::ResponsePiece { piece: Some(piece), .. } => {
+            Self::RequestPiece { piece: Some(piece), .. } | Self::ResponsePiece { piece: Some(piece), .. } => {
                 piece.data_ref().map_or(0, Bytes::len)
             }
             _ => 0,
@@ -149,7 +149,11 @@ impl Event {
     /// 0: to who is called, 1: to the caller.
     fn direction(&self) -> usize {
         match self {
-            Self::Open { .. } | Self::Ask { .. } | Self::Cancel { .. } | Self::Resume { .. } | Self::Twice { .. } => 0,
+            Self::Open { .. }
+            | Self::RequestPiece { .. }
+            | Self::Cancel { .. }
+            | Self::Resume { .. }
+            | Self::Twice { .. } => 0,
             Self::Head { .. } | Self::ResponsePiece { .. } | Self::Break { .. } => 1,
         }
     }
@@ -254,7 +258,7 @@ impl Inner {
                 .insert((self.now + SILENCE, self.sent), Event::Break { call: id });
             return;
         }
-        if let (Event::Ask { piece, .. }, Some((request, pieces))) = (&event, &mut call.again) {
+        if let (Event::RequestPiece { piece, .. }, Some((request, pieces))) = (&event, &mut call.again) {
             match piece.as_ref().map(Frame::data_ref) {
                 Some(data) => pieces.extend(data.cloned()),
                 None => {
@@ -311,8 +315,8 @@ impl Inner {
             return;
         }
         match event {
-            Event::Open { .. } => self.responded_at(id, net),
-            Event::Ask { piece, .. } => {
+            Event::Open { .. } => self.open_call(id, net),
+            Event::RequestPiece { piece, .. } => {
                 let len = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
                 self.trace.note(self.now, format_args!("ask {id} {len}"));
                 match piece {
@@ -355,7 +359,7 @@ impl Inner {
         }
     }
 
-    fn responded_at(&mut self, id: u64, net: &Net) {
+    fn open_call(&mut self, id: u64, net: &Net) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let (Some(request), Some(requested)) = (call.request.take(), call.requested.take()) else {
             return;

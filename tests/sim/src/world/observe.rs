@@ -108,7 +108,7 @@ impl World {
             i.identity
                 .is_open(number, view.incarnation(), must_refuse(alive.launch))
         });
-        if !self.plan.moves_ranges() && !alive.is_checked.swap(true, Ordering::Relaxed) {
+        if !self.plan.reassigns_ranges() && !alive.is_checked.swap(true, Ordering::Relaxed) {
             self.history.report(|i| i.promises.restarted(node.id, &node.host));
         }
         let diverged = &node.broker.routes().members().diverged;

@@ -172,7 +172,7 @@ impl Store {
                 .map(|row| weight(row))
                 .sum()
         };
-        self.state.holders().map(load).collect()
+        self.state.data_members().map(load).collect()
     }
 
     fn bytes(&self) -> Vec<u64> {

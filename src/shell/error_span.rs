@@ -1,7 +1,7 @@
 //! Shows where in a script an error is.
 
 use super::grammar;
-use super::text::{harmless, width};
+use super::text::{escape_for_terminal, width};
 use ql::{SourceWordKind, source_words};
 use std::ops::Range;
 
@@ -18,11 +18,11 @@ pub(super) fn split_span(message: &str) -> Option<(&str, Range<usize>)> {
 /// Formats the error, and below it the script's line with the faulty part underlined.
 pub(super) fn underlined(script: &str, message: &str) -> String {
     let Some((what, span)) = split_span(message) else {
-        return harmless(message).into_owned();
+        return escape_for_terminal(message).into_owned();
     };
     match lines(script, what, span) {
-        Some(lines) => format!("{}\n{lines}", harmless(what)),
-        None => harmless(what).into_owned(),
+        Some(lines) => format!("{}\n{lines}", escape_for_terminal(what)),
+        None => escape_for_terminal(what).into_owned(),
     }
 }
 
@@ -44,11 +44,14 @@ fn lines(script: &str, what: &str, span: Range<usize>) -> Option<String> {
     let before: String = before.chars().skip(skipped).collect();
     let marked: String = marked.chars().take(CONTEXT_CHARS).collect();
     let after: String = after.chars().take(CONTEXT_CHARS).collect();
-    let before = harmless(&before);
-    let marked = harmless(&marked);
+    let before = escape_for_terminal(&before);
+    let marked = escape_for_terminal(&marked);
     let blanks = " ".repeat(width(&before));
     let marks = "^".repeat(width(&marked).max(1));
-    Some(format!("  {before}{marked}{}\n  {blanks}{marks}", harmless(&after)))
+    Some(format!(
+        "  {before}{marked}{}\n  {blanks}{marks}",
+        escape_for_terminal(&after)
+    ))
 }
 
 /// Narrows an error's span to the name that the error message mentions. This helps with errors from executing a
