@@ -66,7 +66,9 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, NodeId>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Payload, NodeId, EmptyNode>;
+    type Membership = openraft::Membership<NodeId, EmptyNode>;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, EmptyNode>;
+    type Payload = openraft::EntryPayload<Payload, Self::Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = TokioRuntime;
     type Responder<T>

@@ -39,8 +39,6 @@ pub(super) struct ReplicaState {
     pub is_installing: AtomicBool,
     /// Set while the installation of a snapshot waits for records. `stop` ends that wait at once.
     pub awaits_chunk: watch::Sender<bool>,
-    /// Set to true whenever a heartbeat of a leader arrives.
-    pub has_heartbeat: AtomicBool,
     /// Set once Raft has started.
     pub started: AtomicBool,
     /// The last periodic digest, and the digest of the last checkpoint.
@@ -78,7 +76,6 @@ impl ReplicaState {
             split_index: AtomicU64::default(),
             is_installing: AtomicBool::default(),
             awaits_chunk: watch::Sender::default(),
-            has_heartbeat: AtomicBool::default(),
             started: AtomicBool::default(),
             digests: parking_lot::Mutex::default(),
             stop,

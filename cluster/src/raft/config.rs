@@ -77,6 +77,8 @@ impl HostConfig {
             max_payload_entries: 1024,
             api_channel_size: Some(4096),
             notification_channel_size: Some(4096),
+            // The `heartbeats` module sends the heartbeats. Elections have a timer of their own.
+            enable_tick: false,
             enable_pre_vote: Some(true),
             // A restarted leader must win a new term. The first entry of that term then confirms what is committed.
             enable_leader_restore: Some(false),

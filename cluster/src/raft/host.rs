@@ -338,7 +338,7 @@ impl RangeHost {
         tasks::spawn_in(
             &mut tasks,
             "heartbeats",
-            heartbeats::run(raft.clone(), state.clone(), inner.first_tick, interval),
+            heartbeats::run(raft.clone(), inner.first_tick, interval),
         );
         let purge = checkpoint::purge_damaged(raft.clone(), group.clone(), state.clone(), inner.log.clone());
         tasks::spawn_in(&mut tasks, "wal-purge", purge.map(drop));
@@ -471,6 +471,12 @@ async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::
     let alone = raft
         .with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([me]))
         .await?;
+    // openraft gives the last known leader a new lease at each start, which only lease reads need. That lease would
+    // delay the first election after a restart of all members.
+    let vote = raft.with_raft_state(|state| *state.vote_ref()).await?;
+    if vote.committed && vote.leader_id.voted_for != me {
+        super::synthetic::end_lease(raft, vote).await?;
+    }
     if alone && !is_candidate {
         let pre_vote = false;
         raft.trigger().elect(pre_vote).await?;

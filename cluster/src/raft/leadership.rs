@@ -97,6 +97,7 @@ mod tests {
             vote: super::super::Vote::from_leader_id(id, committed),
             state: ServerState::Leader,
             current_leader: leader.map(NodeId),
+            last_leader_contact: None,
             membership_config: Arc::default(),
             committed_membership_config: Arc::default(),
         }

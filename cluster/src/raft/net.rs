@@ -32,8 +32,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::error::Error;
@@ -123,25 +123,28 @@ impl RaftNetworkV2<Types> for RangeClient {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let request = convert::append_to(self.network.range, rpc).map_err(invalid_message)?;
         let sent = self.network.heartbeats.send(self.peers()?, self.target, request);
         let response = within(option, sent).await?;
-        Ok(convert::appended_from(response).map_err(invalid_message)?.into())
+        convert::appended_from(response).map_err(invalid_message)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: futures::Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         if self.is_heartbeat {
             return stream_append_sequential(self, input, option);
         }
-        let client = self.grpc(Class::Replication);
+        let client = match self.grpc(Class::Replication) {
+            Ok(client) => client,
+            Err(error) => return Box::pin(ready(Err(error))),
+        };
         // A client gets the response to a declaration only once its member has applied that declaration. The catalog's
         // commit notices are therefore never delayed.
         let input: BoxStream<'static, _> = if self.network.range == SYSTEM_RANGE {

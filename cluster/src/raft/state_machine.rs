@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder, Snapshot};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -180,8 +180,7 @@ impl StateMachine {
             return Ok(());
         }
         self.group.save_committed(Some(committed));
-        let mut log = store::LogStore::new(self.group.clone());
-        let entries = log.entries_stream(self.next_index()..=committed.index).await;
+        let entries = store::read_in_steps(self.group.clone(), self.next_index(), committed.index + 1);
         let entries = pin!(entries.map_ok(|entry| (entry, None)));
         let applied = self.apply_entries(entries, Requester::Peer).await;
         applied.inspect_err(|error| self.state.fail(&format!("range {}: {error}", self.group.id())))
@@ -331,6 +330,15 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
+        // These entries lack their commands: see `LogStore::entries_stream`.
+        let requested = entries.map_ok(|(entry, responder)| (entry.log_id.index, responder));
+        let requested: Vec<_> = requested.try_collect().await?;
+        let Some(&(from, _)) = requested.first() else {
+            return Ok(());
+        };
+        let entries = store::read_in_steps(self.group.clone(), from, from + requested.len() as u64);
+        let mut responders = requested.into_iter().map(|(_, responder)| responder);
+        let entries = pin!(entries.map_ok(|entry| (entry, responders.next().flatten())));
         self.apply_entries(entries, Requester::Raft).await
     }
 

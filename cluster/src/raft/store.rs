@@ -90,25 +90,42 @@ async fn read(group: &GroupLog, from: u64, to: u64, limit: usize) -> io::Result<
     entries.into_iter().map(decode).collect()
 }
 
+/// Streams the entries from `from` up to, but not including, `to`. At most about [`READ_BYTES`] of them are in memory.
+/// An entry that the log lacks is an error.
+pub(super) fn read_in_steps(group: GroupLog, from: u64, to: u64) -> impl Stream<Item = io::Result<Entry>> {
+    let steps = stream::try_unfold(from, move |next| {
+        let group = group.clone();
+        async move {
+            if next >= to {
+                return Ok(None);
+            }
+            let entries = read(&group, next, to, READ_BYTES).await?;
+            if entries.first().is_none_or(|first| first.log_id.index != next) {
+                return Err(io::Error::other(format!("the log lacks entry {next}")));
+            }
+            let end = next + entries.len() as u64;
+            Ok(Some((stream::iter(entries).map(Ok), end)))
+        }
+    });
+    steps.try_flatten()
+}
+
 impl RaftLogReader<Types> for LogStore {
+    /// Yields commands as blank entries. openraft calls this only to apply entries, and collects the whole stream
+    /// first, however many bytes it has. So the state machine reads the commands itself, in steps. Membership entries
+    /// stay as they are, because openraft takes the result of a membership change from them.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = bounds(&range);
-        let group = self.group.clone();
-        let reads = stream::try_unfold(from, move |next| {
-            let group = group.clone();
-            async move {
-                if next >= to {
-                    return Ok(None);
-                }
-                let entries = read(&group, next, to, READ_BYTES).await?;
-                let last = entries.last().map(|entry| entry.log_id.index);
-                Ok::<_, io::Error>(last.map(|last| (stream::iter(entries).map(Ok), last + 1)))
+        let end = self.group.state().last.map_or(0, |last| last.index + 1);
+        read_in_steps(self.group.clone(), from, to.min(end)).map_ok(|mut entry| {
+            if let EntryPayload::Normal(_) = entry.payload {
+                entry.payload = EntryPayload::Blank;
             }
-        });
-        reads.try_flatten()
+            entry
+        })
     }
 
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>

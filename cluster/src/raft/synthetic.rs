@@ -10,7 +10,7 @@ use openraft::RaftState;
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use storage::ids::NodeId;
 use storage::wal;
 
@@ -34,7 +34,8 @@ pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types
 }
 
 /// Resigns as leader of `term` after a failed leader transfer. Once openraft's leader has begun a transfer, it accepts
-/// no commands, even if its successor never learned of it.
+/// no commands until it is deposed. It campaigns by itself only after an election timeout, even if its successor is
+/// down.
 ///
 /// Test: `writes_continue_after_a_failed_leader_transfer`.
 pub(super) async fn resign(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
@@ -57,8 +58,7 @@ pub(super) async fn resign(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
 ///
 /// Message: a vote request of [`NO_MEMBER`] for that term, which claims a complete log.
 ///
-/// Assumption: openraft grants a vote request with `leadership_transfer` despite its own lease, and steps down. The
-/// response is dropped, so the vote elects no leader.
+/// Assumption: a leader that grants a vote steps down. The response is dropped, so the vote elects no leader.
 ///
 /// Tests: `writes_continue_after_a_failed_leader_transfer`, `a_range_continues_in_a_raised_term`,
 /// `a_former_leader_steps_down_when_it_sees_the_vote_of_one_that_has_resigned`.
@@ -67,12 +67,33 @@ pub(super) async fn skip_to_term(raft: &Raft, term: u64) -> Result<(), Fatal<Typ
         term: term.saturating_sub(1),
         index: u64::MAX,
     });
-    let mut vote = VoteRequest::new(Vote::new(term, NO_MEMBER), Some(last));
-    vote.leadership_transfer = true;
-    match raft.vote(vote).await {
-        Ok(_) => Ok(()),
-        Err(RaftError::Fatal(fatal)) => Err(fatal),
-        Err(RaftError::APIError(never)) => match never {},
+    let request = VoteRequest::new(Vote::new(term, NO_MEMBER), Some(last));
+    vote_despite_lease(raft, request).await.map(drop)
+}
+
+/// Handles a vote request even if the lease of the current leader has not ended, as a leader transfer requires.
+///
+/// Message: `request`, as if the leader that this node follows had authorised the election. The message between members
+/// says only that an election is a transfer, and not who has authorised it.
+///
+/// Assumption: openraft ignores the lease if `leadership_transfer_from` equals its vote, and a refusal names that vote.
+///
+/// Test: `a_raised_term_does_not_wait_for_the_leases`.
+pub(super) async fn vote_despite_lease(
+    raft: &Raft,
+    mut request: VoteRequest<Types>,
+) -> Result<VoteResponse<Types>, Fatal<Types>> {
+    // The loop repeats only while this node's vote changes, and ends once that vote reaches the candidate's term.
+    loop {
+        let response = match raft.vote(request.clone()).await {
+            Ok(response) => response,
+            Err(RaftError::Fatal(fatal)) => return Err(fatal),
+            Err(RaftError::APIError(never)) => match never {},
+        };
+        let was_authorised = request.leadership_transfer_from.replace(response.vote) == Some(response.vote);
+        if was_authorised || response.vote.leader_id.term >= request.vote.leader_id.term {
+            return Ok(response);
+        }
     }
 }
 
@@ -112,7 +133,7 @@ pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
 /// Installs a snapshot of a leader with `vote`, unless the log already holds the snapshot's last entry. In that case
 /// only the commit index moves. Returns the vote that this node holds.
 ///
-/// Entries may still have been in flight when the leader switched to a snapshot. openraft 0.10.0-alpha.37 takes the end
+/// Entries may still have been in flight when the leader switched to a snapshot. openraft takes the end
 /// of an installed snapshot for the end of the log. It would not apply the entries after it until more are written.
 ///
 /// The heartbeat also protects entries that were applied ahead of Raft. On a conflict it truncates the log at the
@@ -132,9 +153,9 @@ pub(super) async fn install_snapshot_from(
         .append_entries(commit_notice(vote, snapshot.meta.last_log_id))
         .await?
     {
-        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(vote),
-        AppendEntriesResponse::HigherVote(higher) => Ok(higher),
-        AppendEntriesResponse::Conflict => Ok(raft.install_full_snapshot(vote, snapshot).await?.vote),
+        Ok(_) => Ok(vote),
+        Err(AppendError::HigherVote(higher)) => Ok(higher),
+        Err(AppendError::Conflict { .. }) => Ok(raft.install_full_snapshot(vote, snapshot).await?.vote),
     }
 }
 

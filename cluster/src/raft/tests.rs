@@ -388,7 +388,10 @@ async fn entries_behind_a_snapshot_are_applied() {
         leader_commit,
     };
     let entries: Vec<Entry> = entries.collect();
-    raft.append_entries(append(entries.clone(), None)).await.unwrap();
+    raft.append_entries(append(entries.clone(), None))
+        .await
+        .unwrap()
+        .unwrap();
     history.check(0);
 
     let snapshot = Snapshot {
@@ -403,7 +406,10 @@ async fn entries_behind_a_snapshot_are_applied() {
         vote
     );
     until("what the snapshot covers is applied", || history.seen.lock().len() == 2).await;
-    raft.append_entries(append(entries, Some(id(3)))).await.unwrap();
+    raft.append_entries(append(entries, Some(id(3))))
+        .await
+        .unwrap()
+        .unwrap();
     until("the rest is applied", || history.seen.lock().len() == 3).await;
     history.check(3);
     assert_eq!(history.saved.lock().installed, 0);

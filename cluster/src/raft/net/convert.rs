@@ -6,7 +6,7 @@ use crate::peer::proto::{self, append_response::Outcome, entry::Body};
 use bytes::Bytes;
 use openraft::Snapshot;
 use openraft::alias::SnapshotOf;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use std::io;
 use storage::ids::RangeId;
 use storage::machine::Payload;
@@ -108,20 +108,23 @@ pub(super) fn append_from(request: proto::AppendRequest) -> Result<AppendEntries
     })
 }
 
-pub(super) fn appended_to(result: StreamAppendResult<Types>) -> proto::AppendResponse {
+pub(super) fn appended_to(result: AppendResult<Types>) -> proto::AppendResponse {
     let outcome = match result {
         Ok(last) => Outcome::Matched(proto::Matched { last: log_id_to(last) }),
-        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(from_raft(id).into()),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::Higher(vote_to(&vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Outcome::Conflict(from_raft(log_id).into()),
+        Err(AppendError::HigherVote(vote)) => Outcome::Higher(vote_to(&vote)),
     };
     proto::AppendResponse { outcome: Some(outcome) }
 }
 
-pub(super) fn appended_from(response: proto::AppendResponse) -> Result<StreamAppendResult<Types>, Status> {
+pub(super) fn appended_from(response: proto::AppendResponse) -> Result<AppendResult<Types>, Status> {
     Ok(match response.outcome.ok_or_else(|| missing("the outcome"))? {
         Outcome::Matched(proto::Matched { last }) => Ok(log_id_from(last)),
-        Outcome::Conflict(id) => Err(StreamAppendError::Conflict(to_raft(id.into()))),
-        Outcome::Higher(ballot) => Err(StreamAppendError::HigherVote(vote_from(Some(ballot))?)),
+        Outcome::Conflict(id) => Err(AppendError::Conflict {
+            log_id: to_raft(id.into()),
+            hint: None,
+        }),
+        Outcome::Higher(ballot) => Err(AppendError::HigherVote(vote_from(Some(ballot))?)),
     })
 }
 
@@ -130,16 +133,12 @@ pub(super) fn vote_request_to(range: RangeId, request: &VoteRequest<Types>) -> p
         range: range.0,
         vote: Some(vote_to(&request.vote)),
         last: log_id_to(request.last_log_id),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
 pub(super) fn vote_request_from(request: proto::VoteRequest) -> Result<VoteRequest<Types>, Status> {
-    Ok(VoteRequest {
-        vote: vote_from(request.vote)?,
-        last_log_id: log_id_from(request.last),
-        leadership_transfer: request.transfer,
-    })
+    Ok(VoteRequest::new(vote_from(request.vote)?, log_id_from(request.last)))
 }
 
 pub(super) fn vote_response_to(response: &VoteResponse<Types>) -> proto::VoteResponse {

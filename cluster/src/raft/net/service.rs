@@ -1,7 +1,7 @@
 //! The gRPC service through which peers reach this node's ranges.
 
 use super::super::host::RangeHost;
-use super::super::synthetic::install_snapshot_from;
+use super::super::synthetic::{install_snapshot_from, vote_despite_lease};
 use super::super::{Entry, Raft, Range, Types, from_raft};
 use super::heartbeat_streams::MAX_HEARTBEATS;
 use super::{MAX_MESSAGE, convert};
@@ -10,7 +10,7 @@ use crate::peer::{CallingNode, PeerServer, proto};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -119,12 +119,8 @@ fn requests(
 async fn heartbeat(host: &RangeHost, request: proto::AppendRequest) -> Result<proto::AppendResponse, Status> {
     let range = running(host, request.range)?;
     let request = convert::append_from(request)?;
-    let prev = request.prev_log_id;
-    let response = range.raft().append_entries(request).await.map_err(stopped)?;
-    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        range.state().has_heartbeat.store(true, Relaxed);
-    }
-    Ok(convert::appended_to(response.into_stream_result(prev, prev)))
+    let result = range.raft().append_entries(request).await.map_err(stopped)?;
+    Ok(convert::appended_to(result))
 }
 
 #[tonic::async_trait]
@@ -183,8 +179,14 @@ impl RaftRpc for Service {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteResponse>, Status> {
         let request = request.into_inner();
         let raft = replica(&self.host, request.range)?;
-        let response = raft.vote(convert::vote_request_from(request)?).await;
-        Ok(Response::new(convert::vote_response_to(&response.map_err(stopped)?)))
+        let is_transfer = request.transfer;
+        let request = convert::vote_request_from(request)?;
+        let response = if is_transfer {
+            vote_despite_lease(&raft, request).await.map_err(stopped)?
+        } else {
+            raft.vote(request).await.map_err(stopped)?
+        };
+        Ok(Response::new(convert::vote_response_to(&response)))
     }
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteResponse>, Status> {

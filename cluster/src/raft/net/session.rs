@@ -9,7 +9,7 @@ use crate::peer::{PeerChannel, PeerError};
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::base::BoxStream;
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use std::collections::VecDeque;
 use std::future::ready;
 use std::time::Duration;
@@ -52,16 +52,12 @@ struct Session<S> {
 
 /// Opens a session. Polling the returned stream of responses drives the session. Dropping the stream ends the session,
 /// and drops `input`.
-///
-/// Errors are returned in the stream, and only after the first request was taken from `input`, because openraft waits
-/// out its backoff while it makes that request. An earlier error, even a peer's missing address, would be retried
-/// without a pause.
 pub(super) fn open<'s, S>(
-    client: Result<RaftClient<PeerChannel>, RPCError<Types>>,
+    mut client: RaftClient<PeerChannel>,
     range: RangeId,
     floor: watch::Receiver<u64>,
     mut input: S,
-) -> BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>
+) -> BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
@@ -69,7 +65,6 @@ where
         let Some(first) = input.next().await else {
             return Ok::<_, RPCError<Types>>(stream::empty().left_stream());
         };
-        let mut client = client?;
         let match_index = first.prev_log_id.map_or(0, |prev| prev.index);
         let first = convert::append_to(range, first).map_err(invalid_message)?;
         let in_flight = VecDeque::from([size(&first)]);
@@ -103,7 +98,7 @@ where
 {
     /// Sends requests while the window allows, and returns the next response. `None` once the input has ended and no
     /// request is in flight.
-    async fn next(&mut self) -> Result<Option<StreamAppendResult<Types>>, RPCError<Types>> {
+    async fn next(&mut self) -> Result<Option<AppendResult<Types>>, RPCError<Types>> {
         let Self {
             range,
             floor,
@@ -213,26 +208,11 @@ mod tests {
             request()
         });
         let (raise_floor, floor) = watch::channel(0);
-        let mut responses = open(Ok(client), RangeId(1), floor, input.take(2).chain(stream::pending()));
+        let mut responses = open(client, RangeId(1), floor, input.take(2).chain(stream::pending()));
         assert!(matches!(responses.next().await, Some(Ok(_))));
         assert_eq!(taken.load(Ordering::Relaxed), 1);
         raise_floor.send_replace(u64::MAX);
         let end = responses.try_collect::<Vec<_>>().await;
         assert!(matches!(end, Err(RPCError::Network(_))), "{end:?}");
-    }
-
-    #[tokio::test]
-    async fn an_unreachable_peer_is_reported_after_the_first_request_was_made() {
-        let (made, mut is_made) = mpsc::channel(1);
-        let input = Box::pin(stream::once(async move {
-            made.send(()).await.expect("the test waits");
-            request()
-        }));
-        let no_address = unreachable(PeerError::NoAddress(NodeId(2)));
-        let (_floor, floor) = watch::channel(0);
-        let mut responses = open(Err(no_address), RangeId(1), floor, input);
-        assert!(matches!(responses.next().await, Some(Err(RPCError::Unreachable(_)))));
-        assert!(is_made.try_recv().is_ok());
-        assert!(responses.next().await.is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendError, AppendResult};
 use storage::machine::LogIndex;
 
 const LEADER: NodeId = NodeId(1);
@@ -12,7 +12,7 @@ fn id(index: u64) -> wal::LogId {
 }
 
 /// Sends a membership and commands 1 to 4 from the leader of `term`, which has committed them up to `commit`.
-async fn replicate(range: &Range, term: u64, commit: u64) -> AppendEntriesResponse<Types> {
+async fn replicate(range: &Range, term: u64, commit: u64) -> AppendResult<Types> {
     let voters = [LEADER, *range.raft().node_id()];
     let members = openraft::Membership::new_with_defaults(vec![voters.into()], voters);
     let commands = (0..4).map(|n| EntryPayload::Normal(command(n)));
@@ -35,7 +35,7 @@ async fn follower() -> (RangeHost, Range, MachineHistory) {
     let host = open(&MemoryFs::new(1), small()).await;
     let history = MachineHistory::default();
     let range = host.start(RangeId(1), history.machine(), Start::Join).await.unwrap();
-    replicate(&range, 3, 1).await;
+    replicate(&range, 3, 1).await.unwrap();
     range.raft().wait(None).applied_index(Some(1), "").await.unwrap();
     (host, range, history)
 }
@@ -53,7 +53,7 @@ async fn entries_that_were_applied_without_a_leader_are_not_applied_again() {
     range.apply_without_leader(id(3), 3).await.unwrap();
     history.check(3);
     for (commit, applied) in [(2, 3), (4, 4)] {
-        replicate(&range, 4, commit).await;
+        replicate(&range, 4, commit).await.unwrap();
         assert!(range.wait_applied(LogIndex(commit)).await);
         history.check(applied as usize);
         assert_eq!(host.group(RangeId(1)).state().committed, Some(id(applied)));
@@ -74,7 +74,7 @@ async fn a_deposed_leader_cannot_replace_entries_that_were_applied_without_a_lea
     range.apply_without_leader(id(3), 5).await.unwrap();
     history.check(3);
     let response = replicate(&range, 4, 1).await;
-    assert!(matches!(response, AppendEntriesResponse::HigherVote(_)), "{response:?}");
+    assert!(matches!(response, Err(AppendError::HigherVote(_))), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,7 +89,7 @@ async fn a_checkpoint_lets_raft_purge_only_what_raft_has_applied() {
     host.stop(RangeId(1)).await.unwrap();
     let range = host.start(RangeId(1), history.machine(), Start::Restart).await.unwrap();
     history.check(3);
-    replicate(&range, 4, 4).await;
+    replicate(&range, 4, 4).await.unwrap();
     assert!(range.wait_applied(LogIndex(4)).await);
     history.check(4);
 }

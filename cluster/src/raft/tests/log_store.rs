@@ -6,7 +6,7 @@ use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{RaftSnapshotBuilder, StorageError};
+use openraft::{RaftLogReader, RaftSnapshotBuilder, StorageError};
 use parking_lot::Mutex;
 use std::io;
 use storage::wal::Wal;
@@ -33,6 +33,32 @@ async fn a_truncation_is_durable_when_it_returns() {
     store.truncate_after(Some(to_raft(id(3)))).await.unwrap();
     files.power_off_at_sync(0);
     store.truncate_after(Some(to_raft(id(2)))).await.unwrap_err();
+}
+
+/// openraft collects all entries that wait to be applied. With their payloads, a slow state machine would fill the
+/// memory.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entries_that_wait_to_be_applied_hold_no_payloads() {
+    let wal = Wal::open(MemoryFs::new(12).for_process(), Path::new("/wal"), small().wal).unwrap();
+    let group = wal.group(RangeId(1));
+    let entry = |index| wal::Entry {
+        id: wal::LogId { term: 1, index },
+        body: wal::Body::Normal(command(index as _)),
+    };
+    let entries = (0..3).map(entry).collect();
+    store::durable(|done| group.append(entries, done)).await.unwrap();
+
+    let is_blank = |entry: io::Result<Entry>| matches!(entry.unwrap().payload, EntryPayload::Blank);
+    let mut store = LogStore::new(group.clone());
+    let waiting: Vec<_> = store.entries_stream(0..3).await.map(is_blank).collect().await;
+    assert_eq!(waiting, [true; 3]);
+    let read: Vec<_> = store::read_in_steps(group.clone(), 0, 3).map(is_blank).collect().await;
+    assert_eq!(read, [false; 3]);
+    let beyond_the_end: Vec<_> = store::read_in_steps(group, 2, 4)
+        .map(|entry| entry.is_ok())
+        .collect()
+        .await;
+    assert_eq!(beyond_the_end, [true, false]);
 }
 
 /// A state machine that applies nothing and accepts any snapshot. It serves to test the store.
