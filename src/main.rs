@@ -128,6 +128,7 @@ fn become_connector(connect: &Connect) -> anyhow::Error {
 }
 
 /// Sets the action of SIGHUP to `SIG_IGN` or `SIG_DFL`, and returns the previous one.
+#[allow(unsafe_code)]
 fn set_hangup_action(action: libc::sighandler_t) -> libc::sighandler_t {
     // SAFETY: `SIG_IGN` and `SIG_DFL` run no code of this process, and a process can inherit no other action.
     unsafe { libc::signal(libc::SIGHUP, action) }
@@ -135,6 +136,7 @@ fn set_hangup_action(action: libc::sighandler_t) -> libc::sighandler_t {
 
 /// Disables transparent huge pages. With them, the allocator doubles the memory of an idle node.
 #[cfg(target_os = "linux")]
+#[allow(unsafe_code)]
 fn use_small_pages() {
     // SAFETY: this only changes how later page faults of this process are served. A refusal by the kernel is harmless.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };

@@ -10,7 +10,7 @@ use crate::dead_letter;
 use crate::engine::EngineError;
 use crate::exit::ConnectError;
 use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
-use crate::librdkafka::error_message;
+use librdkafka::error_message;
 use rdkafka::error::RDKafkaErrorCode;
 use std::fmt;
 use tessaridb_registry::http_client;

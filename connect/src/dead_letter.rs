@@ -7,7 +7,7 @@ use crate::inspector::{ClusterInspector, Operation};
 use crate::produce::{FittingPublisher, OutgoingRecord, PublishError};
 use crate::record::{Failures, Record};
 use bytes::Bytes;
-use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
+use librdkafka::admin::ResourceKind;
 
 /// The name prefixes of the headers that are added to a dead letter. `connect redrive` removes those headers.
 pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
@@ -91,7 +91,7 @@ fn cleanup_policy(cluster: &ClusterInspector, topic: &str) -> Option<String> {
     if !described.access.lacking(&[Operation::DescribeConfigs]).is_empty() {
         return None;
     }
-    let settings = cluster.settings(RD_KAFKA_RESOURCE_TOPIC, &[topic]).ok()?;
+    let settings = cluster.settings(ResourceKind::Topic, &[topic]).ok()?;
     settings.get(topic)?.get("cleanup.policy").cloned()
 }
 

@@ -24,10 +24,10 @@ mod starts;
 pub use item::{Attempt, Item, StepOutcome, Work};
 
 use crate::config::{KafkaProperties, Purpose, Retry, Source};
-use crate::librdkafka::error_message;
 use crate::observe::Observer;
 use driver::{Driver, Signal};
 use group::{Callbacks, ConnectorConsumer};
+use librdkafka::error_message;
 use monitor::Monitor;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -121,7 +121,7 @@ impl RunningEngine {
             uses_consumer_protocol: kafka.uses_consumer_protocol(),
             signals: sender.clone(),
         };
-        let consumer = kafka.share(group, |group| group.client().native_ptr());
+        let consumer = kafka.share(group, |group| group.client());
         let driver = Driver::new(environment, signals, consumer, monitor, work.clone());
         Ok(Self {
             signals: sender,

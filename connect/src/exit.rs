@@ -51,6 +51,7 @@ impl Drop for ExitOnPanic {
 }
 
 /// Ends the process with status 4 because of a bug. Nothing is committed or closed.
+#[allow(unsafe_code)]
 pub(crate) fn exit_at_once(reason: &str) -> ! {
     tracing::error!("{reason}, so the connector exits: start it again, and report this bug");
     // SAFETY: the call has no preconditions. `exit` would clean up OpenSSL while other threads use it.

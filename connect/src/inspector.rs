@@ -1,26 +1,24 @@
 //! Queries of the cluster that read and write no records: topics, offsets, groups, and what the user may do (KIP-430).
 
 mod groups;
-mod request;
-mod security;
 mod topics;
 
 pub(crate) use groups::{GroupInspector, KafkaGroup};
+pub(crate) use librdkafka::admin::{Operation, ReportedAccess};
 pub(crate) use topics::OffsetKind;
 
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
-use crate::librdkafka::{Owned, text};
 use crate::watchdog::Watchdog;
+use librdkafka::admin::{Admin, AdminError, TopicDescription};
+use librdkafka::{error_message, is_authentication_failure};
+use migration_api::SourceAcl;
 use parking_lot::Mutex;
-use rdkafka::bindings::*;
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{DeliveryResult, Producer, ProducerContext, ThreadedProducer};
-use request::{AdminRequest, check_option};
 use std::collections::BTreeMap;
-use std::ffi::{CString, c_char};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,47 +33,6 @@ pub(crate) struct ClusterInspector {
 /// The id that a topic gets when it is created (KIP-516).
 pub(crate) type TopicId = u128;
 
-/// A topic, as the cluster describes it.
-pub(crate) struct TopicDescription {
-    /// `None` if the topic is missing, or the cluster has no topic ids.
-    pub id: Option<TopicId>,
-    pub partitions: usize,
-    pub access: ReportedAccess,
-}
-
-/// Kafka's ACL operations. The discriminants are their protocol codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-#[repr(u32)]
-pub(crate) enum Operation {
-    Read = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ as u32,
-    Write = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE as u32,
-    Describe = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_DESCRIBE as u32,
-    DescribeConfigs = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS as u32,
-}
-
-/// The user's permissions on a topic or group, as the cluster reports them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ReportedAccess {
-    /// Codes of the operations that the user may do.
-    Allowed(Vec<u32>),
-    /// The user may at least describe the resource. The cluster does not report other permissions.
-    Unknown,
-    /// The user may not even describe the resource, or the resource does not exist.
-    Refused(RDKafkaErrorCode),
-}
-
-impl ReportedAccess {
-    /// The operations in `needed` that the user is known to lack the permission for.
-    pub fn lacking(&self, needed: &[Operation]) -> Vec<Operation> {
-        let lacks = |operation: &Operation| match self {
-            Self::Allowed(codes) => !codes.contains(&(*operation as u32)),
-            Self::Unknown => false,
-            Self::Refused(_) => true,
-        };
-        needed.iter().copied().filter(lacks).collect()
-    }
-}
-
 impl ClusterInspector {
     /// An inspector that connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
@@ -86,7 +43,7 @@ impl ClusterInspector {
                 last_error: Mutex::default(),
                 watchdog: Some(Watchdog::start("the Kafka admin client")),
             })?;
-        let client = kafka.share(client, |client| client.client().native_ptr());
+        let client = kafka.share(client, |client| client.client());
         Ok(Self { client })
     }
 
@@ -100,7 +57,7 @@ impl ClusterInspector {
             };
             let trouble = client.context().last_error.lock().clone();
             match trouble {
-                Some((code, reason)) if crate::librdkafka::is_authentication_failure(code, &reason) => {
+                Some((code, reason)) if is_authentication_failure(code, &reason) => {
                     return Err(EngineError::Denied(reason));
                 }
                 _ if start.elapsed() < QUERY_TIMEOUT => {}
@@ -129,43 +86,7 @@ impl ClusterInspector {
 
     /// Describes each of these topics.
     pub fn topics(&self, names: &[&str]) -> Result<BTreeMap<String, TopicDescription>, EngineError> {
-        let names = c_strings(names);
-        let mut pointers: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();
-        // SAFETY: the collection copies the names, and is freed by its guard.
-        let topics = unsafe { rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len()) };
-        let topics = Owned(topics, rd_kafka_TopicCollection_destroy);
-        let event = self.ask(
-            rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS,
-            |client, options, queue| {
-                // SAFETY: all pointers live until the call returns, which copies what it needs.
-                unsafe { rd_kafka_DescribeTopics(client, topics.0, options, queue) }
-            },
-        )?;
-        // SAFETY: the event is the response to the request above. It owns all data that is read here, and outlives the
-        // reads.
-        unsafe {
-            let result = rd_kafka_event_DescribeTopics_result(event.0);
-            if result.is_null() {
-                return Err(unexpected());
-            }
-            let mut count = 0;
-            let first = rd_kafka_DescribeTopics_result_topics(result, &raw mut count);
-            let described = (0..count).map(|i| {
-                let topic = *first.add(i);
-                let name = text(rd_kafka_TopicDescription_name(topic));
-                let mut codes = 0;
-                let operations = rd_kafka_TopicDescription_authorized_operations(topic, &raw mut codes);
-                let access = access(rd_kafka_TopicDescription_error(topic), operations, codes);
-                let id = rd_kafka_TopicDescription_topic_id(topic);
-                let high = rd_kafka_Uuid_most_significant_bits(id).cast_unsigned();
-                let low = rd_kafka_Uuid_least_significant_bits(id).cast_unsigned();
-                let id = Some(u128::from(high) << 64 | u128::from(low)).filter(|id| *id != 0);
-                let mut partitions = 0;
-                rd_kafka_TopicDescription_partitions(topic, &raw mut partitions);
-                (name, TopicDescription { id, partitions, access })
-            });
-            Ok(described.collect())
-        }
+        Ok(self.admin().describe_topics(names).wait()?)
     }
 
     /// What the user may do with a consumer group, which need not exist.
@@ -187,77 +108,43 @@ impl ClusterInspector {
     }
 
     fn describe_group(&self, name: &str) -> Result<ReportedAccess, EngineError> {
-        let names = c_strings(&[name]);
-        let mut pointers: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();
-        let event = self.ask(
-            rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONSUMERGROUPS,
-            |client, options, queue| {
-                // SAFETY: all pointers live until the call returns, which copies what it needs.
-                unsafe { rd_kafka_DescribeConsumerGroups(client, pointers.as_mut_ptr(), 1, options, queue) }
-            },
-        )?;
-        // SAFETY: the event is the response to the request above. It owns all data that is read here, and outlives the
-        // reads.
-        unsafe {
-            let result = rd_kafka_event_DescribeConsumerGroups_result(event.0);
-            let mut count = 0;
-            if result.is_null() {
-                return Err(unexpected());
-            }
-            let groups = rd_kafka_DescribeConsumerGroups_result_groups(result, &raw mut count);
-            if count != 1 {
-                return Err(unexpected());
-            }
-            let mut codes = 0;
-            let operations = rd_kafka_ConsumerGroupDescription_authorized_operations(*groups, &raw mut codes);
-            Ok(access(
-                rd_kafka_ConsumerGroupDescription_error(*groups),
-                operations,
-                codes,
-            ))
-        }
+        let group = self.admin().describe_group(name).wait()?.pop();
+        let missing = || EngineError::Client(format!("the cluster has not described group {name}"));
+        Ok(group.ok_or_else(missing)?.access)
     }
 
-    /// Sends an admin request with the option to include authorized operations, and waits for its response event.
-    fn ask(
-        &self,
-        kind: rd_kafka_admin_op_t,
-        send: impl FnOnce(*mut rd_kafka_t, *const rd_kafka_AdminOptions_t, *mut rd_kafka_queue_t),
-    ) -> Result<Owned<rd_kafka_event_t>, EngineError> {
-        let request = AdminRequest::send(self.client.client(), kind, |client, options, queue| {
-            // SAFETY: the options are alive.
-            check_option(unsafe { rd_kafka_AdminOptions_set_include_authorized_operations(options, 1) });
-            send(client, options, queue);
-        });
-        request.response()
+    /// The cluster's id, and what the user may do with the cluster.
+    pub fn cluster(&self) -> Result<(String, ReportedAccess), EngineError> {
+        Ok(self.admin().describe_cluster().wait()?)
+    }
+
+    /// All ACLs. librdkafka reports a refusal as an empty list, so the caller must check for DESCRIBE on the cluster.
+    pub fn acls(&self) -> Result<Vec<SourceAcl>, EngineError> {
+        Ok(self.admin().describe_acls().wait()?)
+    }
+
+    /// The users that have SCRAM credentials.
+    pub fn scram_users(&self) -> Result<Vec<String>, EngineError> {
+        Ok(self.admin().scram_users().wait()?)
+    }
+
+    fn admin(&self) -> Admin<'_> {
+        Admin::new(self.client.client(), QUERY_TIMEOUT)
     }
 }
 
-fn unexpected() -> EngineError {
-    EngineError::Client("librdkafka returned a response to a different request".into())
+impl From<AdminError> for EngineError {
+    fn from(error: AdminError) -> Self {
+        Self::Client(error.to_string())
+    }
 }
 
-/// Converts names to C strings. Names that contain NUL are dropped, since no topic or group can have such a name.
-fn c_strings(names: &[&str]) -> Vec<CString> {
-    names.iter().filter_map(|name| CString::new(*name).ok()).collect()
-}
-
-/// # Safety
-/// `error` is null or an error, and `operations` is null or points to `count` operations.
-unsafe fn access(
-    error: *const rd_kafka_error_t,
-    operations: *const rd_kafka_AclOperation_t,
-    count: usize,
-) -> ReportedAccess {
-    // SAFETY: as the caller promises. Operations are read as numbers, because a later library may know more of them.
-    unsafe {
-        if !error.is_null() && rd_kafka_error_code(error) != rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR {
-            return ReportedAccess::Refused(rd_kafka_error_code(error).into());
-        }
-        if operations.is_null() {
-            return ReportedAccess::Unknown;
-        }
-        ReportedAccess::Allowed(std::slice::from_raw_parts(operations.cast::<u32>(), count).to_vec())
+/// Turns the error code of a topic or a group into an error. `needed` names the permission that the request needs.
+fn check_code(code: RDKafkaErrorCode, subject: &str, needed: &str) -> Result<(), EngineError> {
+    match code {
+        RDKafkaErrorCode::NoError => Ok(()),
+        code if EngineError::is_denial(code) => Err(EngineError::Denied(format!("{subject}: {needed} is missing"))),
+        code => Err(EngineError::Client(format!("{subject}: {}", error_message(code)))),
     }
 }
 

@@ -15,7 +15,6 @@ pub mod event;
 pub mod exit;
 mod inspector;
 pub mod ledger;
-mod librdkafka;
 pub mod migrator;
 mod oauth;
 pub mod observe;

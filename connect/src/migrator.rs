@@ -10,7 +10,6 @@ mod compare;
 mod fetcher;
 mod kafka;
 mod keys;
-mod message;
 mod plan;
 mod progress;
 mod reader;
@@ -73,6 +72,7 @@ struct Migrator {
 }
 
 /// Runs a step, and prints its findings. Every failure except an invalid configuration is [`ConnectError::Incomplete`].
+#[allow(unsafe_code)]
 pub async fn run(step: MigrationStep, config: MigrationConfig, terminal: Option<Terminal>) -> Result<(), ConnectError> {
     // By default, glibc keeps the freed buffers of large records, separately for each thread.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -9,12 +9,11 @@ mod oidc;
 use crate::config::{ConfigError, Secret};
 use crate::exit::ExitOnPanic;
 use jiff::Timestamp;
+use librdkafka::BearerToken;
 use parking_lot::Mutex;
-use rdkafka::bindings::{rd_kafka_oauthbearer_set_token, rd_kafka_oauthbearer_set_token_failure, rd_kafka_t};
-use rdkafka::types::RDKafkaRespErr;
+use rdkafka::client::{Client, ClientContext};
 use reqwest::RequestBuilder;
 use std::collections::BTreeMap;
-use std::ffi::{CStr, CString, c_char};
 use std::sync::Arc;
 use std::time::Duration;
 use tessaridb_registry::http_client::root_cause;
@@ -112,12 +111,15 @@ impl Tokens {
 
     /// Supplies `client` with tokens for as long as it lives. `handle` returns the client's librdkafka instance. The
     /// first call must be made within an async runtime.
-    pub fn supply<C: Send + Sync + 'static>(self: &Arc<Self>, client: &Arc<C>, handle: fn(&C) -> *mut rd_kafka_t) {
+    pub fn supply<C, X>(self: &Arc<Self>, client: &Arc<C>, handle: fn(&C) -> &Client<X>)
+    where
+        C: Send + Sync + 'static,
+        X: ClientContext + 'static,
+    {
         let client = Arc::downgrade(client);
         let extensions = self.extensions.clone();
         let subscriber: Subscriber = Box::new(move |token| {
-            // SAFETY: the instance lives as long as the client, which is held during the call.
-            let set = |client: Arc<C>| unsafe { set_token(handle(&client), token, &extensions) };
+            let set = |client: Arc<C>| set_token(handle(&client), token, &extensions);
             client.upgrade().map(set).is_some()
         });
         let mut state = self.state.lock();
@@ -170,36 +172,19 @@ impl Tokens {
     }
 }
 
-/// # Safety
-/// `client` is a live instance of librdkafka.
-unsafe fn set_token(client: *mut rd_kafka_t, token: &Result<Token, String>, extensions: &[String]) {
-    let c_text = |text: &String| CString::new(text.as_bytes()).unwrap_or_default();
-    let mut error = [0 as c_char; 512];
-    // SAFETY: librdkafka copies the strings, which outlive the calls. It terminates its error message with NUL.
-    unsafe {
-        let token = match token {
-            Ok(token) => token,
-            Err(reason) => {
-                rd_kafka_oauthbearer_set_token_failure(client, c_text(reason).as_ptr());
-                return;
-            }
-        };
-        let extensions: Vec<CString> = extensions.iter().map(c_text).collect();
-        let mut pointers: Vec<*const c_char> = extensions.iter().map(|text| text.as_ptr()).collect();
-        let code = rd_kafka_oauthbearer_set_token(
-            client,
-            c_text(&token.value).as_ptr(),
-            token.expires.as_millisecond(),
-            c_text(&token.principal).as_ptr(),
-            pointers.as_mut_ptr(),
-            pointers.len(),
-            error.as_mut_ptr(),
-            error.len(),
-        );
-        if code != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
-            let reason = CStr::from_ptr(error.as_ptr()).to_string_lossy();
-            tracing::warn!("the Kafka client does not accept the token: {reason}");
-        }
+/// Passes a token to a client, or the reason why there is none.
+fn set_token(client: &Client<impl ClientContext>, token: &Result<Token, String>, extensions: &[String]) {
+    let token = match token {
+        Ok(token) => BearerToken {
+            value: &token.value,
+            principal: &token.principal,
+            expires_ms: token.expires.as_millisecond(),
+            extensions,
+        },
+        Err(reason) => return librdkafka::set_token_failure(client, reason),
+    };
+    if let Err(reason) = librdkafka::set_token(client, &token) {
+        tracing::warn!("the Kafka client does not accept the token: {reason}");
     }
 }
 

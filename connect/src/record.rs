@@ -1,11 +1,11 @@
 //! A record as it was read from Kafka.
 
-use crate::librdkafka::headers;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use rdkafka::Message;
 use rdkafka::message::BorrowedMessage;
+use record::HeaderView;
 use ring::digest::{Context, SHA256};
 use std::sync::Arc;
 
@@ -35,6 +35,11 @@ impl Record {
         bytes.extend_from_slice(value.unwrap_or_default());
         let mut bytes = Bytes::from(bytes);
         let key = key.map(|key| bytes.split_to(key.len()));
+        let headers = librdkafka::headers(message).unwrap_or_default();
+        let copy_header = |header: &HeaderView<'_>| {
+            let name = String::from_utf8_lossy(header.key).into_owned();
+            (name, header.value.map(<[u8]>::to_vec))
+        };
         Self {
             topic: topic.clone(),
             partition: message.partition(),
@@ -42,7 +47,7 @@ impl Record {
             timestamp: message.timestamp().to_millis(),
             key,
             value: value.map(|_| bytes),
-            headers: headers(message),
+            headers: Vec::from_iter(headers.iter().map(copy_header)),
         }
     }
 

@@ -40,6 +40,7 @@ pub(super) fn socket_of(stream: &ClientStream) -> Option<RawFd> {
     }
 }
 
+#[allow(unsafe_code)]
 fn has_disconnected(fd: RawFd) -> bool {
     #[cfg(target_os = "linux")]
     let events = libc::POLLRDHUP;

@@ -33,6 +33,7 @@ impl<'a> ReceiveBuffer<'a> {
     ///
     /// # Safety
     /// The stream's socket must stay open for `'a`.
+    #[allow(unsafe_code)]
     pub unsafe fn of(stream: &ClientStream) -> Self {
         // SAFETY: the caller keeps the socket open.
         let socket = socket_of(stream).map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });

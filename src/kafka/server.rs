@@ -104,6 +104,7 @@ impl Protocol for KafkaContext {
         &self.stopping
     }
 
+    #[allow(unsafe_code)]
     async fn serve(
         self: Arc<Self>,
         stream: &mut ClientStream,

@@ -36,6 +36,7 @@ impl Daemon {
     }
 
     /// Sends a signal. The process must not be known to have ended.
+    #[allow(unsafe_code)]
     pub fn signal(&self, signal: i32) {
         // SAFETY: a signal to a child that has not been waited for.
         unsafe { libc::kill(self.pid() as i32, signal) };

@@ -36,6 +36,7 @@ fn nft(script: &str) {
 
 impl Firewall {
     /// Moves this thread into a new network, with all threads and processes that it starts. They can install nothing.
+    #[allow(unsafe_code)]
     pub fn enter() -> Self {
         // SAFETY: a system call without pointers.
         let status = unsafe { libc::unshare(libc::CLONE_NEWNET) };

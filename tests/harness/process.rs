@@ -233,6 +233,7 @@ impl Process {
     }
 
     /// Stops the process, and waits until none of its threads runs.
+    #[allow(unsafe_code)]
     pub fn freeze(&self) {
         self.signal(libc::SIGSTOP);
         // SAFETY: waits for a child, and asks for no status.

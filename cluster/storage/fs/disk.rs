@@ -205,6 +205,7 @@ impl File for DiskFile {
     }
 
     #[cfg(target_os = "linux")]
+    #[allow(unsafe_code)]
     fn preallocate(&self, offset: u64, len: u64) -> io::Result<()> {
         let offset_and_len = libc::off_t::try_from(offset).ok().zip(len.try_into().ok());
         let (offset, len) = offset_and_len.ok_or(io::ErrorKind::InvalidInput)?;
@@ -238,6 +239,7 @@ impl File for DiskFile {
     }
 
     #[cfg(target_os = "linux")]
+    #[allow(unsafe_code)]
     fn evict(&self) -> bool {
         // The files of tmpfs exist in the page cache only.
         if rustix::fs::fstatfs(&self.file).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC) {
@@ -254,6 +256,7 @@ impl File for DiskFile {
         cached.iter().all(|page| page & 1 == 0)
     }
 
+    #[allow(unsafe_code)]
     fn write_back(&self, offset: u64, len: u64) {
         #[cfg(target_os = "linux")]
         if let (Ok(offset), Ok(len)) = (offset.try_into(), len.try_into()) {
@@ -321,6 +324,7 @@ impl File for DiskFile {
 
 /// Whether `syncfs` reports earlier write-back errors: Linux 5.8 and later.
 #[cfg(target_os = "linux")]
+#[allow(unsafe_code)]
 fn syncfs_reports_errors() -> bool {
     // The version comes from `uname`, because a confined service can't read it from /proc/sys.
     // SAFETY: zeros are a valid `utsname`. Its fields end with a zero byte, whether `uname` fills them or fails.

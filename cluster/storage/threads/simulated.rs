@@ -3,6 +3,7 @@
 //!
 //! A coroutine must not block on a lock that a suspended coroutine holds, or the whole thread deadlocks. The other
 //! modules therefore hold no lock while they wait through this module.
+#![allow(unsafe_code)]
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};

@@ -3,7 +3,7 @@
 use super::{ConfigError, Secret, invalid, nearest, not_literal};
 use crate::oauth::Tokens;
 use rdkafka::ClientConfig;
-use rdkafka::bindings::rd_kafka_t;
+use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 use serde::Deserialize;
@@ -122,7 +122,11 @@ impl KafkaProperties {
 
     /// Wraps a new client in an `Arc`. If the client authenticates with OAuth tokens, also starts supplying them.
     /// `handle` returns the client's librdkafka instance.
-    pub(crate) fn share<C: Send + Sync + 'static>(&self, client: C, handle: fn(&C) -> *mut rd_kafka_t) -> Arc<C> {
+    pub(crate) fn share<C, X>(&self, client: C, handle: fn(&C) -> &Client<X>) -> Arc<C>
+    where
+        C: Send + Sync + 'static,
+        X: ClientContext + 'static,
+    {
         let client = Arc::new(client);
         if let Some(tokens) = &self.tokens {
             tokens.supply(&client, handle);

@@ -270,6 +270,7 @@ async fn forward(messages: impl AsyncRead + Unpin, mut print: impl FnMut(&str)) 
 }
 
 /// Waits up to `grace` for the command to exit, and then kills it. Returns a description of how it ended.
+#[allow(unsafe_code)]
 async fn end(mut child: Child, reason: &'static str, grace: Duration) -> String {
     let ended = tokio::time::timeout(grace, child.wait()).await;
     match ended {

@@ -1,10 +1,11 @@
 //! Commits the offsets of finished records.
 
-use super::group::{self, Committed, ConnectorConsumer};
+use super::group::{Committed, ConnectorConsumer};
 use super::partition::Partition;
 use super::partitions::Partitions;
 use crate::observe::Observer;
 use crate::scheduler::Assignment;
+use rdkafka::consumer::Consumer;
 use rdkafka::{Offset, TopicPartitionList};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -86,7 +87,7 @@ impl Committer {
             return;
         }
         self.in_flight += 1;
-        if let Err(e) = group::commit(&self.consumer, &offsets) {
+        if let Err(e) = librdkafka::commit_in_background(self.consumer.client(), &offsets) {
             self.on_response(Committed::Failed(e.to_string()), partitions);
         }
     }

@@ -4,14 +4,14 @@
 //! drained, so that no callback ever blocks librdkafka.
 
 use super::driver::Signal;
-use crate::librdkafka::{self, error_message};
 use crate::watchdog::Watchdog;
+use librdkafka::error_message;
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::types::{RDKafkaErrorCode, RDKafkaRespErr};
-use rdkafka::{Offset, TopicPartitionList, bindings};
+use rdkafka::{Offset, TopicPartitionList};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Callbacks {
 
 impl ClientContext for Callbacks {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        librdkafka::write(level, facility, message);
+        librdkafka::log(level, facility, message);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -145,26 +145,6 @@ impl ConsumerContext for Callbacks {
     }
 }
 
-/// Commits offsets asynchronously. The response arrives as a `Signal::Committed`. The asynchronous commit of `rdkafka`
-/// is not used, because it reports no response.
-pub(super) fn commit(consumer: &ConnectorConsumer, offsets: &TopicPartitionList) -> KafkaResult<()> {
-    let client = consumer.client().native_ptr();
-    // SAFETY: the client lives as long as `consumer`, the list is copied, and the reference to the queue is given back.
-    let result = unsafe {
-        let queue = bindings::rd_kafka_queue_get_consumer(client);
-        if queue.is_null() {
-            return Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::UnknownGroup));
-        }
-        let result = bindings::rd_kafka_commit_queue(client, offsets.ptr(), queue, None, std::ptr::null_mut());
-        bindings::rd_kafka_queue_destroy(queue);
-        result
-    };
-    match RDKafkaErrorCode::from(result) {
-        RDKafkaErrorCode::NoError => Ok(()),
-        code => Err(KafkaError::ConsumerCommit(code)),
-    }
-}
-
 /// Fetches the group's committed offsets of these partitions. Blocks the thread.
 pub(super) fn committed(
     consumer: &ConnectorConsumer,
@@ -173,16 +153,6 @@ pub(super) fn committed(
     let commits = consumer.committed_offsets(partitions, QUERY_TIMEOUT)?;
     commits.elements().iter().try_for_each(|commit| commit.error())?;
     Ok(commits)
-}
-
-/// The fetch position: the offset after the last record or transaction marker that was polled from this partition.
-/// Unlike [`Consumer::position`], this does not wait for librdkafka's thread.
-pub(super) fn position(consumer: &ConnectorConsumer, topic: &str, partition: i32) -> Option<i64> {
-    let mut list = TopicPartitionList::with_capacity(1);
-    list.add_partition(topic, partition);
-    // SAFETY: the client and the list outlive the call. If it fails, the offset in the list stays invalid.
-    unsafe { bindings::rd_kafka_position(consumer.client().native_ptr(), list.ptr()) };
-    offset(list.find_partition(topic, partition)?.offset())
 }
 
 /// Accepts partitions, with the offsets to begin at.

@@ -197,7 +197,7 @@ impl Partitions {
                 return Ok(());
             }
             if turn == 0 {
-                first_position = group::position(&self.consumer, &partition.topic, partition.number);
+                first_position = librdkafka::position(self.consumer.client(), &partition.topic, partition.number);
             }
             let record = match partition.queue.poll(Duration::ZERO) {
                 Some(Ok(message)) => Record::copy(&partition.topic, &message),
@@ -218,7 +218,8 @@ impl Partitions {
                 None => {
                     // Use the fetch position only if these polls have changed it. After a seek, librdkafka reports the
                     // old position for a while.
-                    if let Some(position) = group::position(&self.consumer, &partition.topic, partition.number)
+                    if let Some(position) =
+                        librdkafka::position(self.consumer.client(), &partition.topic, partition.number)
                         && Some(position) != first_position
                     {
                         partition.ledger.advance(position);

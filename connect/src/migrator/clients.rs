@@ -5,7 +5,7 @@ use super::report::listed;
 use super::survey::Survey;
 use super::{Migrator, StepError};
 use crate::inspector::{KafkaGroup, OffsetKind, Operation};
-use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_BROKER;
+use librdkafka::admin::ResourceKind;
 use std::collections::BTreeSet;
 
 /// Kafka creates this topic for the first transactional producer. Its keys are the transactional ids.
@@ -127,7 +127,7 @@ impl Migrator {
         let broker = inspector.metadata().ok()?.brokers().first()?.id().to_string();
         let mut found = BTreeSet::new();
         for (name, value) in inspector
-            .settings(RD_KAFKA_RESOURCE_BROKER, &[&broker])
+            .settings(ResourceKind::Broker, &[&broker])
             .ok()?
             .remove(&broker)?
         {

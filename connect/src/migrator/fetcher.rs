@@ -5,20 +5,15 @@
 
 use super::StepError;
 use super::kafka::GRANT_ADVICE;
-use super::message::FetchedMessage;
 use super::reader::{Span, SpanEvent};
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
-use crate::librdkafka::{Owned, error_message};
-use rdkafka::bindings::*;
+use librdkafka::{FetchedMessage, PartitionFetch, SimpleConsumer, error_message};
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::ffi::CString;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -31,29 +26,19 @@ const STALL_BYTES: u64 = 4 << 20;
 /// The memory that librdkafka needs for each record, in addition to the record's bytes.
 const RECORD_OVERHEAD_BYTES: usize = 400;
 
-/// A consumer for a fixed set of topics. The client is the last field, because it must be dropped last.
+/// A consumer for a fixed set of topics.
 pub(super) struct SpanFetcher {
     /// When the client's logs and statistics were last taken from their queue.
     polled: Cell<Instant>,
-    queue: Owned<rd_kafka_queue_t>,
-    topics: BTreeMap<String, Owned<rd_kafka_topic_t>>,
-    consumer: Arc<BaseConsumer<ReceivedBytes>>,
+    consumer: SimpleConsumer<ReceivedBytes>,
 }
 
 /// A span that is being fetched. Dropping it stops the fetching.
-struct ActiveSpan {
+struct ActiveSpan<'c> {
     index: usize,
-    topic: *mut rd_kafka_topic_t,
-    partition: i32,
+    fetch: PartitionFetch<'c>,
     /// The offset after the last record received so far.
     next: i64,
-}
-
-impl Drop for ActiveSpan {
-    fn drop(&mut self) {
-        // SAFETY: the fetcher owns the topic, and outlives its reads.
-        unsafe { rd_kafka_consume_stop(self.topic, self.partition) };
-    }
 }
 
 impl SpanFetcher {
@@ -87,22 +72,11 @@ impl SpanFetcher {
             .set("statistics.interval.ms", "10000")
             .create_with_context(ReceivedBytes::default())
             .map_err(|e| StepError::Failed(format!("cannot create a consumer: {e}. Check [kafka]")))?;
-        let consumer = kafka.share(consumer, |consumer| consumer.client().native_ptr());
-        let client = consumer.client().native_ptr();
-        let mut topics = BTreeMap::new();
-        for &name in names {
-            let c_name = CString::new(name).unwrap_or_default();
-            // SAFETY: the call copies the name, and the client outlives the guard.
-            let topic = unsafe { rd_kafka_topic_new(client, c_name.as_ptr(), std::ptr::null_mut()) };
-            assert!(!topic.is_null(), "librdkafka refuses the name of Kafka's topic {name}");
-            topics.insert(name.to_owned(), Owned(topic, rd_kafka_topic_destroy));
-        }
-        // SAFETY: the client outlives the guard.
-        let queue = Owned(unsafe { rd_kafka_queue_new(client) }, rd_kafka_queue_destroy);
+        let consumer = kafka.share(consumer, |consumer| consumer.client());
+        let consumer = SimpleConsumer::new(consumer, names)
+            .map_err(|code| StepError::Failed(format!("cannot create a consumer: {}", error_message(code))))?;
         Ok(Self {
             polled: Cell::new(Instant::now()),
-            queue,
-            topics,
             consumer,
         })
     }
@@ -114,13 +88,13 @@ impl SpanFetcher {
         mut visit: impl FnMut(usize, SpanEvent<'_>) -> Result<(), StepError>,
     ) -> Result<(), StepError> {
         let mut waiting = spans.iter().enumerate();
-        let mut active: Vec<ActiveSpan> = Vec::new();
+        let mut active: Vec<ActiveSpan<'_>> = Vec::new();
         loop {
             while active.len() < PARTITIONS_AT_ONCE
                 && let Some((index, span)) = waiting.next()
             {
                 if span.from < span.to {
-                    active.push(self.start(index, span));
+                    active.push(self.start(index, span)?);
                 } else {
                     visit(index, SpanEvent::Complete)?;
                 }
@@ -129,22 +103,19 @@ impl SpanFetcher {
                 return Ok(());
             };
             let message = self.receive(&spans[oldest.index])?;
-            let fields = message.fields();
-            let is_source = |span: &ActiveSpan| span.topic == fields.rkt && span.partition == fields.partition;
-            let Some(slot) = active.iter().position(is_source) else {
+            let Some(slot) = active.iter().position(|span| span.fetch.is_source_of(&message)) else {
                 continue;
             };
             let index = active[slot].index;
             let span = &spans[index];
-            let last = match RDKafkaErrorCode::from(fields.err) {
-                RDKafkaErrorCode::NoError | RDKafkaErrorCode::PartitionEOF if fields.offset >= span.to => {
-                    SpanEvent::Complete
-                }
-                RDKafkaErrorCode::NoError if fields.offset < active[slot].next => continue,
+            let offset = message.offset();
+            let last = match message.code() {
+                RDKafkaErrorCode::NoError | RDKafkaErrorCode::PartitionEOF if offset >= span.to => SpanEvent::Complete,
+                RDKafkaErrorCode::NoError if offset < active[slot].next => continue,
                 RDKafkaErrorCode::NoError => {
-                    let damaged = || unreadable(span, fields.offset, RDKafkaErrorCode::BadMessage);
+                    let damaged = || unreadable(span, offset, RDKafkaErrorCode::BadMessage);
                     visit(index, SpanEvent::Record(message.record().ok_or_else(damaged)?))?;
-                    active[slot].next = fields.offset + 1;
+                    active[slot].next = offset + 1;
                     if active[slot].next < span.to {
                         continue;
                     }
@@ -166,43 +137,36 @@ impl SpanFetcher {
     /// Measures the memory, in bytes, that the decompressed first fetch of a span takes. The client must be configured
     /// not to fetch ahead.
     pub fn measure_fetch(&self, span: &Span<'_>) -> Result<usize, StepError> {
-        let _active = self.start(0, span);
+        let _active = self.start(0, span)?;
         let first = self.receive(span)?;
-        // SAFETY: the queue is alive. librdkafka adds all records of a fetch to the queue at once.
-        let queued = unsafe { rd_kafka_queue_length(self.queue.0) };
-        let others = (0..queued).map_while(|_| FetchedMessage::receive(&self.queue, 0));
-        let size = |message: FetchedMessage| match message.fields().err.into() {
+        let others = (0..self.consumer.queued()).map_while(|_| self.consumer.receive(Duration::ZERO));
+        let size = |message: FetchedMessage<'_>| match message.code() {
             RDKafkaErrorCode::NoError => RECORD_OVERHEAD_BYTES + message.record().map_or(0, |record| record.size()),
             _ => 0,
         };
         Ok(size(first) + others.map(size).sum::<usize>())
     }
 
-    fn start(&self, index: usize, span: &Span<'_>) -> ActiveSpan {
-        let topic = self.topics[span.topic].0;
-        let partition = span.partition as i32;
-        // SAFETY: the fetcher owns the topic and the queue.
-        let status = unsafe { rd_kafka_consume_start_queue(topic, partition, span.from, self.queue.0) };
-        assert_eq!(status, 0, "librdkafka refuses {span:?}");
-        ActiveSpan {
+    fn start(&self, index: usize, span: &Span<'_>) -> Result<ActiveSpan<'_>, StepError> {
+        let fetch = self.consumer.start(span.topic, span.partition as i32, span.from);
+        Ok(ActiveSpan {
             index,
-            topic,
-            partition,
+            fetch: fetch.map_err(|code| unreadable(span, span.from, code))?,
             next: span.from,
-        }
+        })
     }
 
     /// Waits for a message. If none comes, the error names the `oldest` active span.
-    fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage, StepError> {
-        let received = || self.consumer.context().0.load(Ordering::Relaxed);
+    fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage<'_>, StepError> {
+        let received = || self.consumer.client().context().0.load(Ordering::Relaxed);
         let mut since = Instant::now();
         let mut before = received();
         loop {
             if self.polled.get().elapsed() >= Duration::from_millis(100) {
-                while self.consumer.poll(Duration::ZERO).is_some() {}
+                while self.consumer.client().poll(Duration::ZERO).is_some() {}
                 self.polled.set(Instant::now());
             }
-            if let Some(message) = FetchedMessage::receive(&self.queue, 100) {
+            if let Some(message) = self.consumer.receive(Duration::from_millis(100)) {
                 return Ok(message);
             }
             // Count received bytes as progress, because a long sequence of aborted records yields no message.

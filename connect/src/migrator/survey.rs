@@ -4,9 +4,9 @@ use super::kafka::GRANT_ADVICE;
 use super::{Migrator, StepError, now_ms};
 use crate::engine::EngineError;
 use crate::inspector::{ClusterInspector, OffsetKind, Operation, ReportedAccess};
-use crate::librdkafka::error_message;
+use librdkafka::admin::ResourceKind;
+use librdkafka::error_message;
 use migration_api::{Bounds, MigratedTopic, MigrationRequest, Source, SourceTopic, Uuid};
-use rdkafka::bindings::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
 use rdkafka::error::RDKafkaErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -282,7 +282,7 @@ impl Migrator {
 /// Fills in the settings and offsets of the topics.
 fn read_details(inspector: &ClusterInspector, survey: &mut Survey) -> Result<(), EngineError> {
     let names: Vec<&str> = survey.topics.keys().map(String::as_str).collect();
-    let mut settings = inspector.settings(RD_KAFKA_RESOURCE_TOPIC, &names)?;
+    let mut settings = inspector.settings(ResourceKind::Topic, &names)?;
     let mut partitions = Vec::new();
     for (name, topic) in &survey.topics {
         partitions.extend((0..topic.kafka.partitions.len()).map(|partition| (name.as_str(), partition)));

@@ -4,12 +4,11 @@ use super::response::Persisted;
 use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
 use crate::engine::EngineError;
-use crate::librdkafka::{self, error_message, is_authentication_failure};
 use crate::watchdog::Watchdog;
 use futures::FutureExt;
+use librdkafka::{error_message, is_authentication_failure};
 use parking_lot::{Mutex, RwLock};
 use rdkafka::Message;
-use rdkafka::bindings::{rd_kafka_message_status, rd_kafka_msg_status_t};
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -194,7 +193,7 @@ fn connect(kafka: &KafkaProperties, batching: Batching) -> Result<Arc<Client>, K
         trouble: Mutex::default(),
         watchdog: Watchdog::start("the Kafka producer"),
     })?;
-    Ok(kafka.share(client, |client| client.client().native_ptr()))
+    Ok(kafka.share(client, |client| client.client()))
 }
 
 fn headers(record: &OutgoingRecord) -> OwnedHeaders {
@@ -217,7 +216,7 @@ struct Callbacks {
 
 impl ClientContext for Callbacks {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        librdkafka::write(level, facility, message);
+        librdkafka::log(level, facility, message);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -248,10 +247,10 @@ impl ProducerContext for Callbacks {
                 })
             }
             Err((error, message)) => {
-                // SAFETY: the message lives as long as this callback.
-                let persisted = match unsafe { rd_kafka_message_status(message.ptr()) } {
-                    rd_kafka_msg_status_t::RD_KAFKA_MSG_STATUS_NOT_PERSISTED => Persisted::No,
-                    _ => Persisted::Possibly,
+                let persisted = if librdkafka::may_be_persisted(message) {
+                    Persisted::Possibly
+                } else {
+                    Persisted::No
                 };
                 let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
                 let has_cause = matches!(code, RDKafkaErrorCode::MessageTimedOut | RDKafkaErrorCode::PurgeQueue);
@@ -277,7 +276,6 @@ mod tests {
     use super::*;
     use crate::config::ConnectorConfig;
     use bytes::Bytes;
-    use rdkafka::bindings::{rd_kafka_resp_err_t, rd_kafka_test_fatal_error};
     use rdkafka::mocking::MockCluster;
 
     fn record(partition: i32) -> OutgoingRecord {
@@ -302,14 +300,7 @@ mod tests {
         assert_eq!(publisher.submit("t", &record(0)).unwrap().await, stored(0));
 
         let client = publisher.current.read().clone();
-        // SAFETY: the client lives, and the reason is a C string.
-        unsafe {
-            rd_kafka_test_fatal_error(
-                client.client().native_ptr(),
-                rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
-                c"a test".as_ptr(),
-            );
-        }
+        librdkafka::raise_fatal_error(client.client());
         drop(client);
         assert_eq!(publisher.submit("t", &record(0)).unwrap().await, stored(1));
     }

@@ -3,8 +3,8 @@
 use super::group;
 use crate::config::{ConnectorConfig, Purpose};
 use crate::engine::EngineError;
-use crate::librdkafka::Logged;
 use crate::record::Record;
+use librdkafka::LoggingContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::{Message, Offset, TopicPartitionList};
@@ -17,7 +17,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The dead letters that were in the topic when it was opened, without those that the group has committed.
 pub(super) struct DeadLetterReader {
-    consumer: Arc<BaseConsumer<Logged>>,
+    consumer: Arc<BaseConsumer<LoggingContext>>,
     topic: Arc<str>,
     /// The end offset of each partition that still has unread dead letters.
     open: BTreeMap<i32, i64>,
@@ -105,17 +105,17 @@ impl DeadLetterReader {
 }
 
 /// A consumer that reports the ends of partitions.
-pub(super) fn consumer(config: &ConnectorConfig) -> Result<Arc<BaseConsumer<Logged>>, EngineError> {
+pub(super) fn consumer(config: &ConnectorConfig) -> Result<Arc<BaseConsumer<LoggingContext>>, EngineError> {
     let mut client = config.kafka.client(Purpose::Consume);
     client
         .set("group.id", group(config))
         .set("enable.partition.eof", "true")
         .set("statistics.interval.ms", "0");
-    let consumer: BaseConsumer<Logged> = client.create_with_context(Logged)?;
-    Ok(config.kafka.share(consumer, |consumer| consumer.client().native_ptr()))
+    let consumer: BaseConsumer<LoggingContext> = client.create_with_context(LoggingContext)?;
+    Ok(config.kafka.share(consumer, |consumer| consumer.client()))
 }
 
-fn partitions(consumer: &BaseConsumer<Logged>, topic: &str) -> Result<i32, EngineError> {
+fn partitions(consumer: &BaseConsumer<LoggingContext>, topic: &str) -> Result<i32, EngineError> {
     let metadata = consumer.fetch_metadata(Some(topic), QUERY_TIMEOUT)?;
     let found = metadata.topics().iter().find(|t| t.name() == topic);
     let count = found.map_or(0, |t| t.partitions().len());

@@ -45,6 +45,7 @@ fn clear(dir: &Path) {
     Disk.remove_dir(dir).expect("remove");
 }
 
+#[allow(unsafe_code)]
 fn cpu() -> f64 {
     // SAFETY: `rusage` is plain data, for which zeros are valid, and the call fills it.
     let usage = unsafe {

@@ -1,5 +1,6 @@
 //! A thin layer over librdkafka's C API: no future, no box per message, so that the client takes little of the cores it
 //! shares with the broker.
+#![allow(unsafe_code)]
 
 use anyhow::{Result, anyhow, bail};
 use rdkafka::bindings as rk;

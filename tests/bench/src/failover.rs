@@ -16,6 +16,7 @@ const PROPERTIES: [&str; 3] = [
 ];
 
 /// Sends `--records` records one at a time, kills their leader, and times one more. The broker is not started again.
+#[allow(unsafe_code)]
 pub fn run(load: &Load) -> Result<Value> {
     let properties = [&PROPERTIES.map(String::from)[..], &load.properties].concat();
     let client = producer(&load.bootstrap, "0", &properties)?;

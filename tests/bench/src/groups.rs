@@ -128,6 +128,7 @@ impl Groups {
         Ok(())
     }
 
+    #[allow(unsafe_code)]
     async fn failover(&self, mut brokers: Brokers) -> Result<()> {
         let addresses: Vec<String> = brokers.bootstrap().split(',').map(str::to_owned).collect();
         let topics = create_topics(&addresses[0], 1).await?;

@@ -15,6 +15,7 @@ pub struct Usage {
 }
 
 /// CPU seconds of a process, from its clock: the ticks in /proc are too coarse for short intervals.
+#[allow(unsafe_code)]
 pub fn cpu_seconds(pid: u32) -> Option<f64> {
     let mut clock = 0;
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };

@@ -116,6 +116,7 @@ impl Member {
     ///
     /// # Errors
     /// The process can't be started.
+    #[allow(unsafe_code)]
     pub fn spawn(&mut self) -> anyhow::Result<()> {
         ensure!(self.child.is_none(), "member {} runs already", self.number);
         let MemberSettings {
@@ -277,6 +278,7 @@ pub fn certificates(program: &Path, directory: &Path, addresses: &[String]) -> a
 
 /// Grows `file` until its disk is full.
 #[cfg(target_os = "linux")]
+#[allow(unsafe_code)]
 fn fill_disk(file: &File) -> anyhow::Result<()> {
     let mut step: i64 = 64 << 20;
     let mut size = 0;

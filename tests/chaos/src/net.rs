@@ -41,6 +41,7 @@ fn ip(arguments: &str) -> anyhow::Result<String> {
 }
 
 /// Whether this machine supports such networks: it needs root, iproute2, nftables and kernel support.
+#[allow(unsafe_code)]
 pub fn possible() -> bool {
     // SAFETY: a system call without arguments.
     let root = unsafe { libc::geteuid() } == 0;

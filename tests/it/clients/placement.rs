@@ -103,6 +103,7 @@ fn all_partitioners_agree() {
 }
 
 /// The partition of a key according to librdkafka's `murmur2_random`.
+#[allow(unsafe_code)]
 fn librdkafka(key: &str, partitions: u32) -> u32 {
     let null = std::ptr::null_mut();
     // SAFETY: the partitioner reads only the key's bytes and ignores the topic and opaque pointers.

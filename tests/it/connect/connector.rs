@@ -121,6 +121,7 @@ impl Connector {
         }
     }
 
+    #[allow(unsafe_code)]
     pub fn signal(&self, signal: i32) {
         // SAFETY: a signal to a child that has not been waited for.
         unsafe { libc::kill(self.pid() as i32, signal) };

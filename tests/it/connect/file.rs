@@ -101,6 +101,7 @@ impl Running {
         }
     }
 
+    #[allow(unsafe_code)]
     pub fn interrupt(&self) {
         // SAFETY: a signal to a child that has not been waited for.
         unsafe { libc::kill(self.child.id() as i32, libc::SIGINT) };

@@ -11,6 +11,7 @@ const SILENCE: Duration = Duration::from_secs(130);
 
 /// Stops the main thread of one librdkafka client, as a deadlock would, until the process exits. `index` counts the
 /// clients in the order of their creation.
+#[allow(unsafe_code)]
 fn block_client(connector: &Connector, index: usize) {
     let task = std::fs::read_dir(format!("/proc/{}/task", connector.pid()))
         .unwrap()

@@ -216,6 +216,7 @@ fn a_partition_without_a_leader_holds_up_no_other() {
 
 #[test]
 #[ignore = "slow"]
+#[allow(unsafe_code)]
 fn header_names_may_hold_any_bytes() {
     let broker = Broker::mocked();
     let topic = broker.topic("headers", 1);

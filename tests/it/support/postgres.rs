@@ -23,6 +23,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
+    #[allow(unsafe_code)]
     pub fn start() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let port = free_port();
@@ -87,6 +88,7 @@ impl Postgres {
 }
 
 impl Drop for Postgres {
+    #[allow(unsafe_code)]
     fn drop(&mut self) {
         // SAFETY: the process is our child. At this signal it ends its own children, too.
         unsafe { libc::kill(self.server.id() as i32, libc::SIGQUIT) };

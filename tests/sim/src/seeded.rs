@@ -4,6 +4,7 @@
 //! precedence over a symbol of a shared library, so the two functions here replace those of the C library. Hash maps,
 //! ids, election times and wake-up orders then come from the seed, and time passes only as the simulation says. Systems
 //! other than Linux have other sources of randomness, so the simulation does not run there.
+#![allow(unsafe_code)]
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

@@ -20,6 +20,7 @@ pub fn total_cpu(pids: &[u32]) -> f64 {
 }
 
 /// Writes all dirty pages to disk, and waits until the processes are idle.
+#[allow(unsafe_code)]
 pub fn settle(pids: &[u32]) {
     // SAFETY: sync has no preconditions.
     unsafe { libc::sync() };
@@ -34,6 +35,7 @@ pub fn settle(pids: &[u32]) {
 }
 
 /// Drops the clean pages of the files with at least `min_bytes` from the page cache.
+#[allow(unsafe_code)]
 pub fn evict(dir: &Path, min_bytes: u64) {
     for (path, bytes) in files(dir) {
         if bytes >= min_bytes

@@ -72,6 +72,7 @@ impl Drop for LocalCluster {
     }
 }
 
+#[allow(unsafe_code)]
 fn signal(pid: i32, signal: i32) -> bool {
     // SAFETY: a signal to a process that this test started.
     unsafe { libc::kill(pid, signal) == 0 }

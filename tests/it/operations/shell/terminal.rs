@@ -30,6 +30,7 @@ pub struct Terminal {
 }
 
 impl Terminal {
+    #[allow(unsafe_code)]
     pub fn start(arguments: &[&str]) -> Self {
         let (keyboard, terminal) = open();
         let home = tempfile::tempdir().expect("a temporary directory");
@@ -121,6 +122,7 @@ impl Drop for Terminal {
 }
 
 /// The two ends of a new pseudo-terminal.
+#[allow(unsafe_code)]
 fn open() -> (File, File) {
     let size = libc::winsize {
         ws_row: 50,

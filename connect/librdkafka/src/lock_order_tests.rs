@@ -3,7 +3,7 @@
 //! A log callback pauses librdkafka's main thread inside the patched call. The `rdkafka` crate queues log lines for
 //! another thread, so this test uses the C interface.
 
-use super::{Owned, text};
+use crate::pointer::{Owned, text};
 use rdkafka::bindings::*;
 use rdkafka::mocking::MockCluster;
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
@@ -32,7 +32,7 @@ fn a_consumer_releases_the_partition_lock_while_it_asks_for_the_leader() {
     // SAFETY: the client is alive, and the list has one element.
     unsafe {
         rd_kafka_topic_partition_set_leader_epoch((*position.ptr()).elems, 0);
-        rd_kafka_assign(client.0, position.ptr());
+        rd_kafka_assign(client.as_ptr(), position.ptr());
     }
 
     // A seek with an epoch sends OffsetForLeaderEpoch, once the client knows the leader.
@@ -40,7 +40,7 @@ fn a_consumer_releases_the_partition_lock_while_it_asks_for_the_leader() {
     while WAS_UNLOCKED.get().is_none() {
         assert!(Instant::now() < deadline, "the client did not ask for the leader");
         // SAFETY: the client and the list are alive. The error may be null.
-        unsafe { rd_kafka_error_destroy(rd_kafka_seek_partitions(client.0, position.ptr(), 1000)) };
+        unsafe { rd_kafka_error_destroy(rd_kafka_seek_partitions(client.as_ptr(), position.ptr(), 1000)) };
         std::thread::sleep(Duration::from_millis(100));
     }
 
@@ -60,13 +60,12 @@ fn consumer(bootstrap: &str) -> Owned<rd_kafka_t> {
         .create_native_config()
         .unwrap();
     // SAFETY: the client takes ownership of the copied configuration.
-    let client = unsafe {
+    unsafe {
         let config = rd_kafka_conf_dup(config.ptr());
         rd_kafka_conf_set_log_cb(config, Some(on_log));
-        rd_kafka_new(rd_kafka_type_t::RD_KAFKA_CONSUMER, config, null_mut(), 0)
-    };
-    assert!(!client.is_null());
-    Owned(client, rd_kafka_destroy)
+        let client = rd_kafka_new(rd_kafka_type_t::RD_KAFKA_CONSUMER, config, null_mut(), 0);
+        Owned::new(client, rd_kafka_destroy).expect("a client")
+    }
 }
 
 unsafe extern "C" fn on_log(client: *const rd_kafka_t, _level: c_int, _facility: *const c_char, line: *const c_char) {
