@@ -33,7 +33,6 @@ pub use requests::{ForwardEndpoint, ForwardError, HandlerError, ResponseSender, 
 pub use salvage::{SalvageSource, serve_salvage};
 
 use crate::lease::{Leases, Origin, Tenures};
-use crate::peer::proto::OpenForwardStream;
 use crate::peer::{PeerServer, Peers};
 use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
 use crate::routes::Routes;
@@ -41,6 +40,7 @@ use bytes::Bytes;
 use forward_stream::ForwardStream;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::{Mutex, RwLock};
+use proto::OpenForwardStream;
 use requests::Handler;
 use serve::ForwardSession;
 use std::collections::HashMap;

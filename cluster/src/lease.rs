@@ -30,12 +30,12 @@ pub(crate) use granted::TicketState;
 pub use origin::Origin;
 pub use tenure::{Tenure, Tenures};
 
-use crate::peer::proto::forward_client::ForwardClient;
-use crate::peer::proto::{self, RenewRequest, RenewResponse};
 use crate::peer::{Class, PeerError, Peers};
 use acquired::AcquiredLease;
 use granted::GrantedLeases;
 use parking_lot::{Mutex, RwLock};
+use proto::forward_client::ForwardClient;
+use proto::{RenewRequest, RenewResponse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -25,7 +25,6 @@ mod membership;
 mod node_status;
 mod padding;
 mod probe;
-pub mod proto;
 mod relay;
 mod server;
 #[cfg(feature = "testing")]

@@ -6,9 +6,9 @@
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result, separate_damage};
+use crate::generated::{Keep, UploadContext};
 use crate::history::History;
 use crate::manifest::{DATA, Header, MANIFESTS, Manifest, ManifestId, PartitionUpdate, manifest_name, mirror_name};
-use crate::proto::{Keep, UploadContext};
 use crate::restore_point::RestorePoint;
 use crate::{blocking, mirror};
 use bytes::Bytes;

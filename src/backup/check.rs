@@ -2,10 +2,10 @@
 
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, separate_damage};
+use crate::generated::{ObjectIndex, RepairRequest};
 use crate::history::History;
 use crate::manifest::{ObjectId, Run, mirror_name};
 use crate::mirror::{self, Copies};
-use crate::proto::{ObjectIndex, RepairRequest};
 use crate::{Backup, blocking, repair};
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeMap;

@@ -8,11 +8,8 @@ mod groups;
 mod topics;
 mod users;
 
-mod proto {
-    include!(concat!(env!("OUT_DIR"), "/tessaridb.declarations.v1.rs"));
-}
-
 use crate::error::{BackupError, Result};
+use ::proto::declarations as proto;
 use bytes::Bytes;
 use cluster::catalog::{SavedCatalog, SavedRows, Scope};
 use prost::Message;

@@ -9,11 +9,11 @@ mod lookup;
 
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, within};
-use crate::peers::SILENCE_TIMEOUT;
-use crate::proto::{
+use crate::generated::{
     CloseRequest, CloseResponse, ClosedTopic, Manifest, ObjectId, PartitionAddress, QueueStart, SavedReader,
     TopicCommittedOffsets, Uploaded,
 };
+use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::RestorePoint;
 use crate::{Backup, cleanup, declarations};
 use bytes::Bytes;

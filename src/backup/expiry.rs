@@ -1,7 +1,7 @@
 //! Decides which restore points have expired. All times in this module count how long backup leaders have run, so a
 //! wrong clock can't delete a restore point.
 
-use crate::proto::{FullManifest, Keep};
+use crate::generated::{FullManifest, Keep};
 
 /// For at least this many milliseconds after `KEEP` was shortened, the new value deletes nothing that the old value
 /// would have kept.

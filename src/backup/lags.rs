@@ -1,6 +1,6 @@
 //! Tracks the data that the restore point of an incomplete round lacks.
 
-use crate::proto::{Lags, NamespaceLag, PartitionLag};
+use crate::generated::{Lags, NamespaceLag, PartitionLag};
 use crate::restore_point::{RestorePoint, SavedPartition};
 use cluster::catalog::{CatalogState, Scope, Topic};
 use std::collections::{BTreeMap, BTreeSet};

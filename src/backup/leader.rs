@@ -4,8 +4,8 @@ mod maintenance;
 
 use crate::chain::Chain;
 use crate::error::{BackupError, Result};
+use crate::generated::{Header, RepairRequest, SaveRequest};
 use crate::history::MAX_SKEW_MS;
-use crate::proto::{Header, RepairRequest, SaveRequest};
 use crate::round::{Baseline, Round, current_catalog, topics_to_save};
 use crate::status::Status;
 use crate::{Backup, RETRY_DELAY, expiry};

@@ -3,7 +3,7 @@
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, separate_damage};
-pub(crate) use crate::proto::{
+pub(crate) use crate::generated::{
     DroppedTopic, FullManifest, Header, Manifest, ManifestId, ObjectId, PartitionUpdate, QueueStart, Run, SavedReader,
 };
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! Maps each type of request between members to the type of its response.
 
-use crate::proto::backup_request::Kind;
-use crate::proto::{
+use crate::generated::backup_request::Kind;
+use crate::generated::{
     CloseRequest, CloseResponse, PartitionAddress, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery,
     StartList, StartsRequest, StatusQuery, UploadRequest, Uploaded,
 };
-pub(crate) use crate::proto::{DiskSpace, SaveRequest, SpaceQuery};
+pub(crate) use crate::generated::{DiskSpace, SaveRequest, SpaceQuery};
 use crate::status::Status;
 use bytes::Bytes;
 use cluster::catalog::Topic;

@@ -3,7 +3,7 @@
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result};
-use crate::proto::{BatchStamp, IndexedRun, IndexedTopic, ObjectId, ObjectIndex, Run, RunContent, SavedBatch};
+use crate::generated::{BatchStamp, IndexedRun, IndexedTopic, ObjectId, ObjectIndex, Run, RunContent, SavedBatch};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest, crc32_iscsi};
 use partition_log::{Offset, StampedBatch, decode_chunk};

@@ -3,8 +3,8 @@
 use crate::Backup;
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result};
+use crate::generated::{ObjectId, ObjectIndex, PartitionUpdate, Run, UploadContext};
 use crate::object::Chunk;
-use crate::proto::{ObjectId, ObjectIndex, PartitionUpdate, Run, UploadContext};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};

@@ -1,22 +1,22 @@
 //! Sends the backup's requests to a member, which may be this member, and serves such requests.
 
 use crate::error::{BackupError, Result, within};
-use crate::manifest::SavedReader;
-use crate::messages::Call;
-use crate::proto::backup_request::Kind;
-use crate::proto::{
+use crate::generated::backup_request::Kind;
+use crate::generated::{
     BackupRequest, BackupResponse, CloseRequest, ReaderList, ReaderQuery, RepairRequest, RewriteRequest, RunQuery,
     SaveRequest, SpaceQuery, StartsRequest, StatusQuery, UploadRequest,
 };
+use crate::manifest::SavedReader;
+use crate::messages::Call;
 use crate::{Backup, upload};
 use broker::LedRange;
 use bytes::Bytes;
 use cluster::forward::{ForwardEndpoint, HandlerError, ResponseSender};
-use cluster::peer::proto::peer_request::Request;
-use cluster::peer::proto::peer_response::Part;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use prost::Message;
+use proto::peer_request::Request;
+use proto::peer_response::Part;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};

@@ -3,8 +3,8 @@
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{Result, separate_damage};
+use crate::generated::{Manifest, ObjectId, ObjectIndex, PartitionAddress, Run, RunQuery};
 use crate::object::Chunk;
-use crate::proto::{Manifest, ObjectId, ObjectIndex, PartitionAddress, Run, RunQuery};
 use crate::round::topics_to_save;
 use crate::{Backup, blocking};
 use bytes::Bytes;

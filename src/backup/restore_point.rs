@@ -2,11 +2,11 @@
 
 use crate::declarations;
 use crate::error::{BackupError, Result};
+use crate::generated::{Adoption, ClosedTopic, Lags, PartitionAddress, UploadTask};
 use crate::manifest::{
     DroppedTopic, FullManifest, Header, Manifest, ObjectId, PartitionUpdate, QueueStart, Run, SavedReader,
     manifest_name,
 };
-use crate::proto::{Adoption, ClosedTopic, Lags, PartitionAddress, UploadTask};
 use crate::status::Contents;
 use broker::AppendClockRow;
 use broker::ConsumerOffsets;

@@ -8,8 +8,8 @@
 //! | a compacted log has half the size of its runs, or they are older than `KEEP` | the whole partition |
 //! | compaction may have removed a tombstone that was not saved | the whole partition |
 
+use crate::generated::{PartitionAddress, Rewrite, UploadTask};
 use crate::manifest::{ObjectId, Run};
-use crate::proto::{PartitionAddress, Rewrite, UploadTask};
 use crate::restore_point::{RestorePoint, SavedPartition};
 use cluster::catalog::Topic;
 use rand::seq::SliceRandom;

@@ -15,11 +15,11 @@ pub(crate) use leaders::upload_on_leaders;
 use crate::chain::Chain;
 use crate::drops::Drops;
 use crate::error::{BackupError, Result, within};
-use crate::peers::SILENCE_TIMEOUT;
-use crate::proto::{
+use crate::generated::{
     Lags, Manifest, PartitionAddress, PartitionLag, PartitionUpdate, ReaderQuery, UploadMode, UploadRequest,
     UploadTask, Uploaded,
 };
+use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::{RestorePoint, SavedPartition};
 use crate::{Backup, blocking, declarations};
 use bytes::Bytes;

@@ -2,9 +2,9 @@
 
 use crate::Backup;
 use crate::error::{Result, within};
+use crate::generated::StatusQuery;
+pub use crate::generated::{Contents, RestoreProgress, Status};
 use crate::history::History;
-use crate::proto::StatusQuery;
-pub use crate::proto::{Contents, RestoreProgress, Status};
 use cluster::catalog::BackupCommand;
 use metrics::BackupMetrics;
 use std::time::Duration;

@@ -9,10 +9,10 @@ pub(crate) use rewrite::{read_run, rewrite};
 
 use crate::Backup;
 use crate::error::{BackupError, Result};
-use crate::pack::{Packer, WriteLimits};
-use crate::proto::{
+use crate::generated::{
     PartitionAddress, PartitionLag, PartitionUpdate, UploadContext, UploadMode, UploadRequest, Uploaded,
 };
+use crate::pack::{Packer, WriteLimits};
 use broker::encode_clock;
 use source::{Source, confirm_leaderships};
 use std::time::Duration;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use partition_log::{Offset, PartitionLog, ReadError, UNKNOWN_TIME};
 use record::{BatchHeader, TimestampType, split_batches};
 
-pub use cluster::peer::proto::EntryId;
+pub use proto::EntryId;
 
 /// The id of the record with this id time and offset.
 pub fn entry_id(id_ms: i64, offset: Offset) -> EntryId {

@@ -23,9 +23,9 @@
 //! Producers expire in the order of their last write, so the cost of an append does not depend on the size of the
 //! table. The machine bounds the number of producers over all tables of its range, and evicts the least recent ones.
 
-use cluster::peer::proto::{ProducerBatch, ProducerRow, TopicOwner, producer_row};
 use partition_log::Offset;
 use prost::{DecodeError, Message};
+use proto::{ProducerBatch, ProducerRow, TopicOwner, producer_row};
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashMap};
 use storage::planted::{self, Bug};

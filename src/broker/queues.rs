@@ -13,11 +13,11 @@
 mod candidates;
 mod command;
 mod from_replica;
+mod generated;
 mod leader;
 mod led;
 mod messages;
 mod planner;
-mod proto;
 mod routing;
 mod selection;
 mod spans;
@@ -28,14 +28,14 @@ mod tests;
 mod waiting;
 mod window;
 
-pub use cluster::peer::proto::GroupCursor;
-pub use messages::QueueRecord;
-pub(crate) use proto::change::Kind as WindowChange;
-pub use proto::{
+pub(crate) use generated::change::Kind as WindowChange;
+pub use generated::{
     Acknowledgement, Acknowledgements, AcquireLimits, Acquired, Claim, FoundRecords, InspectedWindow, Inspection,
     KnownWorker, OffsetRun, QueuePartition, RecordState, Records, Reset, Span, WindowSummary, Worker,
 };
-pub(crate) use proto::{QueuePartitionResponse, WindowCommand};
+pub(crate) use generated::{QueuePartitionResponse, WindowCommand};
+pub use messages::QueueRecord;
+pub use proto::GroupCursor;
 pub use status::QueueStatus;
 pub(crate) use table::WindowTable;
 pub use waiting::WakePermit;
@@ -46,9 +46,9 @@ use crate::{BrokerParts, FollowerReads, LocalReader};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError};
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
+use generated::{AcquireRequest, Change, ChangeRequest, Changed, ReadRequest};
 use leader::QueueLeader;
 use planner::Planner;
-use proto::{AcquireRequest, Change, ChangeRequest, Changed, ReadRequest};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

@@ -26,17 +26,17 @@ use crate::reads::fetch::{FetchFrom, Fetched};
 use crate::reads::offset_query::{OffsetQueryResult, PartitionQuery};
 use cluster::catalog::Topic;
 use cluster::forward::{Forward, ForwardError, ResponseStream};
-use cluster::peer::proto::peer_request::Request;
-use cluster::peer::proto::peer_response::Part;
-use cluster::peer::proto::{
-    BatchRead, BatchReads, CommittedOffsetQuery, CommittedOffsetRow, CompactionQuery, FetchedRecords, OffsetQueries,
-    OffsetQuery, RecordFetch,
-};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use messages::PartitionResult;
 use parking_lot::Mutex;
 use partition_log::{Offset, Piece};
+use proto::peer_request::Request;
+use proto::peer_response::Part;
+use proto::{
+    BatchRead, BatchReads, CommittedOffsetQuery, CommittedOffsetRow, CompactionQuery, FetchedRecords, OffsetQueries,
+    OffsetQuery, RecordFetch,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,8 +11,8 @@ use super::writer::GroupWrite;
 use crate::PartitionCommit;
 use broker::{GroupMetadata, MemberRows};
 use bytes::Bytes;
-use cluster::peer::proto::MemberRow;
 use prost::Message;
+use proto::MemberRow;
 use std::sync::Arc;
 
 /// The limits of a group.

@@ -3,7 +3,7 @@
 use super::consumer_protocol;
 use super::results::GroupError;
 use bytes::Bytes;
-use cluster::peer::proto::{MemberRow, member_row};
+use proto::{MemberRow, member_row};
 use std::sync::Arc;
 use storage::ids::UserId;
 

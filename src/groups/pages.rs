@@ -16,8 +16,8 @@ use super::results::GroupError;
 use broker::CommittedOffset;
 use broker::ConsumerOffsets;
 use cluster::catalog::Scope;
-pub use cluster::peer::proto::GroupSummary;
-use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_request::Request, peer_response::Part};
+pub use proto::GroupSummary;
+use proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_request::Request, peer_response::Part};
 use std::collections::VecDeque;
 use storage::ids::{NodeId, PartitionId};
 

@@ -10,7 +10,7 @@ use super::placement::GroupAddress;
 use super::results::{GroupDescription, GroupError, GroupState};
 use cluster::catalog::Scope;
 use cluster::forward::{ForwardEndpoint, HandlerError};
-use cluster::peer::proto::{self, GroupQuery, GroupResponse, peer_request::Request, peer_response::Part};
+use proto::{GroupQuery, GroupResponse, peer_request::Request, peer_response::Part};
 use std::time::Duration;
 use storage::ids::DatabaseId;
 use storage::ids::NamespaceId;

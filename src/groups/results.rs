@@ -3,8 +3,8 @@
 use super::member::Ticket;
 use broker::{GroupMetadata, OffsetStoreError};
 use bytes::Bytes;
-pub use cluster::peer::proto::GroupMember as DescribedMember;
 use cluster::raft::ProposeError;
+pub use proto::GroupMember as DescribedMember;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -9,15 +9,11 @@ use super::times::AppendTimes;
 use super::{DiskAccess, Offset, ReadError, ReadLimit, Slice, StampedBatch};
 use bytes::Bytes;
 use prost::Message;
-use proto::{Chunk, ChunkBatch};
+use proto::log::{Chunk, ChunkBatch};
 use record::{BatchHeader, split_batches};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-
-mod proto {
-    include!(concat!(env!("OUT_DIR"), "/tessaridb.log.v1.rs"));
-}
 
 /// How far a log was compacted when the transfer of its batches to another member began.
 #[derive(Clone, Copy, Debug)]

@@ -8,13 +8,13 @@
 
 use super::{MAX_MESSAGE, PendingOutcome, STREAM_BYTES};
 use crate::lease::{Leases, Ticket};
-use crate::peer::proto::forward_client::ForwardClient;
-use crate::peer::proto::propose_request::Message as Request;
-use crate::peer::proto::propose_response::Message as Response;
-use crate::peer::proto::{self, OpenForwardStream, ProposeRequest};
 use crate::peer::{Class, PeerError, Peers};
 use crate::raft::{Applied, ProposeError};
 use crate::routes::Routes;
+use proto::forward_client::ForwardClient;
+use proto::propose_request::Message as Request;
+use proto::propose_response::Message as Response;
+use proto::{OpenForwardStream, ProposeRequest};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Forwards an operator's request for a leader transfer.
 
 use super::{Forward, ForwardError};
-use crate::peer::proto::forward_client::ForwardClient;
-use crate::peer::proto::{HandOverRequest, node_bytes};
 use crate::peer::{Class, PeerError};
+use proto::forward_client::ForwardClient;
+use proto::{HandOverRequest, node_bytes};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::tasks;

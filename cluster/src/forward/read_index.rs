@@ -2,8 +2,8 @@
 
 use super::{Forward, RETRY_DELAY};
 use crate::peer::Class;
-use crate::peer::proto::ReadIndexRequest;
-use crate::peer::proto::forward_client::ForwardClient;
+use proto::ReadIndexRequest;
+use proto::forward_client::ForwardClient;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::LogIndex;
 use tokio::time::sleep;

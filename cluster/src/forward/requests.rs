@@ -12,13 +12,13 @@
 
 use super::{Forward, MAX_MESSAGE};
 use crate::lease::{Origin, Ticket, renewal_interval};
-use crate::peer::proto::forward_client::ForwardClient;
-use crate::peer::proto::peer_request::Request;
-use crate::peer::proto::peer_response::Part;
-use crate::peer::proto::{PeerRequest, PeerResponse};
 use crate::peer::{Class, PeerError};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
+use proto::forward_client::ForwardClient;
+use proto::peer_request::Request;
+use proto::peer_response::Part;
+use proto::{PeerRequest, PeerResponse};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;

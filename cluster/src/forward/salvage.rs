@@ -4,11 +4,11 @@
 //! Such a member has given up its node id and waits under a new id, so callers reach it by its address.
 
 use super::{Forward, ForwardError, MAX_MESSAGE};
-use crate::peer::proto::salvage_client::SalvageClient;
-use crate::peer::proto::salvage_server::{Salvage, SalvageServer};
-use crate::peer::proto::{ChunkQuery, SalvageRequest, SalvageResponse};
 use crate::peer::{PeerError, PeerServer};
 use bytes::Bytes;
+use proto::salvage_client::SalvageClient;
+use proto::salvage_server::{Salvage, SalvageServer};
+use proto::{ChunkQuery, SalvageRequest, SalvageResponse};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,17 +3,17 @@
 use super::{Forward, MAX_MESSAGE, PendingOutcome};
 use crate::lease::TicketState;
 use crate::peer::CallingNode;
-use crate::peer::proto::forward_server::{Forward as ForwardRpc, ForwardServer};
-use crate::peer::proto::propose_request::Message as RequestMessage;
-use crate::peer::proto::propose_response::Message as ResponseMessage;
-use crate::peer::proto::{
-    self, HandOverRequest, HandOverResponse, OpenForwardStream, PeerRequest, PeerResponse, ProposeRequest,
-    ProposeResponse, RenewRequest, RenewResponse,
-};
 use crate::raft::{Applied, ProposeError};
 use bytes::Bytes;
 use futures::future::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
+use proto::forward_server::{Forward as ForwardRpc, ForwardServer};
+use proto::propose_request::Message as RequestMessage;
+use proto::propose_response::Message as ResponseMessage;
+use proto::{
+    HandOverRequest, HandOverResponse, OpenForwardStream, PeerRequest, PeerResponse, ProposeRequest, ProposeResponse,
+    RenewRequest, RenewResponse,
+};
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::Payload;

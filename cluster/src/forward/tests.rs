@@ -1,11 +1,11 @@
 //! Commands and requests sent to members that don't lead, over real sockets.
 
 use super::*;
-use crate::peer::proto::peer_request::Request;
-use crate::peer::proto::peer_response::Part;
-use crate::peer::proto::{GroupQuery, KafkaRequest, PeerRequest};
 use crate::raft::tests::cluster::{RANGE, RaftCluster, Way as Relayed, config, numbers, until};
 use crate::raft::{HostConfig, Start};
+use proto::peer_request::Request;
+use proto::peer_response::Part;
+use proto::{GroupQuery, KafkaRequest, PeerRequest};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

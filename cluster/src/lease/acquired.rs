@@ -2,8 +2,8 @@
 //! forwards to that member.
 
 use super::{Origin, validity};
-use crate::peer::proto::{self, RenewRequest, RenewResponse};
 use parking_lot::Mutex;
+use proto::{RenewRequest, RenewResponse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

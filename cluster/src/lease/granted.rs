@@ -1,7 +1,7 @@
 //! The receiver's side: the leases that this node has granted, and which of their tickets may be executed.
 
-use crate::peer::proto::{RenewRequest, Ticket};
 use parking_lot::RwLock;
+use proto::{RenewRequest, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::NodeId;

@@ -6,7 +6,6 @@
 use super::Tenure;
 use super::acquired::{AcquiredLease, Fence};
 use super::granted::{GrantedLeases, TicketState};
-use crate::peer::proto;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

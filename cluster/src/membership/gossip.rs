@@ -3,9 +3,9 @@
 use super::commits::EarlierCommits;
 use crate::catalog::{CatalogProgress, ReportedAddresses};
 use crate::peer::BrokenLinks;
-use crate::peer::proto::MemberLoad;
 use crate::raft::{DiskState, MemberProgress, RangeProgress, StateDigest};
 use parking_lot::Mutex;
+use proto::MemberLoad;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::controller::is_due_to_vote;
 use super::gossip::{ClusterView, ReplicaReport};
 use crate::catalog::{CatalogState, Member, MemberPhase, RangeRow};
-use crate::peer::proto::MemberLoad;
+use proto::MemberLoad;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};

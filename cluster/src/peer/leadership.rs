@@ -1,10 +1,10 @@
 //! The leadership feed: each node publishes the leaders of its ranges, so that every node can find every leader.
 
 use super::dial::{Class, PeerError, Peers};
-use super::proto::membership_client::MembershipClient;
-use super::proto::{LeadershipNews, RangeLeader, WatchLeadershipRequest, node_bytes, node_id};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
+use proto::membership_client::MembershipClient;
+use proto::{LeadershipNews, RangeLeader, WatchLeadershipRequest, node_bytes, node_id};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};

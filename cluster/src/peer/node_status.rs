@@ -1,7 +1,7 @@
 //! What a node tells its peers about itself, and what it knows of their identities.
 
-use super::proto::{self, hello_response, node_bytes, node_id};
 use bytes::Bytes;
+use proto::{hello_response, node_bytes, node_id};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::NodeId;

@@ -2,14 +2,14 @@
 
 use super::links::{LinkState, Path};
 use super::padding::FULL;
-use super::proto::links_client::LinksClient;
-use super::proto::links_server::{Links, LinksServer};
-use super::proto::{self, ProbeRequest, ProbeResponse, node_bytes, node_id};
 use super::relay::Relay;
 use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::select_ok;
+use proto::links_client::LinksClient;
+use proto::links_server::{Links, LinksServer};
+use proto::{ProbeRequest, ProbeResponse, node_bytes, node_id};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;

@@ -16,7 +16,7 @@ use storage::fs::WriteTimer;
 use storage::ids::{RangeId, SYSTEM_RANGE};
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
-pub use crate::peer::proto::DiskState;
+pub use proto::DiskState;
 
 impl RangeHost {
     /// Includes another writer in the detection of slow disks. That writer may use another disk than the write-ahead

@@ -24,8 +24,7 @@ pub(super) use heartbeat_streams::HeartbeatStreams;
 pub(super) use throttle::FetchThrottle;
 
 use super::{MAX_COMMAND, Types};
-use crate::peer::proto::raft_client::RaftClient;
-use crate::peer::{Class, PeerChannel, PeerError, Peers, proto};
+use crate::peer::{Class, PeerChannel, PeerError, Peers};
 use bytes::Bytes;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::base::{BoxFuture, BoxStream};
@@ -36,6 +35,7 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use proto::raft_client::RaftClient;
 use std::error::Error;
 use std::future::{Future, ready};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};

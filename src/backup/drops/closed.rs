@@ -3,7 +3,7 @@
 
 use crate::declarations;
 use crate::error::{BackupError, Result};
-use crate::proto::{ClosedTopic, DroppedTopic, Manifest, PartitionLag};
+use crate::generated::{ClosedTopic, DroppedTopic, Manifest, PartitionLag};
 use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
 use cluster::catalog::{SavedRows, Topic};

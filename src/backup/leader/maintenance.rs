@@ -4,8 +4,8 @@
 use crate::chain::Chain;
 use crate::cleanup::{CleanUp, Losses};
 use crate::error::Result;
+use crate::generated::{RewriteRequest, Uploaded};
 use crate::manifest::ObjectId;
-use crate::proto::{RewriteRequest, Uploaded};
 use crate::round::{topics_to_save, upload_on_leaders};
 use crate::{Backup, rewrites};
 use cluster::catalog::BackupSchedule;

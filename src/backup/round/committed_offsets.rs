@@ -4,8 +4,8 @@
 use super::current_catalog;
 use crate::Backup;
 use crate::error::{BackupError, Result};
+use crate::generated::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
 use crate::peers::SILENCE_TIMEOUT;
-use crate::proto::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
 use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
 use broker::queues::{Inspection, QueueError, QueuePartition};

@@ -3,8 +3,8 @@
 
 use crate::Backup;
 use crate::error::Result;
+use crate::generated::{PartitionAddress, StartsRequest, Uploaded};
 use crate::messages::Call;
-use crate::proto::{PartitionAddress, StartsRequest, Uploaded};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{NodeId, PartitionId, RangeId};

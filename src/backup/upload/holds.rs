@@ -2,7 +2,7 @@
 
 use super::source::confirm_leaderships;
 use crate::Backup;
-use crate::proto::{LogStart, StartList, StartsRequest};
+use crate::generated::{LogStart, StartList, StartsRequest};
 use parking_lot::Mutex;
 use partition_log::{LogHold, PartitionLog};
 use std::collections::BTreeMap;

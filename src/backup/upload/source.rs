@@ -3,8 +3,8 @@
 use super::holds::HeldLog;
 use super::{TaskError, TaskResult};
 use crate::error::{BackupError, Result};
+use crate::generated::{PartitionUpdate, UploadTask};
 use crate::object::Chunk;
-use crate::proto::{PartitionUpdate, UploadTask};
 use crate::{Backup, blocking};
 use broker::{LedRange, encode_clock};
 use futures::future::join_all;

@@ -4,10 +4,10 @@
 use super::{FollowerReads, READ_LEASE};
 use crate::ranges::LocalRange;
 use cluster::forward::ResponseSender;
-use cluster::peer::proto::commit_query::Purpose;
-use cluster::peer::proto::peer_response::Part;
-use cluster::peer::proto::{CommitQuery, RangeCommit, RangeCommits};
 use futures::future::join_all;
+use proto::commit_query::Purpose;
+use proto::peer_response::Part;
+use proto::{CommitQuery, RangeCommit, RangeCommits};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{NodeId, RangeId};
 use storage::machine::LogIndex;

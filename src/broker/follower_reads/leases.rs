@@ -7,11 +7,11 @@
 use super::FollowerReads;
 use crate::ranges::LocalRange;
 use crate::{Fetched, LeaderLocation, PartitionOffsets};
-use cluster::peer::proto::DeletionNotice;
-use cluster::peer::proto::commit_query::Purpose;
-use cluster::peer::proto::peer_request::Request;
 use futures::future::join_all;
 use partition_log::Offset;
+use proto::DeletionNotice;
+use proto::commit_query::Purpose;
+use proto::peer_request::Request;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,9 +6,9 @@
 use super::FollowerReads;
 use crate::ranges::LocalRange;
 use cluster::forward::ForwardError;
-use cluster::peer::proto::commit_query::Purpose;
-use cluster::peer::proto::peer_request::Request;
-use cluster::peer::proto::peer_response::Part;
+use proto::commit_query::Purpose;
+use proto::peer_request::Request;
+use proto::peer_response::Part;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};

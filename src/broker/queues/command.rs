@@ -1,6 +1,6 @@
 //! Builds the commands of a window. `proto/tessaridb/queues/v1/windows.proto` defines them.
 
-use super::proto::{AcknowledgedRun, Change};
+use super::generated::{AcknowledgedRun, Change};
 use super::{Acknowledgement, Acknowledgements, OffsetRun, QueuePartition, WindowChange, Worker};
 use crate::entry_ids::{EntryId, offset_of};
 use cluster::catalog::Queue;

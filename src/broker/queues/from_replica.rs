@@ -3,9 +3,9 @@
 //!
 //! The leader has chosen the records after the request arrived, so the replica needs no proof that it is current.
 
-use super::proto::queue_partition_response::Outcome;
-use super::proto::queue_request::Operation;
-use super::proto::{QueuePartitionResponse, QueueRequest, ReadRequest};
+use super::generated::queue_partition_response::Outcome;
+use super::generated::queue_request::Operation;
+use super::generated::{QueuePartitionResponse, QueueRequest, ReadRequest};
 use super::selection::Selection;
 use super::{AcquireLimits, Acquired, FoundRecords, QueueError, QueuePartition, QueueResult, Queues, Records};
 use crate::StoredBatch;

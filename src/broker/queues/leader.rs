@@ -1,9 +1,9 @@
 //! Serves requests about the windows that this node leads, and ends their expired locks.
 
+use super::generated::queue_request::Operation;
+use super::generated::{QueuePartitionResponse, QueueRequest, Ready, WaitRequest};
 use super::led::{LedWindow, submit};
 use super::planner::Planner;
-use super::proto::queue_request::Operation;
-use super::proto::{QueuePartitionResponse, QueueRequest, Ready, WaitRequest};
 use super::spans::ALL;
 use super::window::Window;
 use super::{

@@ -1,7 +1,7 @@
 //! One window, as the leader of its partition sees it.
 
+use super::generated::{Change, ChangeRequest, Changed, QueuePartitionResponse, ReadRequest};
 use super::messages::LeaderRequest;
-use super::proto::{Change, ChangeRequest, Changed, QueuePartitionResponse, ReadRequest};
 use super::selection::Selection;
 use super::spans::ALL;
 use super::table::WindowTable;

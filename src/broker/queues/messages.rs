@@ -1,9 +1,11 @@
 //! Pairs each request to a partition's leader with its response. `proto/tessaridb/queues/v1/requests.proto` defines
 //! them.
 
-use super::proto::queue_partition_response::Outcome;
-use super::proto::queue_request::Operation;
-use super::proto::{AcquireRequest, ChangeRequest, Changed, QueuePartitionResponse, ReadRequest, Ready, WaitRequest};
+use super::generated::queue_partition_response::Outcome;
+use super::generated::queue_request::Operation;
+use super::generated::{
+    AcquireRequest, ChangeRequest, Changed, QueuePartitionResponse, ReadRequest, Ready, WaitRequest,
+};
 use super::{
     AcquireLimits, Acquired, FoundRecords, InspectedWindow, Inspection, QueueError, QueueResult, Records, Span,
     WindowSummary,

@@ -9,8 +9,8 @@
 //! only avoid useless plans: the window checks each offset again.
 
 use super::candidates::{Candidates, Reserved};
+use super::generated::{Acquisition, ReadRequest};
 use super::led::LedWindow;
-use super::proto::{Acquisition, ReadRequest};
 use super::{
     AcquireLimits, Acquired, FoundRecords, OffsetRun, QueueError, QueuePartition, QueueResult, Span, WindowChange,
 };

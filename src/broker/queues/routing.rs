@@ -1,14 +1,14 @@
 //! Sends queue requests to the leaders of their partitions, and serves the queue requests of other members.
 
+use super::generated::queue_request::Operation;
+use super::generated::{QueuePartitionResponse, QueueRequest, QueueResponses};
 use super::leader::COMMIT_TIMEOUT;
 use super::messages::LeaderRequest;
-use super::proto::queue_request::Operation;
-use super::proto::{QueuePartitionResponse, QueueRequest, QueueResponses};
 use super::{MAX_WAIT, QueueError, QueuePartition, QueueResult, Queues};
 use cluster::forward::ForwardError;
-use cluster::peer::proto::{peer_request::Request, peer_response::Part};
 use futures::future::join_all;
 use prost::Message;
+use proto::{peer_request::Request, peer_response::Part};
 use storage::ids::NodeId;
 
 /// The partitions of a request that have the same leader.

@@ -1,7 +1,7 @@
 //! The windows of a range. They are part of its applied state, so only its state machine changes them. The one
 //! exception is the time at which the leader has last seen a worker.
 
-use super::proto::Changed;
+use super::generated::Changed;
 use super::window::Window;
 use super::{QueueError, QueuePartition, WindowChange, WindowCommand};
 use cluster::catalog::Charges;

@@ -1,7 +1,7 @@
 //! Tests the state transitions of a queue's window.
 
 use super::Acknowledgement::*;
-use super::proto::Acquisition;
+use super::generated::Acquisition;
 use super::spans::ALL;
 use super::*;
 use proptest::prelude::*;

@@ -10,7 +10,7 @@
 //! records are still there, the next wait reports them again. A wait queue has an entry for each waiting request, and
 //! ends when its last entry is dropped.
 
-use super::proto::WaitRequest;
+use super::generated::WaitRequest;
 use super::{MAX_RECORDS, MAX_WAIT, QueuePartition, Queues, Worker};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

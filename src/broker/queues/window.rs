@@ -10,7 +10,7 @@
 //!
 //! Offsets from `next` on are new. An earlier record is finished unless a span contains it.
 
-use super::proto::{Acquisition, Changed, WindowRow};
+use super::generated::{Acquisition, Changed, WindowRow};
 use super::spans::{ALL, RECORD_BYTES, Spans, worker_bytes};
 use super::{
     Acknowledgement, Acknowledgements, Claim, GroupCursor, KnownWorker, QueueError, RecordState, Reset, Span,

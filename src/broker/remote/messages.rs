@@ -5,11 +5,11 @@ use crate::reads::batch_run::BatchRun;
 use crate::reads::fetch::{FetchFrom, Fetched};
 use crate::reads::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult};
 use crate::{AccessError, PartitionOffsets};
-use cluster::peer::proto::offset_query::Find;
-use cluster::peer::proto::read_failure::Reason;
-use cluster::peer::proto::{self, FoundOffset, PartitionResponse, ReadFailure, RecordFetch};
 use partition_log::Offset;
 use partition_log::{ReadError, Slice};
+use proto::offset_query::Find;
+use proto::read_failure::Reason;
+use proto::{FoundOffset, PartitionResponse, ReadFailure, RecordFetch};
 use std::time::Duration;
 use storage::ids::PartitionId;
 

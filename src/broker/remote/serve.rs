@@ -13,15 +13,15 @@ use crate::{AccessError, Declarations, FollowerReads, LocalReader, OffsetStore, 
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError, ResponseSender};
-use cluster::peer::proto::peer_request::Request;
-use cluster::peer::proto::peer_response::Part;
-use cluster::peer::proto::{
-    BatchRead, BatchReads, CommittedOffsetList, CompactedEnds, FetchedRecords, PartitionResponses, RecordFetch,
-    WokenPartitions,
-};
 use futures::future::OptionFuture;
 use partition_log::Offset;
 use partition_log::{Piece, ReadLimit};
+use proto::peer_request::Request;
+use proto::peer_response::Part;
+use proto::{
+    BatchRead, BatchReads, CommittedOffsetList, CompactedEnds, FetchedRecords, PartitionResponses, RecordFetch,
+    WokenPartitions,
+};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;

@@ -7,9 +7,9 @@
 use super::messages::{decode_part, encode_part};
 use crate::{ChangeTracker, FetchFrom, LocalReader};
 use cluster::forward::HandlerError;
-use cluster::peer::proto::{FetchSessionUpdate, IdlePartition};
 use parking_lot::Mutex;
 use partition_log::Offset;
+use proto::{FetchSessionUpdate, IdlePartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

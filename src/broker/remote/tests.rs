@@ -7,11 +7,11 @@ use crate::testing::spread::SpreadCluster;
 use crate::testing::store::{batch_at, content};
 use crate::{CommittedOffset, PartitionOffsets, ReaderChange};
 use bytes::Bytes;
-use cluster::peer::proto::RecordFetch;
-use cluster::peer::proto::offset_query::Find;
 use messages::{decode, encode};
 use partition_log::{Offset, ReadError, Slice};
 use proptest::prelude::*;
+use proto::RecordFetch;
+use proto::offset_query::Find;
 use record::BatchHeader;
 use storage::ids::DatabaseId;
 

@@ -5,8 +5,8 @@ use super::replicated::ReplicatedCluster;
 use super::store::{batch_at, partitions, to};
 use crate::{Broker, ChangeTracker, DiskAccess, FetchFrom, ReadLimit};
 use cluster::catalog::Topic;
-use cluster::peer::proto::DeletionNotice;
 use partition_log::Offset;
+use proto::DeletionNotice;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 

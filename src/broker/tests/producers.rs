@@ -1,11 +1,11 @@
 //! Tests the producer table against a model that never forgets a producer.
 
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict, WINDOW};
-use cluster::peer::proto::ProducerRow;
 use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
+use proto::ProducerRow;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 

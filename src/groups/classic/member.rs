@@ -2,7 +2,7 @@
 
 use crate::member::{AssignmentProtocol, Client, JoinRequest, Millis, NEVER, Ticket, member_bytes};
 use bytes::Bytes;
-use cluster::peer::proto::MemberRow;
+use proto::MemberRow;
 use std::sync::Arc;
 
 /// A member of the group, from its first JoinGroup on.

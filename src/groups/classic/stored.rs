@@ -11,7 +11,7 @@ use crate::member::Millis;
 use crate::results::GroupState;
 use crate::writer::GroupWrite;
 use broker::GroupMetadata;
-use cluster::peer::proto::MemberRow;
+use proto::MemberRow;
 use std::sync::Arc;
 
 impl ClassicGroup {

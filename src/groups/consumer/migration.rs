@@ -11,7 +11,7 @@ use crate::member::Millis;
 use crate::results::{GroupError, GroupState, JoinResult};
 use crate::topics::{Subscription, TopicView};
 use broker::GroupMetadata;
-use cluster::peer::proto::MemberRow;
+use proto::MemberRow;
 use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 

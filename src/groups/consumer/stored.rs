@@ -8,7 +8,7 @@ use crate::member::{AssignmentProtocol, Client, Millis};
 use crate::topics::Subscription;
 use crate::writer::GroupWrite;
 use broker::GroupMetadata;
-use cluster::peer::proto::{MemberRow, member_row::Partition};
+use proto::{MemberRow, member_row::Partition};
 use std::sync::Arc;
 use storage::ids::PartitionId;
 

@@ -3,8 +3,8 @@
 use super::super::value::Value;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::membership::{LoadSource, MemberState, Membership, Overview};
-use cluster::peer::proto::MemberLoad;
 use cluster::routes::{MemberStatus, Reassignment, Routes};
+use proto::MemberLoad;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

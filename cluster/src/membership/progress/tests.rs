@@ -1,7 +1,7 @@
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, MemberCommand, MemberSpec, TopicSpec};
-use crate::peer::proto::MemberLoad;
+use proto::MemberLoad;
 use std::sync::Arc;
 
 const ONE: NodeId = NodeId(1);

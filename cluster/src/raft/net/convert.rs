@@ -2,11 +2,11 @@
 
 use super::super::store::{decode, encode};
 use super::super::{LogId, SnapshotMeta, Types, Vote, from_raft, to_raft, vote};
-use crate::peer::proto::{self, append_response::Outcome, entry::Body};
 use bytes::Bytes;
 use openraft::Snapshot;
 use openraft::alias::SnapshotOf;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
+use proto::{append_response::Outcome, entry::Body};
 use std::io;
 use storage::ids::RangeId;
 use storage::machine::Payload;
@@ -16,18 +16,6 @@ use tonic::Status;
 
 fn missing(what: &'static str) -> Status {
     Status::invalid_argument(format!("{what} is missing"))
-}
-
-impl From<wal::LogId> for proto::LogId {
-    fn from(wal::LogId { term, index }: wal::LogId) -> Self {
-        Self { term, index }
-    }
-}
-
-impl From<proto::LogId> for wal::LogId {
-    fn from(proto::LogId { term, index }: proto::LogId) -> Self {
-        Self { term, index }
-    }
 }
 
 pub(super) fn log_id_to(id: Option<LogId>) -> Option<proto::LogId> {

@@ -4,11 +4,11 @@
 //! Responses come in any order, so a busy range delays no other range. A heartbeat is sent as a separate call while the
 //! stream is opening, and if the member's build does not support the stream.
 
-use crate::peer::proto::raft_client::RaftClient;
-use crate::peer::proto::{AppendRequest, AppendResponse, NumberedHeartbeat};
 use crate::peer::{Class, PeerError, Peers};
 use futures::StreamExt;
 use parking_lot::Mutex;
+use proto::raft_client::RaftClient;
+use proto::{AppendRequest, AppendResponse, NumberedHeartbeat};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,14 +120,14 @@ fn unreachable(why: &str) -> PeerError {
 mod tests {
     use super::super::super::tests::cluster::{RANGE, RaftCluster, config, until};
     use super::*;
-    use crate::peer::proto::Ballot;
-    use crate::peer::proto::append_response::Outcome;
+    use proto::Ballot;
+    use proto::append_response::Outcome;
 
     /// A heartbeat of an earlier term, which changes nothing.
     fn outdated(range: u32) -> AppendRequest {
         let vote = Ballot {
             term: 0,
-            node: crate::peer::proto::node_bytes(NodeId(1)),
+            node: proto::node_bytes(NodeId(1)),
             committed: true,
         };
         AppendRequest {

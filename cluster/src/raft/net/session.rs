@@ -3,13 +3,13 @@
 
 use super::super::Types;
 use super::{convert, invalid_message, unreachable};
-use crate::peer::proto::raft_client::RaftClient;
-use crate::peer::proto::{AppendRequest, AppendResponse, entry::Body};
 use crate::peer::{PeerChannel, PeerError};
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::base::BoxStream;
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
+use proto::raft_client::RaftClient;
+use proto::{AppendRequest, AppendResponse, entry::Body};
 use std::collections::VecDeque;
 use std::future::ready;
 use std::time::Duration;

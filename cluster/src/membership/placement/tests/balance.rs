@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::catalog::{ReassignmentChange, TopicSpec};
-use crate::peer::proto::MemberLoad;
 use crate::raft::DiskState;
+use proto::MemberLoad;
 use storage::ids::RangeId;
 use storage::machine::RangeUsage;
 
