@@ -40,7 +40,6 @@ pub use disk::DiskState;
 pub use host::{HostError, RangeHost, Start};
 pub use net::MAX_SNAPSHOT;
 pub use range::{Applied, Leadership, MAX_COMMAND, ProposeError, Range};
-pub(crate) use split::SKIPPED_TERMS;
 pub use split::child_marker;
 pub use state_machine::StateDigest;
 pub(crate) use state_machine::marker_index;

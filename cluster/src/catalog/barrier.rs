@@ -7,9 +7,9 @@
 //! The barrier writes nothing. A member runs one round at a time. A caller never joins the running round, because that
 //! round's read index may be older than the call.
 
-use super::error::CatalogFailure;
+use super::CatalogFailure;
+use super::CatalogState;
 use super::handle::Catalog;
-use super::state::CatalogState;
 use crate::raft::ProposeError;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ impl Catalog {
             || self
                 .confirm()
                 .await
-                .is_ok_and(|view| view.permissions_version == permissions_version)
+                .is_ok_and(|view| view.progress().permissions_version == permissions_version)
     }
 
     fn join_round(&self) -> watch::Receiver<()> {

@@ -1,10 +1,10 @@
 //! The handle through which the node reads and changes the catalog.
 
+use super::CatalogError;
+use super::CatalogState;
 use super::barrier::NextRound;
-use super::command::{CatalogCommand, CatalogReply, CatalogResult};
-use super::error::CatalogFailure;
 use super::machine::{CatalogMachine, PublishedCatalog};
-use super::state::CatalogState;
+use super::{CatalogCommand, CatalogReply, CatalogResult};
 use crate::forward::{Forward, WeakForward};
 use crate::raft::{Applied, ProposeError, Range};
 use arc_swap::ArcSwap;
@@ -14,6 +14,17 @@ use storage::ids::SYSTEM_RANGE;
 use storage::machine::LogIndex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+
+/// Why a proposal to the catalog failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CatalogFailure {
+    /// The command was committed, but the state machine refused it.
+    #[error(transparent)]
+    Refused(#[from] CatalogError),
+    /// The command was not applied, or its outcome is unknown.
+    #[error(transparent)]
+    Range(#[from] ProposeError),
+}
 
 /// How long a proposal waits for the system range to have a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Detects whether this node's catalog lags behind the leader's catalog, from the versions that the leader reports.
 
+use super::CatalogProgress;
 use super::handle::Catalog;
-use super::state::CatalogState;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -12,15 +12,6 @@ const MAX_LAG: Duration = Duration::from_secs(5);
 
 /// How long a request waits for this node to apply a change of users or permissions.
 const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The versions that a replica of the catalog has reached.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CatalogProgress {
-    /// See [`CatalogState::version`].
-    pub version: u64,
-    /// The version of the last change of users or their permissions.
-    pub permissions_version: u64,
-}
 
 /// Rejected: this node does not know the current permissions. Another member may be able to serve the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,16 +25,6 @@ pub(super) struct CatalogLag {
     /// A version that the leader has reported, and the time of the report. It is replaced only after this node has
     /// reached it.
     awaited: Mutex<Option<(u64, Instant)>>,
-}
-
-impl CatalogState {
-    /// The versions that this replica has reached.
-    pub fn progress(&self) -> CatalogProgress {
-        CatalogProgress {
-            version: self.version(),
-            permissions_version: self.permissions_version,
-        }
-    }
 }
 
 impl Catalog {

@@ -1,8 +1,8 @@
 //! The state machine of the system range: applies commands and publishes views.
 
-use super::command::{CatalogCommand, CatalogResult};
 use super::lag::CatalogLag;
-use super::state::{CatalogState, Rows};
+use super::{CatalogCommand, CatalogResult};
+use super::{CatalogState, Rows};
 use crate::raft::marker_index;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -114,7 +114,7 @@ impl Machine for CatalogMachine {
     }
 
     fn space_estimator(&self) -> SpaceEstimator {
-        Box::new(super::space_use::estimate)
+        Box::new(super::estimate_space)
     }
 
     fn applied(&mut self) {
@@ -234,7 +234,11 @@ mod tests {
     fn a_checkpoint_raises_the_version_of_the_directory() {
         let meta = Arc::new(MetaStore::open(Arc::new(MemoryFs::new(6)), Path::new("/meta")).unwrap());
         let mut machine = CatalogMachine::open(meta.clone()).unwrap();
-        machine.state.raise_version(7, &[]).unwrap();
+        let raise = MemberCommand::RaiseVersion {
+            to: 7,
+            members: Vec::new(),
+        };
+        machine.state.apply(CatalogCommand::Member(raise)).unwrap();
         machine.checkpoint(Vec::new())().unwrap();
         assert_eq!(meta.version().get(), 7);
     }

@@ -9,15 +9,12 @@ use super::store::durable;
 use super::succession::ElectionOrder;
 use super::synthetic::elect_above;
 use super::{SnapshotMeta, StoredMembership, to_raft};
+use catalog_state::SKIPPED_TERMS;
 use openraft::Membership;
 use std::collections::BTreeSet;
 use std::io;
 use storage::ids::{NodeId, RangeId};
 use storage::wal::{self, GroupLog};
-
-/// A child starts this many terms above its parent. Terms are leader epochs, which must not fall when a partition
-/// changes its range. The gap covers the elections that the parent may hold before all members know of the split.
-pub(crate) const SKIPPED_TERMS: u64 = 100;
 
 /// The marker of a child's first checkpoint. `term` is the term of the parent's entry that contains the split.
 pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {

@@ -1,11 +1,11 @@
 //! Whether a store has anything that would be lost if its node joined another store.
 
 use super::CatalogState;
-use crate::catalog::reassignments::ReassignmentSettings;
+use crate::reassignments::ReassignmentSettings;
 
 impl CatalogState {
     /// Whether a statement has declared or set anything besides members.
-    pub(crate) fn has_content(&self) -> bool {
+    pub fn has_content(&self) -> bool {
         // The pattern has no `..`, so that a new field needs a decision here.
         let Self {
             namespaces,

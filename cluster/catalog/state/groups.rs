@@ -5,10 +5,10 @@
 
 use super::CatalogState;
 use super::pool::DEFAULT_REPLICAS;
-use crate::catalog::command::ScopeName;
-use crate::catalog::error::CatalogError;
-use crate::catalog::group_settings::{GroupSetting, GroupSettings, SettingValue};
-use crate::catalog::model::Scope;
+use crate::command::ScopeName;
+use crate::error::CatalogError;
+use crate::group_settings::{GroupSetting, GroupSettings, SettingValue};
+use crate::model::Scope;
 use storage::ids::{DatabaseId, RangeId};
 
 impl CatalogState {

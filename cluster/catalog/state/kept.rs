@@ -6,10 +6,10 @@
 
 use super::CatalogState;
 use super::charges::row_bytes;
-use crate::catalog::accounts::Charge;
-use crate::catalog::group_settings::GroupSettings;
-use crate::catalog::model::{Database, Namespace, Scope, Topic};
-use crate::catalog::queues::Queue;
+use crate::accounts::Charge;
+use crate::group_settings::GroupSettings;
+use crate::model::{Database, Namespace, Scope, Topic};
+use crate::queues::Queue;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;

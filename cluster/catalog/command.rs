@@ -356,4 +356,4 @@ pub enum CatalogReply {
 }
 
 /// The result of a command, which the state machine encodes and returns to the proposer.
-pub(super) type CatalogResult = Result<CatalogReply, CatalogError>;
+pub type CatalogResult = Result<CatalogReply, CatalogError>;

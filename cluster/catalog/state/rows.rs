@@ -3,14 +3,14 @@
 use super::dropped::Dropped;
 use super::queues::DeclaredQueues;
 use super::{CatalogState, NextIds};
-use crate::catalog::accounts::Charges;
-use crate::catalog::authentication_history::AuthenticationHistory;
-use crate::catalog::backup::BackupState;
-use crate::catalog::group_settings::GroupSettings;
-use crate::catalog::member::Member;
-use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User};
-use crate::catalog::quotas::{QuotaEntity, QuotaRates};
-use crate::catalog::reassignments::ReassignmentSettings;
+use crate::accounts::Charges;
+use crate::authentication_history::AuthenticationHistory;
+use crate::backup::BackupState;
+use crate::group_settings::GroupSettings;
+use crate::member::Member;
+use crate::model::{Database, Namespace, RangeRow, Scope, Topic, User};
+use crate::quotas::{QuotaEntity, QuotaRates};
+use crate::reassignments::ReassignmentSettings;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use storage::ids::NodeId;
 use uuid::Uuid;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Rows {
+pub struct Rows {
     store: Option<Uuid>,
     incarnation: Option<Uuid>,
     store_version: u32,

@@ -1,11 +1,11 @@
 //! Migrations from Kafka in the catalog's state. A migration changes only the hidden topics that it has declared.
 
 use super::CatalogState;
-use crate::catalog::backup::{Restore, RestoreSpec, RestoreState};
-use crate::catalog::error::CatalogError;
-use crate::catalog::migration::{KafkaSource, MigratingTopic, MigrationCommand};
-use crate::catalog::model::Topic;
-use crate::catalog::{RestoreReport, TopicChange};
+use crate::backup::{Restore, RestoreSpec, RestoreState};
+use crate::error::CatalogError;
+use crate::migration::{KafkaSource, MigratingTopic, MigrationCommand};
+use crate::model::Topic;
+use crate::{RestoreReport, TopicChange};
 use std::sync::Arc;
 use storage::ids::TopicId;
 

@@ -1,7 +1,6 @@
 //! Errors of declarations. All are the client's fault (`Invalid`) unless stated otherwise.
 
 use super::names::MAX_NAME;
-use crate::raft::ProposeError;
 use serde::{Deserialize, Serialize};
 use storage::ids::NodeId;
 
@@ -67,15 +66,4 @@ pub enum CatalogError {
     /// A value is invalid. The text says why.
     #[error("{0}")]
     InvalidValue(String),
-}
-
-/// Why a proposal to the catalog failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CatalogFailure {
-    /// The command was committed, but the state machine refused it.
-    #[error(transparent)]
-    Refused(#[from] CatalogError),
-    /// The command was not applied, or its outcome is unknown.
-    #[error(transparent)]
-    Range(#[from] ProposeError),
 }

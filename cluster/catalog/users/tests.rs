@@ -1,5 +1,5 @@
 use super::*;
-use crate::catalog::{Acknowledge, CatalogCommand, Guess, Operation, Requester, TopicSpec};
+use crate::{Acknowledge, CatalogCommand, Guess, Operation, Requester, TopicSpec};
 use storage::ids::NodeId;
 use uuid::Uuid;
 
@@ -224,7 +224,7 @@ fn a_group_is_closed_until_the_last_user_with_a_grant_on_it_is_gone() {
         })
         .unwrap();
     }
-    assert_eq!(CatalogState::from(crate::catalog::state::Rows::from(&s)), s);
+    assert_eq!(CatalogState::from(crate::state::Rows::from(&s)), s);
     for name in ["ada", "bob"] {
         assert!(
             s.is_group_granted(Scope::Store, "app-1", |user| user.name == name)

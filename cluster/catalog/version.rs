@@ -72,7 +72,7 @@ impl CatalogState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::{CatalogCommand, MemberSpec};
+    use crate::{CatalogCommand, MemberSpec};
 
     fn apply(state: &mut CatalogState, command: MemberCommand) -> Result<(), CatalogError> {
         state.apply(CatalogCommand::Member(command)).map(drop)

@@ -31,7 +31,7 @@ impl CatalogState {
     }
 
     /// Chooses up to `count` candidates, spread as evenly over the racks as possible. The best candidate comes first.
-    pub(crate) fn choose<Rank: Ord + Copy>(&self, mut candidates: Vec<Candidate<Rank>>, count: usize) -> Vec<NodeId> {
+    pub fn choose<Rank: Ord + Copy>(&self, mut candidates: Vec<Candidate<Rank>>, count: usize) -> Vec<NodeId> {
         let mut chosen = Vec::new();
         while chosen.len() < count {
             let key = |one: &Candidate<Rank>| {

@@ -1,8 +1,8 @@
 //! How the store, its namespaces and their databases contain each other.
 
 use super::CatalogState;
-use crate::catalog::command::ScopeName;
-use crate::catalog::model::Scope;
+use crate::command::ScopeName;
+use crate::model::Scope;
 use storage::ids::NamespaceId;
 
 impl CatalogState {

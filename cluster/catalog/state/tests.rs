@@ -1,7 +1,7 @@
 use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
 use super::*;
-use crate::catalog::GroupSetting;
+use crate::GroupSetting;
 use proptest::prelude::*;
 
 fn started() -> CatalogState {

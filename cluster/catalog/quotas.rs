@@ -180,8 +180,8 @@ impl CatalogState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::CatalogCommand;
-    use crate::catalog::state::Rows;
+    use crate::CatalogCommand;
+    use crate::state::Rows;
 
     fn entity(user: Option<&str>, client: Option<&str>) -> QuotaEntity {
         let [user, client] = [user, client].map(|name| match name? {

@@ -2,9 +2,9 @@
 //! it, until the declaration is dropped.
 
 use super::CatalogState;
-use crate::catalog::accounts::Charge;
-use crate::catalog::error::CatalogError;
-use crate::catalog::model::{Scope, Topic, User};
+use crate::accounts::Charge;
+use crate::error::CatalogError;
+use crate::model::{Scope, Topic, User};
 use serde::Serialize;
 
 /// The limit on all declarations of a store, in bytes.
@@ -18,18 +18,18 @@ const PARTITION_BYTES: u64 = 256;
 const CONTAINER_BYTES: u64 = 8 << 10;
 
 /// The size of a row in a snapshot, plus the row's memory in the indexes.
-pub(crate) fn row_bytes(row: &impl Serialize) -> u64 {
+pub fn row_bytes(row: &impl Serialize) -> u64 {
     // Rows have only strings and numbers, which always have an encoding.
     ROW_BYTES + serde_json::to_vec(row).map_or(0, |json| json.len() as u64)
 }
 
 impl CatalogState {
     /// The charge for a namespace, a database or a user in this scope, without what it contains.
-    pub(crate) fn container_charge(&self, scope: Scope) -> Charge {
+    pub fn container_charge(&self, scope: Scope) -> Charge {
         (self.scope_account(scope), CONTAINER_BYTES)
     }
 
-    pub(crate) fn row_charge(&self, scope: Scope, row: &impl Serialize) -> Charge {
+    pub fn row_charge(&self, scope: Scope, row: &impl Serialize) -> Charge {
         (self.scope_account(scope), row_bytes(row))
     }
 
@@ -39,13 +39,13 @@ impl CatalogState {
     }
 
     /// The charge for a user with its grants.
-    pub(crate) fn user_charge(&self, user: &User) -> Charge {
+    pub fn user_charge(&self, user: &User) -> Charge {
         let grants: u64 = user.grants.iter().map(|grant| row_bytes(&grant)).sum();
         (self.scope_account(user.scope), CONTAINER_BYTES + grants)
     }
 
     /// Adds the charge for a declaration, if the account has enough capacity left.
-    pub(crate) fn admit(&mut self, charge: Charge) -> Result<(), CatalogError> {
+    pub fn admit(&mut self, charge: Charge) -> Result<(), CatalogError> {
         self.charges.admit(charge, MAX_DECLARED_BYTES)
     }
 

@@ -7,7 +7,7 @@ use super::migration::MigrationCommand;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
 /// Estimates how much disk space an encoded command needs, and for which purpose.
-pub(super) fn estimate(command: &Payload) -> SpaceNeed {
+pub fn estimate_space(command: &Payload) -> SpaceNeed {
     let decoded = CatalogCommand::decode(&command.head);
     SpaceNeed::of(command, decoded.map_or(SpaceUse::Growth, |decoded| decoded.space_use()))
 }

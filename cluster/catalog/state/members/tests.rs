@@ -1,7 +1,7 @@
 use super::super::super::command::CatalogCommand;
 use super::super::super::model::Acknowledge;
 use super::*;
-use crate::catalog::{ReportedAddresses, TopicSpec};
+use crate::{ReportedAddresses, TopicSpec};
 use uuid::Uuid;
 
 const FIRST: NodeId = NodeId(7);

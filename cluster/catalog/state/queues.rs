@@ -2,12 +2,12 @@
 
 use super::charges::row_bytes;
 use super::{CatalogState, name_taken, unknown};
-use crate::catalog::accounts::{Charge, Charges};
-use crate::catalog::command::CatalogReply;
-use crate::catalog::error::{CatalogError, ObjectKind};
-use crate::catalog::model::Scope;
-use crate::catalog::names::MAX_GROUP_ID;
-use crate::catalog::queues::{Queue, QueueKind, QueueRules};
+use crate::accounts::{Charge, Charges};
+use crate::command::CatalogReply;
+use crate::error::{CatalogError, ObjectKind};
+use crate::model::Scope;
+use crate::names::MAX_GROUP_ID;
+use crate::queues::{Queue, QueueKind, QueueRules};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;

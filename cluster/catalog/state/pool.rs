@@ -83,7 +83,7 @@ impl CatalogState {
     }
 
     /// The members that may hold data.
-    pub(crate) fn data_members(&self) -> impl Iterator<Item = NodeId> {
+    pub fn data_members(&self) -> impl Iterator<Item = NodeId> {
         self.members()
             .filter(|member| member.holds_data())
             .filter_map(|member| member.node)
@@ -133,7 +133,7 @@ impl CatalogState {
     }
 
     /// The empty ranges that their pools don't need for new partitions, the newest first.
-    pub(crate) fn spare_ranges(&self) -> Vec<RangeId> {
+    pub fn spare_ranges(&self) -> Vec<RangeId> {
         let factors: BTreeSet<Option<u8>> = self.ranges().map(|row| row.replication).collect();
         let mut spare = Vec::new();
         for factor in factors {

@@ -1,10 +1,10 @@
 //! The part of the catalog that a backup holds.
 
 use super::{CatalogState, NextIds, Rows};
-use crate::catalog::group_settings::GroupSettings;
-use crate::catalog::model::{Database, Namespace, Scope, Topic, User};
-use crate::catalog::queues::Queue;
-use crate::catalog::quotas::{QuotaEntity, QuotaRates};
+use crate::group_settings::GroupSettings;
+use crate::model::{Database, Namespace, Scope, Topic, User};
+use crate::queues::Queue;
+use crate::quotas::{QuotaEntity, QuotaRates};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage::ids::RangeId;

@@ -42,9 +42,10 @@ mod topics;
 pub use charges::MAX_DECLARED_BYTES;
 pub use kept::KeptTopic;
 pub use pool::MAX_REPLICAS;
-pub(crate) use racks::Candidate;
-pub(super) use rows::Rows;
+pub use racks::Candidate;
+pub use rows::Rows;
 pub use saved::{SavedCatalog, SavedRows};
+pub use splits::SKIPPED_TERMS;
 
 /// The maximum number of partitions of a topic.
 pub const MAX_PARTITIONS: u32 = 100_000;
@@ -123,7 +124,24 @@ impl Default for NextIds {
     }
 }
 
+/// The versions that a replica of the catalog has reached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CatalogProgress {
+    /// See [`CatalogState::version`].
+    pub version: u64,
+    /// The version of the last change of users or their permissions.
+    pub permissions_version: u64,
+}
+
 impl CatalogState {
+    /// The versions that this replica has reached.
+    pub fn progress(&self) -> CatalogProgress {
+        CatalogProgress {
+            version: self.version(),
+            permissions_version: self.permissions_version,
+        }
+    }
+
     /// The catalog's version, which grows with every change. It is not the [store version](Self::store_version).
     pub fn version(&self) -> u64 {
         self.version

@@ -3,9 +3,12 @@
 use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Split, Topic};
 use super::CatalogState;
-use crate::raft::SKIPPED_TERMS;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::machine::LogIndex;
+
+/// A child starts this many terms above its parent. Terms are leader epochs, which must not fall when a partition
+/// changes its range. The gap covers the elections that the parent may hold before all members know of the split.
+pub const SKIPPED_TERMS: u64 = 100;
 
 impl CatalogState {
     /// Whether the range is the parent or the child of a split in progress.

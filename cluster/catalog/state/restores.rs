@@ -5,14 +5,14 @@
 //! they were saved.
 
 use super::CatalogState;
-use crate::catalog::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
-use crate::catalog::command::CatalogCommand;
-use crate::catalog::error::{CatalogError, ObjectKind};
-use crate::catalog::group_settings::GroupSettings;
-use crate::catalog::model::{RestoreSource, Scope, Topic, User};
-use crate::catalog::names::check_name;
-use crate::catalog::queues::Queue;
-use crate::catalog::restore_report::RestoreReport;
+use crate::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
+use crate::command::CatalogCommand;
+use crate::error::{CatalogError, ObjectKind};
+use crate::group_settings::GroupSettings;
+use crate::model::{RestoreSource, Scope, Topic, User};
+use crate::names::check_name;
+use crate::queues::Queue;
+use crate::restore_report::RestoreReport;
 use std::sync::Arc;
 use storage::ids::{TopicId, UserId};
 use uuid::Uuid;

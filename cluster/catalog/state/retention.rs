@@ -2,7 +2,7 @@
 //! nothing.
 
 use super::CatalogState;
-use crate::catalog::{CatalogError, CleanupPolicy, TopicSpec};
+use crate::{CatalogError, CleanupPolicy, TopicSpec};
 use std::sync::Arc;
 
 impl CatalogState {

@@ -41,7 +41,7 @@ pub enum ReassignmentChange {
 
 impl ReassignmentSettings {
     /// The current limit on fetching for new replicas, in bytes per second. It is 0 while reassignments are paused.
-    pub(crate) fn rate(&self) -> Option<u64> {
+    pub fn rate(&self) -> Option<u64> {
         if self.is_paused { Some(0) } else { self.bytes_per_second }
     }
 
