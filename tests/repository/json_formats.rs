@@ -10,7 +10,7 @@ use std::path::Path;
 use storage::version::SUPPORTED_STORE_VERSION;
 
 /// Files and directories without such types. `http` decodes the requests of clients, which have their own tests.
-const SKIPPED: [&str; 4] = ["benches", "http", "testing", "tests"];
+const SKIPPED: [&str; 5] = ["benches", "http", "registry", "testing", "tests"];
 
 /// Adds the sources below `directory` that may have an encoded type.
 fn find_sources(directory: &Path, sources: &mut Vec<String>) {

@@ -58,6 +58,7 @@ const MAKERS: &[&str] = &[
 const FILES: &[(&str, &str)] = &[
     ("backup", "a bucket that is a directory"),
     ("node", "the peers' certificates, and the process's memory"),
+    ("registry", "the secrets and certificates of a Schema Registry"),
     ("shell", "scripts, and what was typed"),
     ("tls", "certificates"),
     ("version", "the commit of the sources, during the build"),
