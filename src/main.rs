@@ -1,15 +1,17 @@
 //! Entry point: reads the configuration, then starts a node, the shell or a subcommand.
+//!
+//! The crate `node` does the rest. `docs/internals/architecture.md` lists all parts, and follows a produce and a fetch
+//! through them.
 
 use anyhow::anyhow;
 use clap::error::ErrorKind;
+use node::config::{self, Config, Connect, Form, LogFormat, NodeAccess, Task};
 use shell::{Remote, ScriptTarget, Shell};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
-use tessaridb::config::{self, Config, Connect, Form, LogFormat, NodeAccess, Task};
-use tessaridb::node;
 use tls::issue;
 use tracing_subscriber::EnvFilter;
 

@@ -10,7 +10,7 @@ pub(super) mod scrub;
 pub(super) mod start_checks;
 
 use crate::config::Config;
-use crate::node::data_dir::open::damage;
+use crate::data_dir::open::damage;
 use anyhow::Context;
 use cluster::raft::RangeHost;
 use node_file::NodeFile;
@@ -219,6 +219,7 @@ mod tests {
     use broker::testing::store::host_config;
     use cluster::catalog::CatalogMachine;
     use cluster::raft::{HostConfig, Start};
+    use std::time::Duration;
     use storage::fs::MemoryFs;
     use storage::ids::SYSTEM_RANGE;
 
@@ -229,7 +230,7 @@ mod tests {
         files.create_dir(dir).unwrap();
         let open = || async {
             let config = HostConfig {
-                checkpoint_bytes: 1,
+                checkpoint_interval: Duration::from_millis(50),
                 ..host_config()
             };
             let wal = Path::new("/d/wal");

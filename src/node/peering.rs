@@ -2,7 +2,7 @@
 
 use super::ports::bind;
 use crate::config::Cluster;
-use crate::node::data_dir::scrub::DataDirDamage;
+use crate::data_dir::scrub::DataDirDamage;
 use broker::Broker;
 use cluster::catalog::ReportedAddresses;
 use cluster::lease::Tenures;

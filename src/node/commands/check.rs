@@ -2,10 +2,10 @@
 //! copy-on-write view, so nothing is changed.
 
 use crate::config::Config;
-use crate::node::data_dir::adoption;
-use crate::node::data_dir::open::{Damaged, Storage, is_disk_error, mark_damage};
-use crate::node::data_dir::{DataDir, existing_node_id};
-use crate::node::{StoreSettings, runtime, settings};
+use crate::data_dir::adoption;
+use crate::data_dir::open::{Damaged, Storage, is_disk_error, mark_damage};
+use crate::data_dir::{DataDir, existing_node_id};
+use crate::{StoreSettings, runtime, settings};
 use broker::replay_trims;
 use cluster::catalog::{CatalogMachine, CatalogState};
 use partition_log::PartitionLog;
@@ -37,7 +37,7 @@ pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 /// Whether a start would find the data directory damaged.
-pub(in crate::node) async fn is_damaged(data_dir: &DataDir, settings: &StoreSettings) -> bool {
+pub(crate) async fn is_damaged(data_dir: &DataDir, settings: &StoreSettings) -> bool {
     match open_view(data_dir, settings).await {
         Ok(storage) => {
             storage.close().await;
@@ -60,7 +60,7 @@ async fn open_view(data_dir: &DataDir, settings: &StoreSettings) -> anyhow::Resu
 }
 
 /// Opens the files of a stopped node.
-pub(in crate::node) async fn open_files(
+pub(crate) async fn open_files(
     files: Arc<dyn FileSystem>,
     dir: &Path,
     settings: &StoreSettings,
@@ -71,7 +71,7 @@ pub(in crate::node) async fn open_files(
 
 /// Returns the catalog after applying all of the node's log. Also replays the deletions of records since the last
 /// checkpoints.
-pub(in crate::node) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::Result<CatalogState> {
+pub(crate) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::Result<CatalogState> {
     let mut catalog = CatalogMachine::open(meta.clone())?;
     host.apply_all(SYSTEM_RANGE, &mut catalog)?;
     replay_trims(host, meta, logs)?;

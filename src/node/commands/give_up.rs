@@ -1,11 +1,11 @@
 //! `tessaridb give-up`: removes damaged batches from the last replica of a partition. Their offsets become a gap, as
 //! after a compaction.
 
+use crate::commands::check::{open_files, stored_catalog};
 use crate::config::{Config, GiveUp};
-use crate::node::commands::check::{open_files, stored_catalog};
-use crate::node::data_dir::DataDir;
-use crate::node::data_dir::open::Storage;
-use crate::node::{runtime, settings};
+use crate::data_dir::DataDir;
+use crate::data_dir::open::Storage;
+use crate::{runtime, settings};
 use anyhow::{Context, bail, ensure};
 use backup::{SavedOffsets, find_saved, open_bucket};
 use partition_log::{Offset, PartitionLog, RepairStart};

@@ -16,12 +16,12 @@
 
 mod pending;
 
-pub(in crate::node) use pending::finish_pending;
+pub(crate) use pending::finish_pending;
 
 use crate::config::UnsafeRecover;
-use crate::node::data_dir::adoption;
-use crate::node::data_dir::{DataDir, META, existing_node_id, metadata_store};
-use crate::node::runtime;
+use crate::data_dir::adoption;
+use crate::data_dir::{DataDir, META, existing_node_id, metadata_store};
+use crate::runtime;
 use anyhow::{Context, anyhow, bail, ensure};
 use broker::{range_marker, recover_child};
 use cluster::catalog::{CatalogCommand, CatalogMachine, CatalogState, KafkaAddress, MemberCommand, RangeRow};

@@ -1,7 +1,7 @@
 //! TessariQL from the command line, on a running node or on the data directory of a stopped one.
 
 use crate::config::{self, Config};
-use crate::node::{DataDir, Node, runtime};
+use crate::{DataDir, Node, runtime};
 use anyhow::Context;
 use auth::{Caller, Origin, Subject, Surface};
 use shell::{Remote, ScriptTarget, Shell, ShellOutcome, ask_password, can_ask};

@@ -7,8 +7,8 @@
 //! The file is one line of text: magic, state (`joining` until the data directory is empty, then `joined`), the
 //! store's id, and the CRC-32C of the text before it.
 
-use crate::node::data_dir::open::damage;
-use crate::node::data_dir::{META, META_ANCHOR, node_file, with_checksum};
+use crate::data_dir::open::damage;
+use crate::data_dir::{META, META_ANCHOR, node_file, with_checksum};
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogState};
 use std::io;
@@ -20,7 +20,7 @@ use storage::wal::Wal;
 use uuid::Uuid;
 
 const MAGIC: &str = "tessaridb-cluster";
-pub(in crate::node) const CLUSTER: &str = "cluster";
+pub(crate) const CLUSTER: &str = "cluster";
 const JOINING: &str = "joining";
 const JOINED: &str = "joined";
 /// The subdirectories that contain records.
@@ -33,7 +33,7 @@ fn line(step: &str, store: Uuid) -> String {
 /// The store with other members that this data directory belongs to; `None` for a single-node store. Completes an
 /// interrupted adoption. A damaged `cluster` file counts as missing: the catalog also has the store's id, and
 /// [`record_store`] writes the file again.
-pub(in crate::node) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
+pub(crate) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
     match read(files, dir) {
         Ok(Some((JOINING, store))) => adopt(files, dir, store).map(|()| Some(store)),
         Ok(found) => Ok(found.map(|(_, store)| store)),
@@ -46,7 +46,7 @@ pub(in crate::node) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Re
 }
 
 /// Fails if the `cluster` file is damaged.
-pub(in crate::node) fn verify(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+pub(crate) fn verify(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     read(files, dir).map(drop)
 }
 
@@ -66,7 +66,7 @@ fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, 
 }
 
 /// Whether the data directory contains a store, or the remains of one.
-pub(in crate::node) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
+pub(crate) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = files.list(dir).with_context(|| dir.display().to_string())?;
     let has_files = |name| {
         files
@@ -77,7 +77,7 @@ pub(in crate::node) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::
 }
 
 /// Empties a data directory, so that its node can join `store`. No process may have the data directory open.
-pub(in crate::node) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
+pub(crate) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
     fs::replace(files, &dir.join(CLUSTER), line(JOINING, store).as_bytes())?;
     for directory in DATA {
         empty(files, &dir.join(directory))?;
@@ -93,14 +93,14 @@ pub(in crate::node) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) ->
 
 /// Deletes the records of a damaged data directory. Needs no free space, and frees the space that [`adopt`] needs.
 /// Until `adopt` runs, the data directory still counts as damaged, and keeps its ids.
-pub(in crate::node) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+pub(crate) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     fs::remove_if_exists(files, &dir.join("wal.anchor"))?;
     files.sync_dir(dir)?;
     DATA.iter().try_for_each(|directory| empty(files, &dir.join(directory)))
 }
 
 /// Records in the `cluster` file that the data directory belongs to `store`.
-pub(in crate::node) fn record(files: &dyn FileSystem, dir: &Path, store: Uuid) -> io::Result<()> {
+pub(crate) fn record(files: &dyn FileSystem, dir: &Path, store: Uuid) -> io::Result<()> {
     fs::replace(files, &dir.join(CLUSTER), line(JOINED, store).as_bytes())
 }
 
@@ -125,7 +125,7 @@ fn empty(files: &dyn FileSystem, directory: &Path) -> io::Result<()> {
 
 /// Writes the `cluster` file of a node that created its store, once the store has other members. Run it in its own
 /// task.
-pub(in crate::node) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catalog: Catalog, node: NodeId) {
+pub(crate) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catalog: Catalog, node: NodeId) {
     let has_others = |view: &CatalogState| view.members().any(|member| member.node != Some(node));
     let store = catalog
         .wait_for(|view| view.incarnation().filter(|_| has_others(view)))

@@ -9,9 +9,9 @@
 //!   without the flag:  no member calls this node for a while      --> create a store
 //! ```
 
-use crate::node::data_dir::adoption;
-use crate::node::data_dir::{DataDir, identify};
-use crate::node::peering::{PeerPort, wait_for_store};
+use crate::data_dir::adoption;
+use crate::data_dir::{DataDir, identify};
+use crate::peering::{PeerPort, wait_for_store};
 use cluster::peer::{DataDirState, Greeting, PeerError, Peers};
 use futures::future::join_all;
 use http_api::NotReadyReason;
@@ -27,7 +27,7 @@ const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
 /// Returns once the node may open its data directory: empty for a new store, or prepared for the store that adopts the
 /// node.
-pub(in crate::node) async fn settle(
+pub(crate) async fn settle(
     data_dir: &DataDir,
     node_id: Option<NodeId>,
     port: &PeerPort,

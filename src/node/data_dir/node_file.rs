@@ -21,7 +21,7 @@ const MAX_BYTES: u64 = 4096;
 
 /// The content of the `node` file.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct NodeFile {
+pub(crate) struct NodeFile {
     /// The node's id, and the second id that `--node-id` may name instead.
     pub ids: [NodeId; 2],
     version: u32,
@@ -122,7 +122,7 @@ pub(super) fn reset_version(files: &dyn FileSystem, dir: &Path) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::data_dir::open::{Damaged, mark_damage};
+    use crate::data_dir::open::{Damaged, mark_damage};
     use storage::fs::Disk;
     use storage::meta::Change;
     use storage::version::SUPPORTED_STORE_VERSION;

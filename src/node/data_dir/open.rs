@@ -1,7 +1,7 @@
 //! Opens the files of a node, and distinguishes damage from other errors.
 
-use crate::node::data_dir::{META, metadata_store};
-use crate::node::{StoreSettings, ranges};
+use crate::data_dir::{META, metadata_store};
+use crate::{StoreSettings, ranges};
 use broker::{log_checkpoints, range_marker};
 use cluster::catalog::CatalogMachine;
 use cluster::peer::Peers;
@@ -124,17 +124,17 @@ fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyh
 pub struct Damaged;
 
 /// Creates an error that [`mark_damage`] classifies as damage.
-pub(in crate::node) fn damage(what: String) -> io::Error {
+pub(crate) fn damage(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 /// Whether the disk or its file system has reported a failed read or write (`EIO` or `EBADMSG`).
-pub(in crate::node) fn is_disk_error(error: &anyhow::Error) -> bool {
+pub(crate) fn is_disk_error(error: &anyhow::Error) -> bool {
     io_causes(error).any(|cause| matches!(cause.raw_os_error(), Some(libc::EIO | libc::EBADMSG)))
 }
 
 /// Whether a start has failed with a disk error or a full disk, so that it is unknown whether the files are intact.
-pub(in crate::node) fn may_hide_damage(error: &anyhow::Error) -> bool {
+pub(crate) fn may_hide_damage(error: &anyhow::Error) -> bool {
     is_disk_error(error) || io_causes(error).any(storage::fs::is_full)
 }
 
@@ -146,7 +146,7 @@ fn io_causes(error: &anyhow::Error) -> impl Iterator<Item = &io::Error> {
 }
 
 /// Adds [`Damaged`] to an error of opening a data directory, if the error was caused by the content of the files.
-pub(in crate::node) fn mark_damage(error: anyhow::Error) -> anyhow::Error {
+pub(crate) fn mark_damage(error: anyhow::Error) -> anyhow::Error {
     let is_damage = |cause: &(dyn std::error::Error + 'static)| {
         let kind = cause.downcast_ref().map(io::Error::kind);
         matches!(kind, Some(io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof))

@@ -9,10 +9,10 @@
 //! the last replica of any range, the other members do not adopt the node, and the data directory stays unchanged.
 //! Meanwhile the other members may read its intact batches to repair their own replicas.
 
-use crate::node::StoreSettings;
-use crate::node::data_dir::adoption::{self, CLUSTER};
-use crate::node::data_dir::{DataDir, META, former_node_id, replace_node_id};
-use crate::node::peering::{PeerPort, wait_for_store};
+use crate::StoreSettings;
+use crate::data_dir::adoption::{self, CLUSTER};
+use crate::data_dir::{DataDir, META, former_node_id, replace_node_id};
+use crate::peering::{PeerPort, wait_for_store};
 use broker::read_chunk;
 use cluster::catalog::CatalogMachine;
 use cluster::forward::serve_salvage;
@@ -32,7 +32,7 @@ use uuid::Uuid;
 ///
 /// # Errors
 /// Returns the error `damage` if the data directory does not show that it belongs to a store with other members.
-pub(in crate::node) async fn rejoin(
+pub(crate) async fn rejoin(
     data_dir: &DataDir,
     settings: &StoreSettings,
     port: &PeerPort,

@@ -4,10 +4,10 @@
 //! The small files and the checkpoint are rewritten from memory, and the write-ahead log stops using a damaged segment.
 //! Only if that fails does a member restart, and recover through `rejoin`.
 
-use crate::node::data_dir::adoption::CLUSTER;
-use crate::node::data_dir::node_file::NodeFile;
-use crate::node::data_dir::open::{Damaged, is_disk_error, mark_damage};
-use crate::node::data_dir::{META, NODE, has_checksum};
+use crate::data_dir::adoption::CLUSTER;
+use crate::data_dir::node_file::NodeFile;
+use crate::data_dir::open::{Damaged, is_disk_error, mark_damage};
+use crate::data_dir::{META, NODE, has_checksum};
 use anyhow::Context;
 use broker::ScrubConfig;
 use partition_log::Logs;
@@ -31,7 +31,7 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The known damage that would prevent the node from starting from its current files, if any.
 pub type DataDirDamage = watch::Receiver<Option<String>>;
 
-pub(in crate::node) struct DataDirScrubber {
+pub(crate) struct DataDirScrubber {
     pub files: Arc<dyn FileSystem>,
     pub dir: PathBuf,
     pub node_file: NodeFile,

@@ -7,9 +7,9 @@
 //! | has missed a rise of the store version, and this build is too old | another member | the start fails |
 //! | is an old copy | another member has seen a longer write-ahead log | it counts as damaged |
 
-use crate::node::data_dir::open::{Damaged, Storage};
-use crate::node::join::{CATALOG_WAIT, NO_CATALOG, dropped};
-use crate::node::peering::Peering;
+use crate::data_dir::open::{Damaged, Storage};
+use crate::join::{CATALOG_WAIT, NO_CATALOG, dropped};
+use crate::peering::Peering;
 use anyhow::{anyhow, ensure};
 use cluster::catalog::{CatalogMachine, MemberPhase};
 use cluster::peer::{DataDirState, Greeting, PeerError};
@@ -32,7 +32,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 type Greetings = Vec<(String, Result<Greeting, PeerError>)>;
 
 /// Runs the checks. Also passes the store's id and the members' addresses from the local catalog to `peering`.
-pub(in crate::node) async fn run(
+pub(crate) async fn run(
     storage: &Storage,
     node: NodeId,
     adopted: Option<Uuid>,

@@ -1,16 +1,16 @@
 //! Registers the metrics of the modules below the protocol servers, with their current values.
 
-use crate::node::Node;
-use crate::node::monitoring::cluster_metrics;
-use crate::node::monitoring::group_metrics::LagMonitor;
-use crate::node::monitoring::topic_metrics;
+use crate::Node;
+use crate::monitoring::cluster_metrics;
+use crate::monitoring::group_metrics::LagMonitor;
+use crate::monitoring::topic_metrics;
 use connections::MemoryBudget;
 use metrics::{ClusterMetrics, Collector, Durations, NodeMetrics};
 use tokio::time::Instant;
 
 impl Node {
     /// Registers all metrics except those by topic and group.
-    pub(in crate::node) fn collector(&self, budget: &MemoryBudget) -> Collector {
+    pub(crate) fn collector(&self, budget: &MemoryBudget) -> Collector {
         let broker = self.broker.clone();
         let auth = self.auth.clone();
         let host = self.store.host.clone();
@@ -71,7 +71,7 @@ impl Node {
 
     /// Registers the metrics by topic and group. With `by_partition`, each partition gets its own series. Needs a tokio
     /// runtime.
-    pub(in crate::node) fn named_collector(&self, by_partition: bool) -> Collector {
+    pub(crate) fn named_collector(&self, by_partition: bool) -> Collector {
         let broker = self.broker.clone();
         let logs = self.store.logs.clone();
         let groups = self.groups.clone();
@@ -91,6 +91,6 @@ impl Node {
 }
 
 /// Maximum number of series of one metric by topic or group. Each series takes memory in Prometheus.
-pub(in crate::node) fn max_series(by_partition: bool) -> usize {
+pub(crate) fn max_series(by_partition: bool) -> usize {
     if by_partition { 10_000 } else { 1_000 }
 }

@@ -7,8 +7,8 @@
 //!                   lag = log end (from the partition's leader) - committed offset (on this member)
 //! ```
 
-use crate::node::monitoring::collector::max_series;
-use crate::node::monitoring::queue_metrics;
+use crate::monitoring::collector::max_series;
+use crate::monitoring::queue_metrics;
 use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery};
 use cluster::catalog::CatalogState;
 use consumer_groups::group_of_reader;

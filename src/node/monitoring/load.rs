@@ -1,6 +1,6 @@
 //! Measures what this node does and uses, for INFO FOR NODE and for the reports to the other members.
 
-use crate::node::data_dir::scrub::DataDirDamage;
+use crate::data_dir::scrub::DataDirDamage;
 use broker::{AppendTotals, Broker, ScrubProgress};
 use cluster::catalog::Catalog;
 use cluster::membership::LoadSource;

@@ -1,7 +1,7 @@
 //! The metrics of queues. Only the coordinator of a topic's database reports them, so that each queue has one series in
 //! the whole store.
 
-use crate::node::monitoring::collector::max_series;
+use crate::monitoring::collector::max_series;
 use broker::Broker;
 use metrics::{GroupMetrics, escape};
 

@@ -1,6 +1,6 @@
 //! The metrics by topic. They are read from the partition logs, where appends and reads are counted.
 
-use crate::node::monitoring::collector::max_series;
+use crate::monitoring::collector::max_series;
 use cluster::catalog::{CatalogState, Topic};
 use metrics::{ByName, Names, TopicMetrics};
 use partition_log::Logs;

@@ -21,11 +21,11 @@ mod systemd;
 use clap::CommandFactory;
 use harness::install;
 use harness::paths;
+use node::config::{Config, Form, Task};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use tessaridb::config::{Config, Form, Task};
 
 fn file(path: &str) -> PathBuf {
     paths::root().join(path)

@@ -20,7 +20,7 @@ const REQUESTS: usize = 300;
 /// A node that accepts all connections of a test, and a well-behaved client.
 fn node() -> (Process, Wire) {
     // The test's own ends of the connections need file descriptors, too.
-    tessaridb::node::descriptors::raise().expect("more descriptors");
+    node::descriptors::raise().expect("more descriptors");
     let node = Process::start(&[
         "--kafka-database",
         "shop.orders",

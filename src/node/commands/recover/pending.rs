@@ -32,7 +32,7 @@ pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>) -> Result<(), MetaE
 
 /// Completes or cancels the recorded recovery, if there is one. Call this before the data ranges start. It waits until
 /// the catalog has a majority, as any start does.
-pub(in crate::node) async fn finish_pending(
+pub(crate) async fn finish_pending(
     store: &StoreHandles,
     meta: &MetaStore,
     reason: &NotReadyReason,

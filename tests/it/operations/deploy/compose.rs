@@ -2,10 +2,10 @@
 
 use super::{checked, image_tag, parse_config, port, strings, text};
 use harness::paths;
+use node::config::Config;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
-use tessaridb::config::Config;
 
 const MEMBERS: [&str; 3] = ["one", "two", "three"];
 

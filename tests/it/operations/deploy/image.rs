@@ -2,8 +2,8 @@
 
 use super::{file, image_tag, output, parse_config, python, text};
 use harness::paths;
+use node::config::{Config, Task};
 use std::process::Command;
-use tessaridb::config::{Config, Task};
 
 const DOCKERFILE: &str = "deploy/Dockerfile";
 

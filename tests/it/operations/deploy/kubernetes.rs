@@ -1,9 +1,9 @@
 //! Validates the manifests: Kubernetes' strict schema, and consistency with each other and with the binary.
 
 use super::{checked, image, parse_config, port, strings};
+use node::config::Config;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use tessaridb::config::Config;
 
 const DIRECTORY: &str = "deploy/kubernetes";
 

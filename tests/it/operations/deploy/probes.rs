@@ -18,7 +18,7 @@ const PASSWORD: &str = "a long enough password";
 
 /// A node with the topic `a.b.t`, the owner `root` and the editor `app`.
 fn node(arguments: &[&str]) -> Process {
-    tessaridb::node::descriptors::raise().expect("more descriptors");
+    node::descriptors::raise().expect("more descriptors");
     let node = Process::start(arguments);
     node.script("DEFINE NAMESPACE a; USE NAMESPACE a; DEFINE DATABASE b; USE DATABASE b; DEFINE TOPIC t");
     node.script(&format!("DEFINE USER root ROLE OWNER PASSWORD '{PASSWORD}'"));

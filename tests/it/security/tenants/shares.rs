@@ -14,7 +14,7 @@ const GREEDY: [&str; 2] = ["ada", "bob"];
 const OTHERS: [&str; 2] = ["neighbour", "stranger"];
 
 fn teams(arguments: &[&str]) -> SharedStore {
-    tessaridb::node::descriptors::raise().expect("more descriptors");
+    node::descriptors::raise().expect("more descriptors");
     let store = SharedStore::start(arguments);
     for (user, database) in GREEDY
         .iter()

@@ -4,9 +4,9 @@ use super::{Alive, World};
 use crate::history::Violation;
 use crate::invariants::LIVENESS;
 use crate::node::{Launch, Node};
+use node::StopReason;
 use std::sync::atomic::Ordering;
 use storage::ids::SYSTEM_RANGE;
-use tessaridb::node::StopReason;
 
 /// Milliseconds between two looks at the progress of followers.
 const PROGRESS: u64 = 100;

@@ -15,6 +15,7 @@
 
 mod advertise;
 mod commands;
+pub mod config;
 mod data_dir;
 pub mod descriptors;
 mod join;
