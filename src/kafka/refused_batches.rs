@@ -35,6 +35,15 @@ const IN_FLIGHT_TIME: Duration = Duration::from_secs(30);
 /// second between tries.
 const RESEND_TIME: Duration = Duration::from_secs(3);
 
+/// Where a producer wrote before its topic was created.
+#[derive(Clone, Copy)]
+pub(crate) enum Predecessor {
+    /// A dropped topic of the same name.
+    Topic(TopicId),
+    /// An earlier store at the same address.
+    Store,
+}
+
 /// The producer, epoch and sequence numbers of an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sequenced {
@@ -126,11 +135,15 @@ impl RefusedBatches {
         });
     }
 
-    /// For a producer that wrote to an earlier topic of this name: true if the batch may be its first in the partition.
-    /// The batch then counts as missing until it is stored, so that the following batches wait for it. `has_peers`: the
-    /// store has other members, to which preceding batches may be in flight.
-    pub(crate) fn may_begin(&self, batch: Sequenced, earlier: TopicId, has_peers: bool) -> bool {
-        if has_peers && !self.continues_earlier_topic(batch, earlier) && self.may_be_in_flight(batch) {
+    /// For a producer that wrote to the `predecessor` of the topic: true if the batch may be its first in the
+    /// partition. The batch then counts as missing until it is stored, so that the following batches wait for it.
+    /// `has_peers`: the store has other members, to which preceding batches may be in flight.
+    pub(crate) fn may_begin(&self, batch: Sequenced, predecessor: Predecessor, has_peers: bool) -> bool {
+        let continues = || match predecessor {
+            Predecessor::Topic(topic) => self.continues_earlier_topic(batch, topic),
+            Predecessor::Store => false,
+        };
+        if has_peers && !continues() && self.may_be_in_flight(batch) {
             return false;
         }
         self.update_state(batch, |known| {
@@ -314,7 +327,7 @@ mod tests {
     #[test]
     fn only_the_first_batch_may_start_with_any_sequence() {
         let skipped = RefusedBatches::default();
-        let may_begin = |batch| skipped.may_begin(batch, EARLIER, false);
+        let may_begin = |batch| skipped.may_begin(batch, Predecessor::Topic(EARLIER), false);
         let [one, two, three] = [10, 12, 14].map(|first| batch(0, first));
         assert!(may_begin(two));
         assert!(may_begin(one), "it was sent before, on another connection");
@@ -337,7 +350,7 @@ mod tests {
     async fn the_first_batch_continues_the_earlier_topic_or_waits() {
         let skipped = RefusedBatches::default();
         let [one, two, three] = [10, 12, 14].map(|first| batch(0, first));
-        let may_begin = |batch| skipped.may_begin(batch, EARLIER, true);
+        let may_begin = |batch| skipped.may_begin(batch, Predecessor::Topic(EARLIER), true);
         assert!(!may_begin(two));
         let topic = EARLIER;
         let partition = PartitionId { topic, ..one.partition };
@@ -346,7 +359,7 @@ mod tests {
         assert!(!may_begin(three));
 
         let skipped = RefusedBatches::default();
-        let may_begin = |batch| skipped.may_begin(batch, EARLIER, true);
+        let may_begin = |batch| skipped.may_begin(batch, Predecessor::Topic(EARLIER), true);
         assert!(!may_begin(two));
         tokio::time::advance(IN_FLIGHT_TIME).await;
         assert!(may_begin(two));

@@ -6,13 +6,12 @@ use super::results::{BatchError, name_leaders, refuse};
 use super::{ReceivedBatch, Target};
 use crate::call::KafkaCall;
 use crate::redirect::Repeatable;
-use crate::refused_batches::Sequenced;
+use crate::refused_batches::{Predecessor, Sequenced};
 use broker::AppendBatch;
-use cluster::catalog::{CatalogState, PreviousTopic};
+use cluster::catalog::CatalogState;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceResponse;
 use record::BatchHeader;
-use storage::ids::TopicId;
 
 pub(super) struct SubmittedBatch {
     pub target: Target,
@@ -97,19 +96,17 @@ fn resume_earlier_producer(
     target: Target,
     batch: &mut AppendBatch,
 ) -> SubmittedBatch {
-    // Topic ids begin at 1, so 0 stands for the earlier store.
-    let earlier_store = PreviousTopic {
-        topic: TopicId(0),
-        producers: state.first_producer_id(),
+    let producer = batch.header.producer_id;
+    let predecessor = match target.topic.previous {
+        Some(previous) if producer < previous.producers => Some(Predecessor::Topic(previous.topic)),
+        _ => (producer < state.first_producer_id()).then_some(Predecessor::Store),
     };
-    let mut earlier = target.topic.previous.into_iter().chain([earlier_store]);
-    let earlier = earlier.find(|earlier| batch.header.producer_id < earlier.producers);
     let sequenced = Sequenced::new(batch.partition, &batch.header);
     let mut is_gap_retriable = false;
-    if let Some((sequenced, earlier)) = sequenced.zip(earlier) {
+    if let Some((sequenced, predecessor)) = sequenced.zip(predecessor) {
         let refused_batches = &call.peer.refused_batches;
         let has_peers = call.broker().forward().has_peers();
-        batch.resumes = refused_batches.may_begin(sequenced, earlier.topic, has_peers);
+        batch.resumes = refused_batches.may_begin(sequenced, predecessor, has_peers);
         is_gap_retriable = has_peers && !batch.resumes && refused_batches.may_be_in_flight(sequenced);
     }
     SubmittedBatch {
