@@ -28,6 +28,17 @@ pub struct Account {
     pub is_for_readers: bool,
 }
 
+/// The outermost party among which limits are divided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Tenant {
+    /// The store itself, and the clients of a store without users.
+    Store,
+    /// A user whose scope is the whole store.
+    User(UserId),
+    /// All users and databases of a namespace.
+    Namespace(NamespaceId),
+}
+
 /// A namespace, database or user that has a share of a limit. A charge counts against the shares of all holders that
 /// contain its account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,12 +66,12 @@ impl Account {
         }
     }
 
-    /// A number that identifies the tenant. All accounts of a namespace share a number, and each store-wide user has
-    /// its own.
-    pub fn tenant(self) -> u64 {
-        match self.namespace {
-            Some(namespace) => 2 * u64::from(namespace.0) + 1,
-            None => 2 * self.user.map_or(0, |user| user.0),
+    /// The tenant that this account belongs to.
+    pub fn tenant(self) -> Tenant {
+        match (self.namespace, self.user) {
+            (Some(namespace), _) => Tenant::Namespace(namespace),
+            (None, Some(user)) => Tenant::User(user),
+            (None, None) => Tenant::Store,
         }
     }
 

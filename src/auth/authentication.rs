@@ -394,7 +394,7 @@ impl Auth {
             Subject::User(_) => {
                 let account = self.account(subject);
                 match account.database {
-                    Some(database) => QuotaHolder::Database(account.tenant(), database.0),
+                    Some(database) => QuotaHolder::Database(account.tenant(), database),
                     None => QuotaHolder::Tenant(account.tenant()),
                 }
             }

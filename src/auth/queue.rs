@@ -10,7 +10,7 @@
 //!   clients that are served are still connected.
 
 use super::largest::keep_largest_group;
-use cluster::catalog::Account;
+use cluster::catalog::{Account, Tenant};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const LEVELS: usize = 3;
 /// A set of clients that the round-robin treats as one unit on one level.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
-    Tenant(u64),
+    Tenant(Tenant),
     Database(Account),
     Address(Option<IpAddr>),
 }

@@ -107,7 +107,7 @@ impl SharePermits {
 
 #[cfg(test)]
 mod tests {
-    use crate::QuotaHolder::{Database, Tenant};
+    use super::QuotaHolder;
     use crate::{BytePermit, BytePool, ResponsePool, ResponseReservation};
     use futures::FutureExt;
     use std::sync::Arc;
@@ -121,14 +121,22 @@ mod tests {
     #[test]
     fn the_waiting_requests_of_a_database_hold_up_no_other() {
         let pool = BytePool::new(1600);
-        let greedy = pool.for_holder(Database(1, 1));
+        let greedy = pool.for_holder(QuotaHolder::database(1, 1));
         let within = take(&greedy, 900).now_or_never().unwrap();
         let _beyond = take(&greedy, 700).now_or_never().unwrap();
         let mut waiting = Box::pin(take(&greedy, 500));
         assert!((&mut waiting).now_or_never().is_none());
-        let _neighbour = take(&pool.for_holder(Database(1, 2)), 300).now_or_never().unwrap();
-        assert!(take(&pool.for_holder(Database(1, 3)), 1).now_or_never().is_none());
-        let _other = take(&pool.for_holder(Tenant(2)), 400).now_or_never().unwrap();
+        let _neighbour = take(&pool.for_holder(QuotaHolder::database(1, 2)), 300)
+            .now_or_never()
+            .unwrap();
+        assert!(
+            take(&pool.for_holder(QuotaHolder::database(1, 3)), 1)
+                .now_or_never()
+                .is_none()
+        );
+        let _other = take(&pool.for_holder(QuotaHolder::namespace(2)), 400)
+            .now_or_never()
+            .unwrap();
         drop(within);
         assert!(waiting.now_or_never().is_some());
     }
@@ -136,9 +144,9 @@ mod tests {
     #[test]
     fn a_permit_grows_and_shrinks_in_its_first_share() {
         let pool = BytePool::new(1600);
-        let first = pool.for_holder(Database(1, 1));
+        let first = pool.for_holder(QuotaHolder::database(1, 1));
         let mut permit = first.try_take(100).unwrap();
-        pool.for_holder(Tenant(2))
+        pool.for_holder(QuotaHolder::namespace(2))
             .grow(&mut permit, 800)
             .now_or_never()
             .unwrap();
@@ -151,10 +159,15 @@ mod tests {
     fn fetches_and_other_responses_of_a_database_have_one_share() {
         const MIB: usize = 1 << 20;
         let memory = Arc::new(ResponsePool::new(16 * MIB));
-        let reservation = ResponseReservation::new(&memory, Database(1, 1));
+        let reservation = ResponseReservation::new(&memory, QuotaHolder::database(1, 1));
         reservation.try_reserve(4 * MIB).unwrap();
         let fetch_all = |holder| Vec::from_iter(std::iter::from_fn(|| memory.for_fetches(holder).try_take(MIB)));
-        let permit = [Database(1, 1), Database(1, 2), Tenant(2)].map(fetch_all);
+        let permit = [
+            QuotaHolder::database(1, 1),
+            QuotaHolder::database(1, 2),
+            QuotaHolder::namespace(2),
+        ]
+        .map(fetch_all);
         assert_eq!(permit.map(|permits| permits.len()), [4, 3, 4]);
     }
 }

@@ -11,10 +11,12 @@
 //! would block each other.
 
 use super::memory::{BytePermit, BytePool};
+use cluster::catalog::Tenant;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
+use storage::ids::DatabaseId;
 
 /// Size up to which a response never waits for the memory of larger responses.
 pub const SMALL_RESPONSE_BYTES: usize = 128 << 10;
@@ -25,9 +27,20 @@ pub enum QuotaHolder {
     /// The clients without a user that connect from this address.
     Address(IpAddr),
     /// The users of a tenant, at any address.
-    Tenant(u64),
+    Tenant(Tenant),
     /// The users of a tenant (first field) that belong to one database (second field).
-    Database(u64, u32),
+    Database(Tenant, DatabaseId),
+}
+
+#[cfg(test)]
+impl QuotaHolder {
+    pub(crate) fn namespace(id: u32) -> Self {
+        Self::Tenant(Tenant::Namespace(storage::ids::NamespaceId(id)))
+    }
+
+    pub(crate) fn database(namespace: u32, id: u32) -> Self {
+        Self::Database(Tenant::Namespace(storage::ids::NamespaceId(namespace)), DatabaseId(id))
+    }
 }
 
 struct SizeClasses {
@@ -181,8 +194,8 @@ mod tests {
 
     fn pool_and_quotas() -> (Arc<ResponsePool>, ResponseQuota, ResponseQuota) {
         let pool = Arc::new(ResponsePool::new(16 * MIB));
-        let greedy = pool.quota(QuotaHolder::Tenant(1));
-        let other = pool.quota(QuotaHolder::Tenant(2));
+        let greedy = pool.quota(QuotaHolder::namespace(1));
+        let other = pool.quota(QuotaHolder::namespace(2));
         (pool, greedy, other)
     }
 
@@ -221,9 +234,9 @@ mod tests {
                 std::iter::from_fn(take).collect()
             };
             let taken = [
-                QuotaHolder::Database(1, 1),
-                QuotaHolder::Database(1, 2),
-                QuotaHolder::Tenant(2),
+                QuotaHolder::database(1, 1),
+                QuotaHolder::database(1, 2),
+                QuotaHolder::namespace(2),
             ]
             .map(take_all);
             assert!(taken.iter().all(|permits| permits.len() > 1));
@@ -264,9 +277,9 @@ mod tests {
     #[test]
     fn quotas_of_disconnected_addresses_are_removed() {
         let (pool, greedy, other) = pool_and_quotas();
-        assert!(Arc::ptr_eq(&greedy.0[0], &pool.quota(QuotaHolder::Tenant(1)).0[0]));
+        assert!(Arc::ptr_eq(&greedy.0[0], &pool.quota(QuotaHolder::namespace(1)).0[0]));
         drop((greedy, other));
-        let _third = pool.quota(QuotaHolder::Tenant(3));
+        let _third = pool.quota(QuotaHolder::namespace(3));
         assert_eq!(pool.quotas.lock().len(), 1);
     }
 }

@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn a_response_with_a_limit_takes_its_memory_in_one_step() {
         let pool = Arc::new(ResponsePool::new(16 * MIB));
-        let [first, second, beyond, late] = [(); 4].map(|()| ResponseReservation::new(&pool, QuotaHolder::Tenant(1)));
+        let [first, second, beyond, late] =
+            [(); 4].map(|()| ResponseReservation::new(&pool, QuotaHolder::namespace(1)));
         for reservation in [&first, &second, &beyond] {
             assert_eq!(reservation.grow_to(MIB, 5 * MIB).now_or_never(), Some(()));
         }
@@ -161,7 +162,7 @@ mod tests {
     #[tokio::test]
     async fn a_tenant_waits_for_its_own_responses_and_others_go_on() {
         let memory = Arc::new(ResponsePool::new(16 * MIB));
-        let response = |tenant| ResponseReservation::new(&memory, QuotaHolder::Tenant(tenant));
+        let response = |tenant| ResponseReservation::new(&memory, QuotaHolder::namespace(tenant));
         let [within, beyond, late] = [1, 1, 1].map(response);
         assert_eq!(within.try_reserve(11 * MIB), Ok(()));
         assert_eq!(beyond.try_reserve(100 * MIB), Ok(()));

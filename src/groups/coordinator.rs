@@ -29,7 +29,7 @@ use super::writer::{Durable, GroupWriter};
 use crate::consumer::SlowResponses;
 use broker::{Broker, GroupMetadata};
 use cluster::catalog::Scope;
-use cluster::catalog::{Account, Charge, Charges};
+use cluster::catalog::{Account, Charge, Charges, Tenant};
 use lock::GroupsLock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -46,8 +46,7 @@ use tokio_util::sync::CancellationToken;
 const UNSAVED_GRACE: Millis = 100;
 /// Approximate memory of an empty group without its id, in bytes.
 const GROUP_BYTES: usize = 2048;
-/// Maximum number of threads that resolve subscriptions. A tenant's number selects one thread. The count is odd,
-/// because most stores use only every second tenant number.
+/// Maximum number of threads that resolve subscriptions. Each tenant always uses the same one.
 const RESOLVERS: usize = 7;
 
 /// The consumer group coordinator.
@@ -370,9 +369,14 @@ impl Coordinator {
         let me = self.me.clone();
         let key = key.clone();
         let resolvers = self.resolvers.clone();
+        let resolver = match account.tenant() {
+            Tenant::Store => 0,
+            Tenant::User(id) => id.0 as usize % RESOLVERS,
+            Tenant::Namespace(id) => id.0 as usize % RESOLVERS,
+        };
         self.spawn("group-subscriptions", async move {
             // The semaphores are never closed.
-            let _permit = resolvers[account.tenant() as usize % RESOLVERS].acquire().await;
+            let _permit = resolvers[resolver].acquire().await;
             // The job fails only if the node is stopping.
             let (Ok(topics), Some(me)) = (storage::threads::blocking(|| job.run()).await, me.upgrade()) else {
                 return;

@@ -303,7 +303,8 @@ fn timeless(text: &str) -> String {
 #[tokio::test]
 async fn a_script_waits_for_the_memory_that_other_responses_hold() {
     let memory = Arc::new(ResponsePool::new(16 << 20));
-    let [within, beyond, own] = [(); 3].map(|()| ResponseReservation::new(&memory, QuotaHolder::Tenant(1)));
+    let [within, beyond, own] =
+        [(); 3].map(|()| ResponseReservation::new(&memory, QuotaHolder::Tenant(cluster::catalog::Tenant::Store)));
     within.try_reserve(11 << 20).unwrap();
     beyond.try_reserve(12 << 20).unwrap();
     let script = Bytes::from("CREATE jobs = { n: 1 };".repeat(1000));
