@@ -41,8 +41,8 @@ pub use member::{
 };
 pub use migration::{KafkaSource, MigratingTopic, MigrationCommand};
 pub use model::{
-    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, RestoreSource, Role, Scope, Split, Topic,
-    User,
+    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, RestoreSource, Role, Scope, ScopeKey,
+    Split, Topic, User,
 };
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use queues::{DeadLetterFault, DeadLetterTopic, Queue, QueueKind, QueueRules, StreamStart};

@@ -247,27 +247,39 @@ pub enum Scope {
     Database(DatabaseId),
 }
 
-impl Scope {
-    /// The storage id of the store scope. Namespaces get the storage ids above this value, and databases get the ids
-    /// below it.
-    pub(super) const STORE_STORAGE_ID: u32 = 1 << 31;
+/// A [`Scope`] as the number under which a coordinator range stores the committed offsets of its readers.
+///
+/// The key of a database is its id. The key of the store is 2³¹, and that of a namespace is 2³¹ plus its id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ScopeKey(pub u32);
 
-    /// The id under which a coordinator range stores the readers of this scope. A database uses its own id. The store
-    /// and the namespaces use ids that no database gets.
-    pub fn storage_id(self) -> DatabaseId {
-        match self {
-            Self::Store => DatabaseId(Self::STORE_STORAGE_ID),
-            Self::Namespace(id) => DatabaseId(Self::STORE_STORAGE_ID + id.0),
-            Self::Database(id) => id,
+impl ScopeKey {
+    /// The key of the store. The ids of databases and namespaces must stay below this number.
+    pub(super) const STORE: Self = Self(1 << 31);
+
+    /// The reverse of [`Scope::key`].
+    pub fn scope(self) -> Scope {
+        match self.0.checked_sub(Self::STORE.0) {
+            None => Scope::Database(DatabaseId(self.0)),
+            Some(0) => Scope::Store,
+            Some(namespace) => Scope::Namespace(NamespaceId(namespace)),
         }
     }
+}
 
-    /// The reverse of [`Self::storage_id`].
-    pub fn of_storage_id(id: DatabaseId) -> Self {
-        match id.0.checked_sub(Self::STORE_STORAGE_ID) {
-            None => Self::Database(id),
-            Some(0) => Self::Store,
-            Some(namespace) => Self::Namespace(NamespaceId(namespace)),
+impl From<DatabaseId> for ScopeKey {
+    fn from(database: DatabaseId) -> Self {
+        Self(database.0)
+    }
+}
+
+impl Scope {
+    /// The key under which a coordinator range stores the readers of this scope.
+    pub fn key(self) -> ScopeKey {
+        match self {
+            Self::Store => ScopeKey::STORE,
+            Self::Namespace(id) => ScopeKey(ScopeKey::STORE.0 + id.0),
+            Self::Database(id) => id.into(),
         }
     }
 

@@ -8,7 +8,7 @@ use super::error::{CatalogError, ObjectKind};
 use super::grants::Resource;
 use super::group_settings::GroupSettings;
 use super::member::Member;
-use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, User};
+use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, ScopeKey, Topic, User};
 use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
 use super::reassignments::ReassignmentSettings;
@@ -521,9 +521,9 @@ impl CatalogState {
     }
 }
 
-/// The namespace id or database id that follows `id`. See [`Scope::storage_id`] for the limit.
+/// The namespace id or database id that follows `id`. See [`Scope::key`] for the limit.
 fn next_scope_id(id: u32) -> Result<u32, CatalogError> {
-    if id >= Scope::STORE_STORAGE_ID {
+    if id >= ScopeKey::STORE.0 {
         return Err(CatalogError::InvalidValue(
             "no ids for namespaces or databases are left".into(),
         ));

@@ -17,12 +17,12 @@ use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::RestorePoint;
 use crate::{Backup, cleanup, declarations};
 use bytes::Bytes;
-use cluster::catalog::{CatalogState, KeptTopic, SavedRows, Scope};
+use cluster::catalog::{CatalogState, KeptTopic, SavedRows, Scope, ScopeKey};
 use consumer_groups::group_of_reader;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage::ids::{DatabaseId, RangeId, TopicId};
+use storage::ids::{RangeId, TopicId};
 
 /// The kept topics of one round.
 #[derive(Default)]
@@ -121,7 +121,7 @@ impl Drops {
                     uploaded.note_lag(partition, None);
                 }
             }
-            failed_group_scopes.push(Scope::Namespace(kept.topic.namespace).storage_id().0);
+            failed_group_scopes.push(Scope::Namespace(kept.topic.namespace).key().0);
             uploaded.problem = Some(format!(
                 "a range of the dropped topic {} does not respond",
                 kept.topic.full_name()
@@ -174,7 +174,7 @@ fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &RestorePoi
         let Some(group) = group_of_reader(&reader.name) else {
             continue;
         };
-        let group_scope = Scope::of_storage_id(DatabaseId(reader.database));
+        let group_scope = ScopeKey(reader.database).scope();
         let settings = if catalog.has_scope(group_scope) {
             catalog.group_settings(group_scope, group)
         } else {
@@ -206,12 +206,12 @@ impl Backup {
             .final_offsets(&topics)
             .ok_or_else(|| BackupError::unavailable("a dropped topic was deleted"))?;
         let mut response = CloseResponse::default();
-        for (database, name, reader) in found.readers {
+        for (scope, name, reader) in found.readers {
             for topic in BTreeSet::from_iter(reader.committed_offsets.keys().map(|id| id.topic)) {
                 let row = reader.only_in(&[topic].into()).unwrap_or_default().encode().into();
                 let committed_offsets = response.topics.entry(topic.0).or_default();
                 committed_offsets.readers.push(SavedReader {
-                    database: database.0,
+                    database: scope.0,
                     name: name.clone(),
                     row,
                 });

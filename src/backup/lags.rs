@@ -131,7 +131,7 @@ impl RestorePoint {
 
     /// Whether committed offsets in a topic may be missing, or older than the restore point.
     pub fn has_old_offsets(&self, topic: &Topic) -> bool {
-        let own_group_scopes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::storage_id);
+        let own_group_scopes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::key);
         let mut unread = self
             .readers
             .iter()

@@ -158,13 +158,13 @@ impl Backup {
             .confirm_leadership(RangeId(query.range))
             .await?
             .changed_readers(query.since, query.token);
-        let readers = changed.readers.into_iter().map(|(database, name, mut reader)| {
+        let readers = changed.readers.into_iter().map(|(scope, name, mut reader)| {
             // Idle consumers commit the same offsets again and again, which must not cause a manifest.
             for committed in reader.committed_offsets.values_mut() {
                 committed.commit_ms = 0;
             }
             SavedReader {
-                database: database.0,
+                database: scope.0,
                 name,
                 row: reader.encode().into(),
             }

@@ -11,9 +11,9 @@ use crate::status::Contents;
 use broker::AppendClockRow;
 use broker::ConsumerOffsets;
 use broker::queues::QueuePartition;
-use cluster::catalog::{Queue, SavedCatalog, Scope, Topic};
+use cluster::catalog::{Queue, SavedCatalog, ScopeKey, Topic};
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::{DatabaseId, PartitionId, TopicId};
+use storage::ids::{PartitionId, TopicId};
 
 /// Maximum number of dropped topics that a restore point lists. To restore a topic that was dropped earlier, the
 /// operator must give a time.
@@ -26,7 +26,7 @@ pub(crate) struct RestorePoint {
     /// The partitions that have ever stored a record.
     pub partitions: BTreeMap<PartitionId, SavedPartition>,
     /// The committed offsets of each reader. They may refer to topics that the restore point lacks.
-    pub readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
+    pub readers: BTreeMap<(ScopeKey, String), ConsumerOffsets>,
     /// The first unfinished offset of each queue partition. A queue without an entry starts where its declaration says.
     pub queue_starts: BTreeMap<QueuePartition, i64>,
     /// The full manifests that have not expired, oldest first.
@@ -142,7 +142,7 @@ impl RestorePoint {
         }
         manifest.partitions.iter().for_each(|update| self.update(update));
         for (saved, reader) in manifest.readers.iter().zip(readers) {
-            let key = (DatabaseId(saved.database), saved.name.clone());
+            let key = (ScopeKey(saved.database), saved.name.clone());
             if reader.is_empty() {
                 self.readers.remove(&key);
             } else {
@@ -176,9 +176,9 @@ impl RestorePoint {
             let queue = self.declarations.queue(topic, target.queue());
             self.closed.contains_key(&topic) || (queue.is_some() && queue == before.queue(topic, target.queue()))
         });
-        self.readers.retain(|(database, _), reader| {
+        self.readers.retain(|(scope, _), reader| {
             reader.committed_offsets.retain(|id, _| !ids.contains(&id.topic));
-            !reader.is_empty() && self.declarations.has_scope(Scope::of_storage_id(*database))
+            !reader.is_empty() && self.declarations.has_scope(scope.scope())
         });
         self.dropped.extend(gone.iter().map(|topic| DroppedTopic {
             name: topic.full_name(),
@@ -239,8 +239,8 @@ impl RestorePoint {
         self.adoptions
             .retain(|adoption| adoption.manifest > self.kept[0].number);
         let partitions = self.partitions.iter().map(|(id, partition)| partition.to_update(*id));
-        let readers = self.readers.iter().map(|((database, name), reader)| SavedReader {
-            database: database.0,
+        let readers = self.readers.iter().map(|((scope, name), reader)| SavedReader {
+            database: scope.0,
             name: name.clone(),
             row: reader.encode().into(),
         });

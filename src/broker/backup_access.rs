@@ -4,12 +4,12 @@ use super::command::{RangeCommand, RangeResponse, RestoreBatches};
 use super::committed_offsets::store::changed;
 use super::ranges::{LocalRange, Ranges, not_leader};
 use super::{CommittedOffset, ConsumerOffsets, OffsetStoreError, ReaderChange, encode_clock};
-use cluster::catalog::{Account, Cleanup, Topic};
+use cluster::catalog::{Account, Cleanup, ScopeKey, Topic};
 use cluster::raft::ProposeError;
 use partition_log::{AppendClock, Offset, PartitionLog, StampedBatch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::{DatabaseId, PartitionId, RangeId};
+use storage::ids::{PartitionId, RangeId};
 use storage::machine::Payload;
 
 /// Approximate limit on the memory of a [`ReaderJournal`]. Beyond it, the backup reads all readers of the range.
@@ -22,14 +22,14 @@ const MIN_SEGMENT_MS: u64 = 60_000;
 pub(super) struct ReaderJournal {
     /// Identifies the backup's last read. While it is `None`, changes are not recorded.
     token: Option<u64>,
-    changed: BTreeSet<(DatabaseId, String)>,
+    changed: BTreeSet<(ScopeKey, String)>,
     bytes: usize,
 }
 
 impl ReaderJournal {
-    pub(super) fn note(&mut self, database: DatabaseId, reader: String) {
-        let bytes = size_of::<(DatabaseId, String)>() + reader.len();
-        if self.token.is_some() && self.changed.insert((database, reader)) {
+    pub(super) fn note(&mut self, scope: ScopeKey, reader: String) {
+        let bytes = size_of::<(ScopeKey, String)>() + reader.len();
+        if self.token.is_some() && self.changed.insert((scope, reader)) {
             self.bytes += bytes;
             if self.bytes > MAX_JOURNAL_BYTES {
                 *self = Self::default();
@@ -44,7 +44,7 @@ pub struct ChangedReaders {
     pub is_all: bool,
     /// The readers, without their group members. A deleted reader has no committed offsets. The drop of a topic does
     /// not count as a change.
-    pub readers: Vec<(DatabaseId, String, ConsumerOffsets)>,
+    pub readers: Vec<(ScopeKey, String, ConsumerOffsets)>,
 }
 
 /// A range that this node leads. Its replica has every write that was acknowledged before [`BackupAccess::led_range`]
@@ -85,13 +85,13 @@ impl LedRange {
         } else {
             Vec::from_iter(journal.changed)
         };
-        let readers = names.into_iter().map(|(database, name)| {
-            let reader = committed_offsets.reader(database, &name).map(|reader| ConsumerOffsets {
+        let readers = names.into_iter().map(|(scope, name)| {
+            let reader = committed_offsets.reader(scope, &name).map(|reader| ConsumerOffsets {
                 committed_offsets: reader.committed_offsets.clone(),
                 account: reader.account,
                 ..ConsumerOffsets::default()
             });
-            (database, name, reader.unwrap_or_default())
+            (scope, name, reader.unwrap_or_default())
         });
         ChangedReaders {
             is_all,
@@ -199,14 +199,14 @@ impl BackupAccess {
     /// The proposal failed, or the database was dropped.
     pub async fn restore_offsets(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         reader: String,
         account: Account,
         committed_offsets: Vec<(PartitionId, CommittedOffset)>,
     ) -> Result<(), OffsetStoreError> {
         let set = |(id, committed)| ReaderChange::SetIf(id, None, committed);
         let changes = committed_offsets.into_iter().map(set).collect();
-        match self.change_offsets(database, reader, account, changes).await {
+        match self.change_offsets(scope, reader, account, changes).await {
             Err(OffsetStoreError::Conflict) => Ok(()),
             result => result,
         }
@@ -218,7 +218,7 @@ impl BackupAccess {
     /// The proposal failed, a condition of a change does not hold, or the database was dropped.
     pub async fn change_offsets(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         reader: String,
         account: Account,
         mut changes: Vec<ReaderChange>,
@@ -227,11 +227,11 @@ impl BackupAccess {
             .ranges
             .catalog
             .view()
-            .coordinator_range(database)
+            .coordinator_range(scope)
             .ok_or(OffsetStoreError::NoDatabase)?;
         changes.push(ReaderChange::ChargeTo(account));
         let command = RangeCommand::ChangeOffsets {
-            database,
+            scope,
             reader,
             changes,
             max_bytes: u64::MAX,

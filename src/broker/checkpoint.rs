@@ -22,13 +22,14 @@ use super::committed_offsets::{ConsumerOffsets, OffsetTable};
 use super::producers::ProducerTable;
 use crate::queues::{QueuePartition, Window, WindowTable};
 use bytes::{Buf, Bytes};
+use cluster::catalog::ScopeKey;
 use cluster::raft::RangeHost;
 use partition_log::{AppendClock, LogCheckpoint, Logs, Offset};
 use prost::Message;
 use proto::{AppendClockRow, LogRow, RangeSnapshot, SplitRow, range_snapshot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use storage::ids::{DatabaseId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
+use storage::ids::{PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use storage::meta::{Change, MetaError, MetaStore};
 use storage::version::{DirectoryVersion, check_supported};
 use tokio_util::sync::CancellationToken;
@@ -92,10 +93,10 @@ impl RangeState {
                     .insert(partition_of(key)?, Offset(i64::decode(value)?)),
             ),
             COMMITTED_OFFSETS => {
-                let database = DatabaseId(row.try_get_u32()?);
+                let scope = ScopeKey(row.try_get_u32()?);
                 let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
                 self.committed_offsets
-                    .restore(database, name, ConsumerOffsets::decode(value)?);
+                    .restore(scope, name, ConsumerOffsets::decode(value)?);
             }
             WINDOWS => {
                 let target = QueuePartition {
@@ -308,8 +309,8 @@ impl CheckpointRows {
     }
 
     /// Stores a reader's row, or deletes the row if `reader` is `None`.
-    pub(super) fn reader(&mut self, database: DatabaseId, name: &str, reader: Option<&ConsumerOffsets>) {
-        let key = self.key(&[&database.0.to_be_bytes(), name.as_bytes()]);
+    pub(super) fn reader(&mut self, scope: ScopeKey, name: &str, reader: Option<&ConsumerOffsets>) {
+        let key = self.key(&[&scope.0.to_be_bytes(), name.as_bytes()]);
         self.changes.push(match reader {
             Some(reader) => Change::put(COMMITTED_OFFSETS, key, reader.encode()),
             None => Change::delete(COMMITTED_OFFSETS, key),

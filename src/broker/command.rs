@@ -3,7 +3,7 @@
 use super::ReaderChange;
 use crate::queues::WindowCommand;
 use bytes::Bytes;
-use cluster::catalog::Account;
+use cluster::catalog::{Account, ScopeKey};
 use partition_log::Offset;
 use prost::Message;
 use proto::batch_verdict::Outcome;
@@ -25,7 +25,7 @@ pub(super) enum RangeCommand {
     TrimLogStart(Vec<(PartitionId, Offset)>),
     /// Changes one reader's committed offsets, all or none.
     ChangeOffsets {
-        database: DatabaseId,
+        scope: ScopeKey,
         reader: String,
         changes: Vec<ReaderChange>,
         /// The limit on the memory of the range's committed offsets. It is part of the command, so that all replicas
@@ -94,13 +94,13 @@ impl RangeCommand {
                 trims: trims.into_iter().map(trim).collect(),
             }),
             Self::ChangeOffsets {
-                database,
+                scope,
                 reader,
                 changes,
                 max_bytes,
                 term,
             } => Kind::ChangeOffsets(ReaderChanges {
-                database: database.0,
+                database: scope.0,
                 reader,
                 changes: changes.into_iter().map(encode_change).collect(),
                 max_bytes,
@@ -141,7 +141,7 @@ impl RangeCommand {
                 Kind::Append(append) => Self::Append(append),
                 Kind::Trims(Trims { trims }) => Self::TrimLogStart(trims.into_iter().map(trim).collect()),
                 Kind::ChangeOffsets(change) => Self::ChangeOffsets {
-                    database: DatabaseId(change.database),
+                    scope: ScopeKey(change.database),
                     reader: change.reader,
                     changes: change.changes.into_iter().map(decode_change).collect::<Option<_>>()?,
                     max_bytes: change.max_bytes,

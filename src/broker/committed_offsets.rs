@@ -9,17 +9,17 @@ use super::command::OffsetChangeResult;
 use super::command::{decode_account, encode_account};
 use super::{CommittedOffset, GroupMetadata, ReaderChange};
 use bytes::Bytes;
-use cluster::catalog::{Account, Charge, Charges};
+use cluster::catalog::{Account, Charge, Charges, ScopeKey};
 use partition_log::Offset;
 use prost::{DecodeError, Message};
 use proto::{CommittedOffsetRow, ReaderRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use storage::ids::{DatabaseId, PartitionId, TopicId};
+use storage::ids::{PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
 /// A committed offset in a known topic, as (database, reader, partition number, offset).
-pub type StoredOffset = (DatabaseId, String, u32, CommittedOffset);
+pub type StoredOffset = (ScopeKey, String, u32, CommittedOffset);
 
 /// The members of a group: an encoded `MemberRow` for each member id.
 pub type MemberRows = BTreeMap<String, Bytes>;
@@ -165,11 +165,11 @@ fn growth(name: &str, reader: Option<&ConsumerOffsets>, changes: &[ReaderChange]
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OffsetTable {
-    databases: BTreeMap<DatabaseId, BTreeMap<String, ConsumerOffsets>>,
+    scopes: BTreeMap<ScopeKey, BTreeMap<String, ConsumerOffsets>>,
     /// The sum of [`charge`] over all readers.
     charges: Charges,
     /// Readers changed since the last [`Self::take_changed`].
-    changed: BTreeSet<(DatabaseId, String)>,
+    changed: BTreeSet<(ScopeKey, String)>,
 }
 
 impl OffsetTable {
@@ -177,13 +177,13 @@ impl OffsetTable {
     /// `dropped` topics are not stored. `max_bytes` is the limit on the memory of all readers.
     pub(super) fn change(
         &mut self,
-        database: DatabaseId,
+        scope: ScopeKey,
         name: &str,
         changes: Vec<ReaderChange>,
         max_bytes: u64,
         dropped: impl Fn(TopicId) -> bool,
     ) -> OffsetChangeResult {
-        let reader = self.reader(database, name);
+        let reader = self.reader(scope, name);
         let holds = |change: &ReaderChange| match change {
             ReaderChange::SetIf(partition, seen, _) => {
                 reader
@@ -216,7 +216,7 @@ impl OffsetTable {
             self.charges.add(before);
             return OffsetChangeResult::NoCapacity;
         }
-        let readers = self.databases.entry(database).or_default();
+        let readers = self.scopes.entry(scope).or_default();
         let mut reader = readers.remove(name).unwrap_or_default();
         reader.account = account;
         for change in changes {
@@ -248,103 +248,100 @@ impl OffsetTable {
         if !reader.is_empty() {
             readers.insert(name.to_owned(), reader);
         } else if readers.is_empty() {
-            self.databases.remove(&database);
+            self.scopes.remove(&scope);
         }
-        self.changed.insert((database, name.to_owned()));
+        self.changed.insert((scope, name.to_owned()));
         OffsetChangeResult::Changed
     }
 
     /// Whether the changes create a reader, or make its committed offsets take more memory. Group members do not count,
     /// so that groups can always rebalance.
-    pub(super) fn would_grow(&self, database: DatabaseId, name: &str, changes: &[ReaderChange]) -> bool {
-        let reader = self.reader(database, name);
+    pub(super) fn would_grow(&self, scope: ScopeKey, name: &str, changes: &[ReaderChange]) -> bool {
+        let reader = self.reader(scope, name);
         reader.is_none() || growth(name, reader, changes) > 0
     }
 
     /// The approximate number of bytes that any change of this reader adds to the next checkpoint. A checkpoint writes
     /// each changed reader as a whole.
-    pub(super) fn rewritten_bytes(&self, database: DatabaseId, name: &str) -> u64 {
-        if self.changed.contains(&(database, name.to_owned())) {
+    pub(super) fn rewritten_bytes(&self, scope: ScopeKey, name: &str) -> u64 {
+        if self.changed.contains(&(scope, name.to_owned())) {
             return 0;
         }
-        self.reader(database, name).map_or(0, |reader| {
+        self.reader(scope, name).map_or(0, |reader| {
             let members = reader.members.iter().map(|(id, row)| id.len() + row.len());
             charge(name, reader).1 + members.sum::<usize>() as u64
         })
     }
 
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
-        for (database, readers) in &mut self.databases {
+        for (scope, readers) in &mut self.scopes {
             readers.retain(|name, reader| {
                 let before = charge(name, reader);
                 let committed_offsets = reader.committed_offsets.len();
                 reader.committed_offsets.retain(|partition, _| partition.topic != topic);
                 if reader.committed_offsets.len() != committed_offsets {
-                    self.changed.insert((*database, name.clone()));
+                    self.changed.insert((*scope, name.clone()));
                     self.charges.remove(before);
                     self.charges.add(charge(name, reader));
                 }
                 !reader.is_empty()
             });
         }
-        self.databases.retain(|_, readers| !readers.is_empty());
+        self.scopes.retain(|_, readers| !readers.is_empty());
     }
 
-    pub(super) fn reader(&self, database: DatabaseId, name: &str) -> Option<&ConsumerOffsets> {
-        self.databases.get(&database)?.get(name)
+    pub(super) fn reader(&self, scope: ScopeKey, name: &str) -> Option<&ConsumerOffsets> {
+        self.scopes.get(&scope)?.get(name)
     }
 
-    pub(super) fn of(&self, database: DatabaseId, name: &str) -> Vec<(PartitionId, CommittedOffset)> {
-        let committed_offsets = self
-            .reader(database, name)
-            .into_iter()
-            .flat_map(|r| &r.committed_offsets);
+    pub(super) fn of(&self, scope: ScopeKey, name: &str) -> Vec<(PartitionId, CommittedOffset)> {
+        let committed_offsets = self.reader(scope, name).into_iter().flat_map(|r| &r.committed_offsets);
         committed_offsets
             .map(|(id, committed)| (*id, committed.clone()))
             .collect()
     }
 
     /// The readers of a database, by name.
-    pub(super) fn readers(&self, database: DatabaseId) -> impl Iterator<Item = (&String, &ConsumerOffsets)> {
-        self.databases.get(&database).into_iter().flatten()
+    pub(super) fn readers(&self, scope: ScopeKey) -> impl Iterator<Item = (&String, &ConsumerOffsets)> {
+        self.scopes.get(&scope).into_iter().flatten()
     }
 
     /// The readers of a database whose names are at least `from`, in order.
     pub(super) fn readers_from(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         from: &str,
     ) -> impl Iterator<Item = (&String, &ConsumerOffsets)> {
-        let readers = self.databases.get(&database).into_iter();
+        let readers = self.scopes.get(&scope).into_iter();
         readers.flat_map(move |readers| readers.range::<str, _>((Bound::Included(from), Bound::Unbounded)))
     }
 
     /// The databases that have readers.
-    pub(super) fn databases(&self) -> impl Iterator<Item = DatabaseId> {
-        self.databases.keys().copied()
+    pub(super) fn scopes(&self) -> impl Iterator<Item = ScopeKey> {
+        self.scopes.keys().copied()
     }
 
     pub(super) fn topics(&self) -> BTreeSet<TopicId> {
-        let readers = self.databases.values().flat_map(BTreeMap::values);
+        let readers = self.scopes.values().flat_map(BTreeMap::values);
         readers
             .flat_map(|r| r.committed_offsets.keys())
             .map(|id| id.topic)
             .collect()
     }
 
-    pub(super) fn all(&self) -> Vec<(DatabaseId, String)> {
-        let databases = self.databases.iter();
-        databases
-            .flat_map(|(database, readers)| readers.keys().map(|name| (*database, name.clone())))
+    pub(super) fn all(&self) -> Vec<(ScopeKey, String)> {
+        let scopes = self.scopes.iter();
+        scopes
+            .flat_map(|(scope, readers)| readers.keys().map(|name| (*scope, name.clone())))
             .collect()
     }
 
     /// A hash of all readers.
     pub(super) fn digest(&self) -> u64 {
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-        for (database, readers) in &self.databases {
+        for (scope, readers) in &self.scopes {
             for (name, reader) in readers {
-                digest.update(&database.0.to_be_bytes());
+                digest.update(&scope.0.to_be_bytes());
                 digest.update(name.as_bytes());
                 digest.update(&reader.encode());
             }
@@ -353,15 +350,15 @@ impl OffsetTable {
     }
 
     /// Takes the readers that changed since the last call.
-    pub(super) fn take_changed(&mut self) -> Vec<(DatabaseId, String)> {
+    pub(super) fn take_changed(&mut self) -> Vec<(ScopeKey, String)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.filter(|_| !planted::has(Bug::UnsavedOffsets)).collect()
     }
 
     /// Adds a reader that was loaded from a checkpoint.
-    pub(super) fn restore(&mut self, database: DatabaseId, name: String, reader: ConsumerOffsets) {
+    pub(super) fn restore(&mut self, scope: ScopeKey, name: String, reader: ConsumerOffsets) {
         self.charges.add(charge(&name, &reader));
-        self.databases.entry(database).or_default().insert(name, reader);
+        self.scopes.entry(scope).or_default().insert(name, reader);
     }
 }
 
@@ -369,7 +366,7 @@ impl OffsetTable {
 mod tests {
     use super::*;
 
-    const DATABASE: DatabaseId = DatabaseId(1);
+    const SCOPE: ScopeKey = ScopeKey(1);
 
     fn partition(topic: u64, index: u32) -> PartitionId {
         PartitionId {
@@ -393,7 +390,7 @@ mod tests {
     fn memory_count_equals_stored_committed_offsets_after_any_change() {
         let mut committed_offsets = OffsetTable::default();
         let mut change = |name: &str, changes: Vec<ReaderChange>| {
-            let verdict = committed_offsets.change(DATABASE, name, changes, u64::MAX, |topic| topic == TopicId(9));
+            let verdict = committed_offsets.change(SCOPE, name, changes, u64::MAX, |topic| topic == TopicId(9));
             assert_eq!(verdict, OffsetChangeResult::Changed);
         };
         change("a", vec![set(1, 0, "first"), set(2, 0, "x"), set(9, 0, "dropped")]);
@@ -414,21 +411,21 @@ mod tests {
             committed_offsets.charges.total() as usize,
             reader_bytes("a") + ENTRY_BYTES + 1
         );
-        let reader = committed_offsets.reader(DATABASE, "a").unwrap().clone();
+        let reader = committed_offsets.reader(SCOPE, "a").unwrap().clone();
         let mut restored = OffsetTable::default();
-        restored.restore(DATABASE, "a".into(), reader);
+        restored.restore(SCOPE, "a".into(), reader);
         assert_eq!(restored.charges, committed_offsets.charges);
-        committed_offsets.change(DATABASE, "a", vec![ReaderChange::DeleteAll], 0, |_| false);
+        committed_offsets.change(SCOPE, "a", vec![ReaderChange::DeleteAll], 0, |_| false);
         assert_eq!(committed_offsets.charges, Charges::default());
     }
 
     #[test]
     fn a_small_change_costs_the_whole_reader_once_for_each_checkpoint() {
         let mut committed_offsets = OffsetTable::default();
-        committed_offsets.change(DATABASE, "a", vec![set(1, 0, &"x".repeat(4000))], u64::MAX, |_| false);
-        assert_eq!(committed_offsets.rewritten_bytes(DATABASE, "a"), 0);
+        committed_offsets.change(SCOPE, "a", vec![set(1, 0, &"x".repeat(4000))], u64::MAX, |_| false);
+        assert_eq!(committed_offsets.rewritten_bytes(SCOPE, "a"), 0);
         committed_offsets.take_changed();
-        assert!(committed_offsets.rewritten_bytes(DATABASE, "a") > 4000);
+        assert!(committed_offsets.rewritten_bytes(SCOPE, "a") > 4000);
     }
 
     #[test]
@@ -437,13 +434,13 @@ mod tests {
         let first = Account::default();
         let mut payer_after = |change, account| {
             committed_offsets.change(
-                DATABASE,
+                SCOPE,
                 "a",
                 vec![change, ReaderChange::ChargeTo(account)],
                 u64::MAX,
                 |_| false,
             );
-            committed_offsets.reader(DATABASE, "a").unwrap().account
+            committed_offsets.reader(SCOPE, "a").unwrap().account
         };
         assert_eq!(payer_after(set(1, 0, ""), first), first);
         assert_eq!(payer_after(set(1, 0, ""), first.for_readers()), first);
@@ -459,7 +456,7 @@ mod tests {
         };
         for name in ["a", "b", "c"] {
             committed_offsets.change(
-                DATABASE,
+                SCOPE,
                 name,
                 vec![ReaderChange::SetGroup(group.clone())],
                 100_000,
@@ -472,14 +469,12 @@ mod tests {
     #[test]
     fn a_full_account_refuses_only_growth() {
         let mut committed_offsets = OffsetTable::default();
-        committed_offsets.change(DATABASE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], u64::MAX, |_| {
-            false
-        });
+        committed_offsets.change(SCOPE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], u64::MAX, |_| false);
         let full = committed_offsets.charges.total() as usize;
         let fit = |name: &str, changes: &[ReaderChange], share: usize| {
             let verdict = committed_offsets
                 .clone()
-                .change(DATABASE, name, changes.to_vec(), 2 * share as u64, |_| false);
+                .change(SCOPE, name, changes.to_vec(), 2 * share as u64, |_| false);
             verdict == OffsetChangeResult::Changed
         };
         assert!(fit("a", &[set(1, 0, "xyz"), set(1, 1, "")], full));

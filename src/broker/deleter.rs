@@ -62,7 +62,7 @@ impl Deleter {
         let view = self.catalog.view();
         let group_scopes = view.scopes_around(Scope::Database(topic.database));
         let coordinators: Vec<_> = group_scopes
-            .filter_map(|group_scope| view.coordinator_range(group_scope.storage_id()))
+            .filter_map(|group_scope| view.coordinator_range(group_scope.key()))
             .collect();
         let command = CatalogCommand::DropTopic { topic: topic.id };
         // Use the topic's final row from the reply, because the caller's row may be outdated and have fewer partitions.

@@ -10,18 +10,18 @@
 use crate::command::RangeCommand;
 use crate::queues::QueuePartition;
 use crate::{BackupAccess, ConsumerOffsets, LedRange};
-use cluster::catalog::{BackupCommand, CatalogFailure};
+use cluster::catalog::{BackupCommand, CatalogFailure, ScopeKey};
 use cluster::raft::ProposeError;
 use futures::future::{join_all, try_join_all};
 use std::collections::BTreeSet;
-use storage::ids::{DatabaseId, TopicId};
+use storage::ids::TopicId;
 use storage::machine::Payload;
 
 /// The committed offsets that a range has in closed topics.
 #[derive(Default)]
 pub struct FinalOffsets {
     /// The readers, each with only its committed offsets in the closed topics.
-    pub readers: Vec<(DatabaseId, String, ConsumerOffsets)>,
+    pub readers: Vec<(ScopeKey, String, ConsumerOffsets)>,
     /// The first unfinished offset of each window.
     pub queue_starts: Vec<(QueuePartition, i64)>,
 }
@@ -47,10 +47,10 @@ impl LedRange {
         let view = &self.replica.view;
         let mut found = FinalOffsets::default();
         let committed_offsets = view.committed_offsets.lock();
-        for database in committed_offsets.databases() {
-            for (name, reader) in committed_offsets.readers(database) {
+        for scope in committed_offsets.scopes() {
+            for (name, reader) in committed_offsets.readers(scope) {
                 if let Some(reader) = reader.only_in(topics) {
-                    found.readers.push((database, name.clone(), reader));
+                    found.readers.push((scope, name.clone(), reader));
                 }
             }
         }

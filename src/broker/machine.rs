@@ -296,7 +296,7 @@ impl Machine for PartitionMachine {
                 response.committed_offsets = Some(OffsetChangeResult::Conflict);
             }
             Some(RangeCommand::ChangeOffsets {
-                database,
+                scope,
                 reader,
                 changes,
                 max_bytes,
@@ -306,8 +306,8 @@ impl Machine for PartitionMachine {
                 let mut committed_offsets = self.view.committed_offsets.lock();
                 let is_dropped = |topic| dropped.contains(&topic) || self.view.is_closed(topic);
                 response.committed_offsets =
-                    Some(committed_offsets.change(database, &reader, changes, max_bytes, is_dropped));
-                self.view.journal.lock().note(database, reader);
+                    Some(committed_offsets.change(scope, &reader, changes, max_bytes, is_dropped));
+                self.view.journal.lock().note(scope, reader);
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
             Some(RangeCommand::CloseTopic(topic)) => self.close_topic(topic),
@@ -406,8 +406,8 @@ impl Machine for PartitionMachine {
             rows.window(target, Some(window));
         }
         let committed_offsets = self.view.committed_offsets.lock();
-        for (database, reader) in committed_offsets.all() {
-            rows.reader(database, &reader, committed_offsets.reader(database, &reader));
+        for (scope, reader) in committed_offsets.all() {
+            rows.reader(scope, &reader, committed_offsets.reader(scope, &reader));
         }
         Ok(rows.into_snapshot(self.parts.meta.version()))
     }
@@ -448,8 +448,8 @@ impl Machine for PartitionMachine {
         taken.dropped_topics.iter().for_each(|topic| rows.drop_topic(*topic));
         {
             let mut committed_offsets = self.view.committed_offsets.lock();
-            for (database, reader) in committed_offsets.take_changed() {
-                rows.reader(database, &reader, committed_offsets.reader(database, &reader));
+            for (scope, reader) in committed_offsets.take_changed() {
+                rows.reader(scope, &reader, committed_offsets.reader(scope, &reader));
             }
         }
         self.save_windows(&mut rows);

@@ -4,9 +4,9 @@
 //! coordinator has already accepted, even if it is not applied yet. Otherwise the new member would start too early, and
 //! its commits would move the offset back.
 
+use cluster::catalog::ScopeKey;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::DatabaseId;
 use tokio::sync::watch;
 
 /// The pending commits of a node. Clones share the same set.
@@ -20,15 +20,15 @@ struct OpenCommits {
 }
 
 /// Database, group, and a number that grows with each commit.
-type Commit = (DatabaseId, Arc<str>, u64);
+type Commit = (ScopeKey, Arc<str>, u64);
 
 /// A pending commit. Dropping this guard marks the commit as finished.
 pub(super) struct PendingCommit(PendingCommits, Commit);
 
 impl PendingCommits {
     /// Registers a commit. Call this before the commit is checked.
-    pub(super) fn begin(&self, database: DatabaseId, group: &Arc<str>) -> PendingCommit {
-        let mut commit = (database, group.clone(), 0);
+    pub(super) fn begin(&self, scope: ScopeKey, group: &Arc<str>) -> PendingCommit {
+        let mut commit = (scope, group.clone(), 0);
         self.0.send_if_modified(|open| {
             commit.2 = open.next;
             open.next += 1;
@@ -40,9 +40,9 @@ impl PendingCommits {
     }
 
     /// Waits until all commits of the group that are pending now have finished. Does not wait for later commits.
-    pub(super) async fn settled(&self, database: DatabaseId, group: &Arc<str>) {
-        let before = (database, group.clone(), self.0.borrow().next);
-        let all = (database, group.clone(), 0)..before;
+    pub(super) async fn settled(&self, scope: ScopeKey, group: &Arc<str>) {
+        let before = (scope, group.clone(), self.0.borrow().next);
+        let all = (scope, group.clone(), 0)..before;
         let is_settled = |open: &OpenCommits| open.commits.range(all.clone()).next().is_none();
         // The channel stays open, because `self` is a sender.
         let _ = self.0.subscribe().wait_for(is_settled).await;
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use futures::FutureExt;
 
-    const SHOP: DatabaseId = DatabaseId(1);
+    const SHOP: ScopeKey = ScopeKey(1);
 
     #[test]
     fn offset_fetch_waits_for_earlier_commits_only() {

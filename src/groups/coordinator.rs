@@ -277,10 +277,10 @@ impl Coordinator {
             durable.wait().await?;
             return Ok(GroupLookup::Live(result));
         }
-        let Some(database) = self.placement.storage(group_scope) else {
+        let Some(scope) = self.placement.storage(group_scope) else {
             return self.placement.term(group_scope).map(|_| GroupLookup::Stored(None));
         };
-        self.broker.committed_offsets.read_barrier(database).await?;
+        self.broker.committed_offsets.read_barrier(scope).await?;
         let metadata = self.stored_metadata(group_scope, &address.group);
         // Check the leadership again: a node that has given up its replica meanwhile would have found nothing.
         self.placement.term(group_scope)?;

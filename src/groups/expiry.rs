@@ -104,7 +104,7 @@ impl Coordinator {
         for batch in self
             .broker
             .committed_offsets
-            .local_readers(group_scope.storage_id(), is_old)
+            .local_readers(group_scope.key(), is_old)
             .chunks(BATCH_GROUPS)
         {
             join_all(batch.iter().cloned().map(delete))
@@ -140,11 +140,7 @@ impl Coordinator {
         may_delete: impl Fn(&ConsumerOffsets) -> bool,
     ) -> Result<bool, OffsetStoreError> {
         let name = reader_name(group);
-        let stored = self
-            .broker
-            .committed_offsets
-            .reader(group_scope.storage_id(), &name)
-            .await?;
+        let stored = self.broker.committed_offsets.reader(group_scope.key(), &name).await?;
         if !may_delete(&stored) {
             return Ok(false);
         }
@@ -160,7 +156,7 @@ impl Coordinator {
         match self
             .broker
             .committed_offsets
-            .change_in(term, group_scope.storage_id(), &name, changes)
+            .change_in(term, group_scope.key(), &name, changes)
             .await
         {
             Err(OffsetStoreError::Conflict) => return Ok(false),

@@ -70,10 +70,10 @@ impl Coordinator {
         self.placement.term(group_scope)?;
         self.coordinated_now(group_scope).await?;
         let select = |reader: &ConsumerOffsets| (reader.group.clone().unwrap_or_default(), !reader.members.is_empty());
-        let stored =
-            self.broker
-                .committed_offsets
-                .local_page(group_scope.storage_id(), &reader_name(from), most, select);
+        let stored = self
+            .broker
+            .committed_offsets
+            .local_page(group_scope.key(), &reader_name(from), most, select);
         let mut rows = BTreeMap::new();
         for (reader, (metadata, has_members)) in stored {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {

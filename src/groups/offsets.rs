@@ -47,9 +47,9 @@ impl Coordinator {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
-        let database = address.group_scope.storage_id();
+        let scope = address.group_scope.key();
         let term = self.coordinated(address.group_scope).await?;
-        let pending_commit = self.commits.begin(database, &address.group);
+        let pending_commit = self.commits.begin(scope, &address.group);
         self.check_commit(address, claim, &mut commits).await?;
         let now = self.broker.now_ms();
         let changes = commits.into_iter().map(|c| match c.offset {
@@ -73,10 +73,7 @@ impl Coordinator {
         // Run the change in its own task: it must finish, and stay pending until then, even if the client disconnects.
         let broker = self.broker.clone();
         let work = tokio::spawn(Origin::current().scope(async move {
-            let changed = broker
-                .committed_offsets
-                .change_in(term, database, &reader, changes)
-                .await;
+            let changed = broker.committed_offsets.change_in(term, scope, &reader, changes).await;
             drop(pending_commit);
             changed
         }));
@@ -109,21 +106,21 @@ impl Coordinator {
     /// The group's committed offsets, including all commits accepted before this call. Empty for an unknown group. If
     /// the offsets can't be read, returns an error, never an empty result.
     pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, CommittedOffset>, GroupError> {
-        let Some(database) = self.placement.storage(address.group_scope) else {
+        let Some(scope) = self.placement.storage(address.group_scope) else {
             return Ok(BTreeMap::new());
         };
-        self.commits.settled(database, &address.group).await;
+        self.commits.settled(scope, &address.group).await;
         let reader = reader_name(&address.group);
-        let committed_offsets = self.broker.committed_offsets.of_reader(database, &reader).await?;
+        let committed_offsets = self.broker.committed_offsets.of_reader(scope, &reader).await?;
         Ok(committed_offsets.into_iter().collect())
     }
 
     /// Applies `select` to the group's stored state in this node's replica. `None` if nothing is stored.
     fn local<T>(&self, address: &GroupAddress, select: impl FnOnce(&ConsumerOffsets) -> T) -> Option<T> {
-        let database = address.group_scope.storage_id();
+        let scope = address.group_scope.key();
         self.broker
             .committed_offsets
-            .local_reader(database, &reader_name(&address.group), select)
+            .local_reader(scope, &reader_name(&address.group), select)
     }
 
     /// Whether a commit without a member looks like a reset: the group has had members, or an offset moves back.
@@ -194,13 +191,13 @@ impl Coordinator {
         if is_unknown {
             return Err(GroupError::UnknownGroup);
         }
-        if let Some(database) = self.placement.storage(group_scope) {
+        if let Some(scope) = self.placement.storage(group_scope) {
             self.drop_queues(group_scope, &address.group, |_| true).await?;
             let name = reader_name(&address.group);
             let changes = vec![ReaderChange::DeleteAll];
             self.broker
                 .committed_offsets
-                .change_in(term, database, &name, changes)
+                .change_in(term, scope, &name, changes)
                 .await?;
         }
         Ok(())
@@ -219,11 +216,11 @@ impl Coordinator {
 
     /// Deletes the group's offsets in these partitions.
     pub async fn delete_offsets(&self, address: &GroupAddress, partitions: Vec<PartitionId>) -> Result<(), GroupError> {
-        let database = address.group_scope.storage_id();
+        let scope = address.group_scope.key();
         let term = self.coordinated(address.group_scope).await?;
         let changes = partitions.into_iter().map(ReaderChange::Delete).collect();
         let committed_offsets = &self.broker.committed_offsets;
         let reader = reader_name(&address.group);
-        Ok(committed_offsets.change_in(term, database, &reader, changes).await?)
+        Ok(committed_offsets.change_in(term, scope, &reader, changes).await?)
     }
 }

@@ -126,7 +126,7 @@ impl Coordinator {
         let stored =
             self.broker
                 .committed_offsets
-                .local_reader(row.group_scope.storage_id(), &reader_name(&row.group), select);
+                .local_reader(row.group_scope.key(), &reader_name(&row.group), select);
         let commits: Vec<Commit> = stored.unwrap_or_default();
 
         let snapshot = {

@@ -5,11 +5,10 @@
 
 use super::results::GroupError;
 use broker::Broker;
-use cluster::catalog::{Account, MAX_GROUP_ID, Scope};
+use cluster::catalog::{Account, MAX_GROUP_ID, Scope, ScopeKey};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::DatabaseId;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 /// Prefix of the reader names that stand for groups.
@@ -68,13 +67,13 @@ pub struct GroupPlacement {
 
 impl GroupPlacement {
     /// The id under which a group scope's groups are stored; `None` while they exist only in memory.
-    pub(super) fn storage(&self, group_scope: Scope) -> Option<DatabaseId> {
-        (self.coordinator_range(group_scope) != Some(SYSTEM_RANGE)).then(|| group_scope.storage_id())
+    pub(super) fn storage(&self, group_scope: Scope) -> Option<ScopeKey> {
+        (self.coordinator_range(group_scope) != Some(SYSTEM_RANGE)).then(|| group_scope.key())
     }
 
     /// The range whose leader coordinates the groups of a group scope.
     pub(super) fn coordinator_range(&self, group_scope: Scope) -> Option<RangeId> {
-        match self.broker.catalog().view().coordinator_range(group_scope.storage_id()) {
+        match self.broker.catalog().view().coordinator_range(group_scope.key()) {
             None if group_scope == Scope::Store => Some(SYSTEM_RANGE),
             range => range,
         }

@@ -63,7 +63,7 @@ impl Coordinator {
         for reader in self
             .broker
             .committed_offsets
-            .local_readers(group_scope.storage_id(), |reader| !reader.members.is_empty())
+            .local_readers(group_scope.key(), |reader| !reader.members.is_empty())
         {
             if let Some(group) = group_of_reader(&reader) {
                 self.load(&mut self.groups.lock(), &(group_scope, group.into()))?;
@@ -104,7 +104,7 @@ impl Coordinator {
             .coordinator_range(group_scope)
             .ok_or(GroupError::NotCoordinator)?;
         // Boxed, because this case is rare and would otherwise enlarge the future of every request.
-        if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(group_scope.storage_id())).await {
+        if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(group_scope.key())).await {
             let last = self.confirmation(&self.groups.lock(), group_scope);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
                 self.groups.lock().confirmed.remove(&range);

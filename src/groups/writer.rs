@@ -9,14 +9,13 @@ use super::placement::reader_name;
 use super::results::GroupError;
 use broker::{Broker, GroupMetadata, ReaderChange};
 use bytes::Bytes;
-use cluster::catalog::Account;
+use cluster::catalog::{Account, ScopeKey};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::MemberRow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::ids::DatabaseId;
 use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::sync::watch;
@@ -118,7 +117,7 @@ pub(super) struct GroupWriter {
 
 struct WriteTarget {
     broker: Arc<Broker>,
-    database: DatabaseId,
+    scope: ScopeKey,
     reader: String,
     term: u64,
 }
@@ -159,10 +158,10 @@ impl WriteQueue {
 }
 
 impl GroupWriter {
-    pub(super) fn new(broker: Arc<Broker>, database: DatabaseId, group: &str, term: u64) -> Self {
+    pub(super) fn new(broker: Arc<Broker>, scope: ScopeKey, group: &str, term: u64) -> Self {
         let target = WriteTarget {
             broker,
-            database,
+            scope,
             reader: reader_name(group),
             term,
         };
@@ -199,7 +198,7 @@ async fn run(target: Arc<WriteTarget>, queue: Weak<Mutex<WriteQueue>>) {
     let mut next = begin();
     while let Some(write) = next {
         let committed_offsets = &broker.committed_offsets;
-        let written = committed_offsets.change_in(target.term, target.database, reader, write.changes(broker));
+        let written = committed_offsets.change_in(target.term, target.scope, reader, write.changes(broker));
         next = match (written.await, queue.upgrade()) {
             (_, None) => None,
             (Ok(()), Some(queue)) => queue.lock().succeed(),

@@ -4,21 +4,21 @@
 use crate::review::Review;
 use crate::{MigrationService, PARALLEL_STEPS, Result, ended, not_stored, unavailable};
 use broker::{CommittedOffset, OffsetStoreError, ReaderChange};
-use cluster::catalog::Topic;
+use cluster::catalog::{ScopeKey, Topic};
 use consumer_groups::reader_name;
 use futures::future::{join_all, try_join_all};
 use migration_api::MigrationError;
 use record::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage::ids::{DatabaseId, PartitionId};
+use storage::ids::PartitionId;
 
 /// Committed offsets by reader and partition.
 type ReaderOffsets = BTreeMap<(String, PartitionId), CommittedOffset>;
 
 impl MigrationService {
     pub(crate) async fn store_offsets(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
-        let group_scope = review.group_scope.storage_id();
+        let group_scope = review.group_scope.key();
         let wanted = self.wanted_offsets(review, topics)?;
         let present = self.present_offsets(group_scope, topics).await?;
         // If the topics are still hidden, no client has committed any of the `present` offsets. The changes are
@@ -77,18 +77,14 @@ impl MigrationService {
 
     /// The store's committed offsets in these topics. A hidden topic has some only if an interrupted `Finish` stored
     /// them.
-    pub(crate) async fn present_offsets(
-        &self,
-        group_scope: DatabaseId,
-        topics: &[Arc<Topic>],
-    ) -> Result<ReaderOffsets> {
+    pub(crate) async fn present_offsets(&self, group_scope: ScopeKey, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
         let group_scopes = BTreeSet::from([group_scope]);
         let mut present = ReaderOffsets::new();
         for topics in topics.chunks(PARALLEL_STEPS) {
             let lists = join_all(
                 topics
                     .iter()
-                    .map(|topic| self.broker.committed_offsets.in_databases(&group_scopes, topic.id)),
+                    .map(|topic| self.broker.committed_offsets.in_scopes(&group_scopes, topic.id)),
             );
             for ((rows, error), topic) in lists.await.into_iter().zip(topics) {
                 if let Some(error) = error {

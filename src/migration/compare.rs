@@ -55,7 +55,7 @@ impl MigrationService {
             return Ok(Vec::new());
         };
         let group_scope = group_scope_for(state, &self.kafka.names, first.database);
-        let present = self.present_offsets(group_scope.storage_id(), &rows).await?;
+        let present = self.present_offsets(group_scope.key(), &rows).await?;
         let mut lines = Vec::new();
         for (group, committed_offsets) in &source.groups {
             for found in committed_offsets {

@@ -8,14 +8,14 @@ use super::pool::DEFAULT_REPLICAS;
 use crate::command::ScopeName;
 use crate::error::CatalogError;
 use crate::group_settings::{GroupSetting, GroupSettings, SettingValue};
-use crate::model::Scope;
-use storage::ids::{DatabaseId, RangeId};
+use crate::model::{Scope, ScopeKey};
+use storage::ids::RangeId;
 
 impl CatalogState {
-    /// The range that stores the groups and readers of the group scope with this [storage id](Scope::storage_id).
+    /// The range that stores the groups and readers of the group scope with this [scope key](Scope::key).
     /// `None` if the group scope is not declared, or if the store has no namespace.
-    pub fn coordinator_range(&self, storage_id: DatabaseId) -> Option<RangeId> {
-        match Scope::of_storage_id(storage_id) {
+    pub fn coordinator_range(&self, scope_key: ScopeKey) -> Option<RangeId> {
+        match scope_key.scope() {
             Scope::Store => self.store_coordinator(),
             group_scope => Some(self.namespace_by_id(self.namespace_of(group_scope)?)?.coordinator),
         }
@@ -51,10 +51,10 @@ impl CatalogState {
         }
     }
 
-    /// Whether the group scope with this storage id was dropped. False for a new scope that this state has not seen
+    /// Whether the group scope with this scope key was dropped. False for a new scope that this state has not seen
     /// yet.
-    pub fn was_scope_dropped(&self, storage_id: DatabaseId) -> bool {
-        let group_scope = Scope::of_storage_id(storage_id);
+    pub fn was_scope_dropped(&self, scope_key: ScopeKey) -> bool {
+        let group_scope = scope_key.scope();
         let was_declared = match group_scope {
             Scope::Store => true,
             Scope::Namespace(id) => id.0 < self.next.namespace,

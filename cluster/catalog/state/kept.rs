@@ -101,7 +101,7 @@ impl CatalogState {
             namespace: self.namespace_by_id(topic.namespace)?.clone(),
             database: self.database_by_id(topic.database)?.clone(),
             coordinators: group_scopes
-                .filter_map(|group_scope| self.coordinator_range(group_scope.storage_id()))
+                .filter_map(|group_scope| self.coordinator_range(group_scope.key()))
                 .collect(),
             charge: (account, bytes + row_bytes(&(&queues, &group_settings))),
             group_settings,

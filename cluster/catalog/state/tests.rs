@@ -197,7 +197,7 @@ fn the_settings_of_a_group_end_only_with_its_own_group_scope() {
     let mut s = with_database();
     let group_scopes: Vec<_> = s.scopes().collect();
     for group_scope in &group_scopes {
-        assert_eq!(Scope::of_storage_id(group_scope.storage_id()), *group_scope);
+        assert_eq!(group_scope.key().scope(), *group_scope);
         assert!(s.group_settings(*group_scope, "g").is_empty());
         let alter = CatalogCommand::AlterGroup {
             scope: s.name_of_scope(*group_scope).unwrap(),
@@ -219,10 +219,7 @@ fn the_settings_of_a_group_end_only_with_its_own_group_scope() {
             s.group_settings(group_scope, "g").is_empty(),
             group_scope != Scope::Store
         );
-        assert_eq!(
-            s.was_scope_dropped(group_scope.storage_id()),
-            group_scope != Scope::Store
-        );
+        assert_eq!(s.was_scope_dropped(group_scope.key()), group_scope != Scope::Store);
     }
     assert!(s.ranges().all(|row| row.is_empty()));
     assert_eq!(stored(&s), s);

@@ -6,9 +6,9 @@ use crate::error::{BackupError, Result};
 use crate::generated::{ClosedTopic, DroppedTopic, Manifest, PartitionLag};
 use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
-use cluster::catalog::{SavedRows, Topic};
+use cluster::catalog::{SavedRows, ScopeKey, Topic};
 use std::collections::BTreeSet;
-use storage::ids::{DatabaseId, TopicId};
+use storage::ids::TopicId;
 
 impl ClosedTopic {
     /// Whether this entry describes `topic`. A store that was set back to an old data directory reuses ids, so the uuid
@@ -88,7 +88,7 @@ impl RestorePoint {
                     saved.name
                 ))
             })?;
-            self.readers.insert((DatabaseId(saved.database), saved.name), reader);
+            self.readers.insert((ScopeKey(saved.database), saved.name), reader);
         }
         self.queue_starts
             .extend(closed.queue_starts.iter().map(|start| (start.target, start.offset)));

@@ -7,13 +7,14 @@ use crate::error::{Result, within};
 use crate::restore_point::{RestorePoint, SavedPartition};
 use broker::{CommittedOffset, ConsumerOffsets};
 use cluster::catalog::{
-    Account, CatalogState, DeadLetterTopic, GroupSettings, Queue, QueueKind, Restore, Scope, SettingValue, Topic,
+    Account, CatalogState, DeadLetterTopic, GroupSettings, Queue, QueueKind, Restore, Scope, ScopeKey, SettingValue,
+    Topic,
 };
 use consumer_groups::group_of_reader;
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::{DatabaseId, PartitionId, TopicId, UserId};
+use storage::ids::{PartitionId, TopicId, UserId};
 
 const PARALLEL_READERS: usize = 256;
 
@@ -32,8 +33,8 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestoreP
     let mut mapping = Mapping::new(&restore.topics, point, &catalog);
     mapping.is_whole_store = restore.spec.topic.is_none();
     let mut running = FuturesUnordered::new();
-    for ((saved_database, name), reader) in &point.readers {
-        let Some(database) = mapping.add_reader(*saved_database, name, reader) else {
+    for ((saved_scope, name), reader) in &point.readers {
+        let Some(scope) = mapping.add_reader(*saved_scope, name, reader) else {
             continue;
         };
         if running.len() == PARALLEL_READERS {
@@ -44,7 +45,7 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestoreP
         let stored = backup
             .broker
             .backup
-            .restore_offsets(database, name.clone(), account, committed_offsets);
+            .restore_offsets(scope, name.clone(), account, committed_offsets);
         running.push(within(COMMAND_TIMEOUT, name, stored));
     }
     running.try_collect::<()>().await?;
@@ -66,18 +67,18 @@ pub(crate) fn restored_readers(
     point: &RestorePoint,
     topic: (TopicId, TopicId),
     catalog: &CatalogState,
-) -> Vec<((DatabaseId, String), ConsumerOffsets)> {
+) -> Vec<((ScopeKey, String), ConsumerOffsets)> {
     let mut mapping = Mapping::new(&[topic], point, catalog);
     let mut readers = Vec::new();
-    for ((saved_database, name), saved) in &point.readers {
-        if let Some(database) = mapping.add_reader(*saved_database, name, saved) {
+    for ((saved_scope, name), saved) in &point.readers {
+        if let Some(scope) = mapping.add_reader(*saved_scope, name, saved) {
             let mut reader = saved.clone();
             reader.committed_offsets = mapping
                 .committed_offsets(name, saved, point.header.time_ms)
                 .into_iter()
                 .collect();
             reader.account = mapping.account(saved.account);
-            readers.push(((database, name.clone()), reader));
+            readers.push(((scope, name.clone()), reader));
         }
     }
     readers
@@ -91,10 +92,10 @@ pub(super) fn groups_in(
     catalog: &CatalogState,
 ) -> BTreeSet<(Scope, String)> {
     let mut groups = BTreeSet::new();
-    for ((database, name), reader) in &point.readers {
+    for ((scope, name), reader) in &point.readers {
         if let Some(group) = group_of_reader(name)
             && reader.committed_offsets.keys().any(|id| topics.contains(&id.topic))
-            && let Some(group_scope) = catalog.same_scope(&point.declarations, Scope::of_storage_id(*database))
+            && let Some(group_scope) = catalog.same_scope(&point.declarations, scope.scope())
         {
             groups.insert((group_scope, group.to_owned()));
         }
@@ -268,14 +269,14 @@ impl<'r> Mapping<'r> {
         }
     }
 
-    /// Returns the storage id of a reader's group scope. `None` if the reader is not restored.
-    fn add_reader(&mut self, saved_database: DatabaseId, name: &str, reader: &ConsumerOffsets) -> Option<DatabaseId> {
+    /// Returns the scope key of a reader's group scope. `None` if the reader is not restored.
+    fn add_reader(&mut self, saved_scope: ScopeKey, name: &str, reader: &ConsumerOffsets) -> Option<ScopeKey> {
         let topic = reader.committed_offsets.keys().find_map(|id| self.topic(id.topic))?;
         let group_scope = match group_of_reader(name) {
-            Some(group) => self.add_group(group, Scope::of_storage_id(saved_database), Some(topic))?,
+            Some(group) => self.add_group(group, saved_scope.scope(), Some(topic))?,
             None => Scope::Database(topic.now.database),
         };
-        Some(group_scope.storage_id())
+        Some(group_scope.key())
     }
 
     /// Restores the settings of a group, and returns its group scope.

@@ -9,20 +9,20 @@ use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
 use broker::queues::{Inspection, QueueError, QueuePartition};
-use cluster::catalog::{CatalogState, RestoreState, Topic};
+use cluster::catalog::{CatalogState, RestoreState, ScopeKey, Topic};
 use futures::future::{join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage::ids::{DatabaseId, RangeId, TopicId};
+use storage::ids::{RangeId, TopicId};
 use tokio::time::timeout;
 
 #[derive(Default)]
 pub(super) struct RoundOffsets {
     /// The readers that may have changed since the last complete round. A deleted reader is empty.
-    readers: BTreeMap<(DatabaseId, String), ConsumerOffsets>,
+    readers: BTreeMap<(ScopeKey, String), ConsumerOffsets>,
     /// The first unfinished offset of each queue partition; `None` if it could not be read.
     queues: Vec<(QueuePartition, Option<i64>)>,
-    /// The storage ids of the group scopes whose readers could not be read.
+    /// The scope keys of the group scopes whose readers could not be read.
     pub failed_group_scopes: Vec<u32>,
     pub problem: Option<String>,
 }
@@ -93,12 +93,7 @@ impl RoundOffsets {
         committed_offsets
     }
 
-    fn add_readers(
-        &mut self,
-        point: &RestorePoint,
-        group_scopes: &BTreeSet<DatabaseId>,
-        list: ReaderList,
-    ) -> Result<()> {
+    fn add_readers(&mut self, point: &RestorePoint, group_scopes: &BTreeSet<ScopeKey>, list: ReaderList) -> Result<()> {
         let mut readers = BTreeMap::new();
         if list.is_all {
             let saved = point
@@ -109,7 +104,7 @@ impl RoundOffsets {
         }
         for saved in list.readers {
             let reader = ConsumerOffsets::decode(&saved.row).map_err(BackupError::unavailable)?;
-            readers.insert((DatabaseId(saved.database), saved.name), reader);
+            readers.insert((ScopeKey(saved.database), saved.name), reader);
         }
         self.readers.extend(readers);
         Ok(())
@@ -117,7 +112,7 @@ impl RoundOffsets {
 
     /// Adds the committed offsets of a restored topic to the readers whose group scopes could not be read in this
     /// round.
-    pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((DatabaseId, String), ConsumerOffsets)>) {
+    pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((ScopeKey, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
             if self.failed_group_scopes.contains(&key.0.0) {
                 let saved = point.readers.get(&key).unwrap_or(&restored);
@@ -167,9 +162,9 @@ impl RoundOffsets {
                 true
             });
             if saved.map_or_else(|| !reader.is_empty(), |saved| *saved != reader) {
-                let (database, name) = key;
+                let (scope, name) = key;
                 changes.readers.push(SavedReader {
-                    database: database.0,
+                    database: scope.0,
                     name,
                     row: reader.encode().into(),
                 });
@@ -205,9 +200,9 @@ fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     topic.migrated_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 
-fn group_scopes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<DatabaseId>> {
-    let mut group_scopes: BTreeMap<RangeId, BTreeSet<DatabaseId>> = BTreeMap::new();
-    for group_scope in catalog.scopes().map(|group_scope| group_scope.storage_id()) {
+fn group_scopes_by_range(catalog: &CatalogState) -> BTreeMap<RangeId, BTreeSet<ScopeKey>> {
+    let mut group_scopes: BTreeMap<RangeId, BTreeSet<ScopeKey>> = BTreeMap::new();
+    for group_scope in catalog.scopes().map(|group_scope| group_scope.key()) {
         if let Some(range) = catalog.coordinator_range(group_scope) {
             group_scopes.entry(range).or_default().insert(group_scope);
         }
@@ -277,13 +272,13 @@ mod tests {
     use cluster::catalog::{KafkaSource, SavedCatalog};
     use storage::ids::PartitionId;
 
-    fn reader(group_scope: u32, topics: &[u64]) -> ((DatabaseId, String), ConsumerOffsets) {
+    fn reader(group_scope: u32, topics: &[u64]) -> ((ScopeKey, String), ConsumerOffsets) {
         let committed = |topic: &u64| (PartitionId::new(*topic, 0), CommittedOffset::default());
         let reader = ConsumerOffsets {
             committed_offsets: topics.iter().map(committed).collect(),
             ..ConsumerOffsets::default()
         };
-        ((DatabaseId(group_scope), "billing".to_owned()), reader)
+        ((ScopeKey(group_scope), "billing".to_owned()), reader)
     }
 
     #[test]

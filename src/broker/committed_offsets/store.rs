@@ -5,14 +5,14 @@ use crate::command::{OffsetChangeResult, RangeCommand, RangeResponse};
 use crate::committed_offsets::{ConsumerOffsets, OffsetTable};
 use crate::ranges::Ranges;
 use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
-use cluster::catalog::{Catalog, Topic};
+use cluster::catalog::{Catalog, ScopeKey, Topic};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
 use proto::{CommittedOffsetQuery, CommittedOffsetRow};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::{DatabaseId, PartitionId, RangeId, TopicId};
+use storage::ids::{PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
 
 /// A list of the committed offsets in a topic is cut off after the reader that makes it exceed this size. No response
@@ -21,7 +21,7 @@ const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the committed offsets of readers and consumer groups.
 ///
-/// For a group, `database` is the [storage id](cluster::catalog::Scope::storage_id) of its group scope.
+/// For a group, `scope` is the [scope key](cluster::catalog::Scope::key) of its group scope.
 pub struct OffsetStore {
     catalog: Catalog,
     ranges: Arc<Ranges>,
@@ -47,17 +47,17 @@ impl OffsetStore {
     /// topics are ignored.
     pub async fn change(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         reader: &str,
         changes: Vec<ReaderChange>,
     ) -> Result<(), OffsetStoreError> {
         if changes.is_empty() {
             return Ok(());
         }
-        let range = self.coordinator_range(database)?;
+        let range = self.coordinator_range(scope)?;
         let response = self
             .ranges
-            .propose(range, self.command(database, reader, changes, None))
+            .propose(range, self.command(scope, reader, changes, None))
             .await?;
         changed(&response)
     }
@@ -67,14 +67,14 @@ impl OffsetStore {
     pub async fn change_in(
         &self,
         term: u64,
-        database: DatabaseId,
+        scope: ScopeKey,
         reader: &str,
         changes: Vec<ReaderChange>,
     ) -> Result<(), OffsetStoreError> {
         if changes.is_empty() {
             return Ok(());
         }
-        let range = self.coordinator_range(database)?;
+        let range = self.coordinator_range(scope)?;
         let replica = self.ranges.get(range).filter(|replica| {
             let now = replica.leadership();
             now.serves_here && now.term == term
@@ -82,19 +82,13 @@ impl OffsetStore {
         let replica = replica.ok_or(ProposeError::NotLeader { range, leader: None })?;
         // The command names the term, because the leadership may be lost and won again before the command is in the
         // log.
-        let command = self.command(database, reader, changes, Some(term)).encode();
+        let command = self.command(scope, reader, changes, Some(term)).encode();
         changed(&replica.range.propose(Payload::head(command)).await?)
     }
 
-    fn command(
-        &self,
-        database: DatabaseId,
-        reader: &str,
-        changes: Vec<ReaderChange>,
-        term: Option<u64>,
-    ) -> RangeCommand {
+    fn command(&self, scope: ScopeKey, reader: &str, changes: Vec<ReaderChange>, term: Option<u64>) -> RangeCommand {
         RangeCommand::ChangeOffsets {
-            database,
+            scope,
             reader: reader.to_owned(),
             changes,
             max_bytes: self.max_bytes,
@@ -105,12 +99,12 @@ impl OffsetStore {
     /// All committed offsets of one reader.
     pub async fn of_reader(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         reader: &str,
     ) -> Result<Vec<(PartitionId, CommittedOffset)>, OffsetStoreError> {
         let query = CommittedOffsetQuery {
             reader: Some(reader.to_owned()),
-            ..self.query(database)?
+            ..self.query(scope)?
         };
         let rows = self.list_committed(query).await?.into_iter();
         let id = |row: &CommittedOffsetRow| PartitionId::new(row.topic, row.index);
@@ -119,22 +113,22 @@ impl OffsetStore {
 
     /// Everything that is stored about a reader. Fails with [`ProposeError::NotLeader`] unless this node leads the
     /// database's coordinator range.
-    pub async fn reader(&self, database: DatabaseId, name: &str) -> Result<ConsumerOffsets, OffsetStoreError> {
-        let find = |committed_offsets: &OffsetTable| committed_offsets.reader(database, name).cloned();
-        Ok(self.read_database(database, find).await?.unwrap_or_default())
+    pub async fn reader(&self, scope: ScopeKey, name: &str) -> Result<ConsumerOffsets, OffsetStoreError> {
+        let find = |committed_offsets: &OffsetTable| committed_offsets.reader(scope, name).cloned();
+        Ok(self.read_scope(scope, find).await?.unwrap_or_default())
     }
 
     /// Lists up to `most` readers of a database whose names are at least `from`, each with the result of `select`.
     /// Reads this node's replica.
     pub fn local_page<T>(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         from: &str,
         most: usize,
         select: fn(&ConsumerOffsets) -> T,
     ) -> Vec<(String, T)> {
-        let page = self.read_local(database, |committed_offsets| {
-            let readers = committed_offsets.readers_from(database, from).take(most);
+        let page = self.read_local(scope, |committed_offsets| {
+            let readers = committed_offsets.readers_from(scope, from).take(most);
             Some(readers.map(|(name, reader)| (name.clone(), select(reader))).collect())
         });
         page.unwrap_or_default()
@@ -142,17 +136,15 @@ impl OffsetStore {
 
     /// Confirms that this node leads the database's coordinator range, and waits until it has applied every entry
     /// committed before the call. Waits briefly for a range that is starting.
-    pub async fn read_barrier(&self, database: DatabaseId) -> Result<(), OffsetStoreError> {
-        self.read_database(database, |_| ()).await
+    pub async fn read_barrier(&self, scope: ScopeKey) -> Result<(), OffsetStoreError> {
+        self.read_scope(scope, |_| ()).await
     }
 
     /// The names of the database's readers for which `matches` is true, in this node's replica of the coordinator
     /// range.
-    pub fn local_readers(&self, database: DatabaseId, matches: impl Fn(&ConsumerOffsets) -> bool) -> Vec<String> {
-        let names = self.read_local(database, |committed_offsets| {
-            let readers = committed_offsets
-                .readers(database)
-                .filter(|(_, reader)| matches(reader));
+    pub fn local_readers(&self, scope: ScopeKey, matches: impl Fn(&ConsumerOffsets) -> bool) -> Vec<String> {
+        let names = self.read_local(scope, |committed_offsets| {
+            let readers = committed_offsets.readers(scope).filter(|(_, reader)| matches(reader));
             Some(readers.map(|(name, _)| name.clone()).collect())
         });
         names.unwrap_or_default()
@@ -162,33 +154,33 @@ impl OffsetStore {
     /// no such reader.
     pub fn local_reader<T>(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         name: &str,
         select: impl FnOnce(&ConsumerOffsets) -> T,
     ) -> Option<T> {
-        self.read_local(database, |committed_offsets| {
-            committed_offsets.reader(database, name).map(select)
+        self.read_local(scope, |committed_offsets| {
+            committed_offsets.reader(scope, name).map(select)
         })
     }
 
     /// Reads this node's replica of a database's coordinator range, without a read barrier. Returns `None` if the node
     /// has no such replica.
-    fn read_local<T>(&self, database: DatabaseId, read: impl FnOnce(&OffsetTable) -> Option<T>) -> Option<T> {
-        let replica = self.ranges.get(self.coordinator_range(database).ok()?)?;
+    fn read_local<T>(&self, scope: ScopeKey, read: impl FnOnce(&OffsetTable) -> Option<T>) -> Option<T> {
+        let replica = self.ranges.get(self.coordinator_range(scope).ok()?)?;
         read(&replica.view.committed_offsets.lock())
     }
 
     /// The readers in all coordinator ranges that this node leads.
-    pub fn led_readers(&self) -> BTreeSet<(DatabaseId, String)> {
+    pub fn led_readers(&self) -> BTreeSet<(ScopeKey, String)> {
         let led = self.ranges.led_here().into_iter();
         led.flat_map(|(_, replica)| replica.view.committed_offsets.lock().all())
             .collect()
     }
 
     /// The committed offsets of a reader from [`Self::led_readers`], without commits that are still in flight.
-    pub fn led_offsets(&self, database: DatabaseId, reader: &str) -> Vec<(PartitionId, Offset)> {
-        let offsets = self.read_local(database, |committed_offsets| {
-            let own = committed_offsets.reader(database, reader)?.committed_offsets.iter();
+    pub fn led_offsets(&self, scope: ScopeKey, reader: &str) -> Vec<(PartitionId, Offset)> {
+        let offsets = self.read_local(scope, |committed_offsets| {
+            let own = committed_offsets.reader(scope, reader)?.committed_offsets.iter();
             Some(own.map(|(id, committed)| (*id, Offset(committed.offset))).collect())
         });
         offsets.unwrap_or_default()
@@ -198,7 +190,7 @@ impl OffsetStore {
     pub async fn in_topic(&self, topic: &Topic) -> Result<Vec<(String, u32, CommittedOffset)>, OffsetStoreError> {
         let query = CommittedOffsetQuery {
             topic: Some(topic.id.0),
-            ..self.query(topic.database)?
+            ..self.query(topic.database.into())?
         };
         let rows = self.list_committed(query).await?.into_iter();
         Ok(rows
@@ -211,14 +203,14 @@ impl OffsetStore {
     /// a request fails, the list is incomplete, and the error is returned with it.
     ///
     /// Most readers belong to the topic's database, but a Kafka group may also read topics of other databases.
-    pub async fn in_databases(
+    pub async fn in_scopes(
         &self,
-        databases: &BTreeSet<DatabaseId>,
+        scopes: &BTreeSet<ScopeKey>,
         topic: TopicId,
     ) -> (Vec<StoredOffset>, Option<OffsetStoreError>) {
         let coordinator_ranges: BTreeSet<RangeId> = {
             let view = self.catalog.view();
-            databases.iter().filter_map(|id| view.coordinator_range(*id)).collect()
+            scopes.iter().filter_map(|id| view.coordinator_range(*id)).collect()
         };
         let lists = coordinator_ranges.into_iter().map(|range| {
             self.list_committed(CommittedOffsetQuery {
@@ -233,7 +225,7 @@ impl OffsetStore {
             match kept {
                 Ok(kept) => {
                     let kept = kept.into_iter().map(stored);
-                    all.extend(kept.filter(|(database, ..)| databases.contains(database)));
+                    all.extend(kept.filter(|(scope, ..)| scopes.contains(scope)));
                 }
                 Err(error) => missed = Some(error),
             }
@@ -241,18 +233,18 @@ impl OffsetStore {
         (all, missed)
     }
 
-    fn coordinator_range(&self, database: DatabaseId) -> Result<RangeId, OffsetStoreError> {
+    fn coordinator_range(&self, scope: ScopeKey) -> Result<RangeId, OffsetStoreError> {
         self.catalog
             .view()
-            .coordinator_range(database)
+            .coordinator_range(scope)
             .ok_or(OffsetStoreError::NoDatabase)
     }
 
     /// A query for the readers of a database.
-    fn query(&self, database: DatabaseId) -> Result<CommittedOffsetQuery, OffsetStoreError> {
+    fn query(&self, scope: ScopeKey) -> Result<CommittedOffsetQuery, OffsetStoreError> {
         Ok(CommittedOffsetQuery {
-            range: self.coordinator_range(database)?.0,
-            database: Some(database.0),
+            range: self.coordinator_range(scope)?.0,
+            database: Some(scope.0),
             ..CommittedOffsetQuery::default()
         })
     }
@@ -278,12 +270,12 @@ impl OffsetStore {
     }
 
     /// Reads from a database's coordinator range, if this node leads it. Waits briefly for a range that is starting.
-    async fn read_database<T>(
+    async fn read_scope<T>(
         &self,
-        database: DatabaseId,
+        scope: ScopeKey,
         read: impl FnOnce(&OffsetTable) -> T,
     ) -> Result<T, OffsetStoreError> {
-        let range = self.coordinator_range(database)?;
+        let range = self.coordinator_range(scope)?;
         self.ranges.wait_for_local_leadership(range).await?;
         self.read_led(range, read).await
     }
@@ -303,24 +295,24 @@ impl OffsetStore {
 }
 
 fn select(committed_offsets: &OffsetTable, query: &CommittedOffsetQuery) -> Vec<CommittedOffsetRow> {
-    let database = DatabaseId(query.database.unwrap_or_default());
-    let row = |database: DatabaseId, reader, id: PartitionId, committed| CommittedOffsetRow {
-        database: database.0,
+    let scope = ScopeKey(query.database.unwrap_or_default());
+    let row = |scope: ScopeKey, reader, id: PartitionId, committed| CommittedOffsetRow {
+        database: scope.0,
         reader,
         topic: id.topic.0,
         index: id.index,
         committed: Some(committed),
     };
     if let (Some(reader), None) = (&query.reader, query.topic) {
-        let own = committed_offsets.of(database, reader).into_iter();
-        return own.map(|(id, at)| row(database, String::new(), id, at)).collect();
+        let own = committed_offsets.of(scope, reader).into_iter();
+        return own.map(|(id, at)| row(scope, String::new(), id, at)).collect();
     }
     let topic = TopicId(query.topic.unwrap_or_default());
     let mut rows = Vec::new();
     let mut bytes = 0;
     for of in committed_offsets
-        .databases()
-        .filter(|of| query.database.is_none() || *of == database)
+        .scopes()
+        .filter(|of| query.database.is_none() || *of == scope)
     {
         for (name, reader) in committed_offsets.readers(of) {
             for (id, committed) in reader.in_topic(topic) {
@@ -337,7 +329,7 @@ fn select(committed_offsets: &OffsetTable, query: &CommittedOffsetQuery) -> Vec<
 
 fn stored(row: CommittedOffsetRow) -> StoredOffset {
     let committed = row.committed.unwrap_or_default();
-    (DatabaseId(row.database), row.reader, row.index, committed)
+    (ScopeKey(row.database), row.reader, row.index, committed)
 }
 
 pub(crate) fn changed(response: &[u8]) -> Result<(), OffsetStoreError> {

@@ -29,16 +29,13 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
             need(SpaceUse::Deletion)
         }
         Some(RangeCommand::ChangeOffsets {
-            database,
-            reader,
-            changes,
-            ..
+            scope, reader, changes, ..
         }) => {
             let committed_offsets = view.committed_offsets.lock();
-            let grows = committed_offsets.would_grow(database, &reader, &changes);
+            let grows = committed_offsets.would_grow(scope, &reader, &changes);
             SpaceNeed {
                 purpose: if grows { SpaceUse::Growth } else { SpaceUse::Update },
-                bytes: command.size() as u64 + committed_offsets.rewritten_bytes(database, &reader),
+                bytes: command.size() as u64 + committed_offsets.rewritten_bytes(scope, &reader),
             }
         }
     }

@@ -5,13 +5,12 @@ use crate::ReaderChange;
 use crate::command::RangeCommand;
 use crate::committed_offsets::OffsetTable;
 use crate::ranges::{Ranges, partitions_of};
-use cluster::catalog::{Catalog, CatalogState, Topic};
+use cluster::catalog::{Catalog, CatalogState, ScopeKey, Topic};
 use futures::future::join_all;
 use partition_log::{Logs, Offset, PartitionLog};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
-use storage::ids::DatabaseId;
 use storage::ids::{PartitionId, RangeId};
 use tokio::time::MissedTickBehavior;
 
@@ -65,7 +64,7 @@ impl Retention {
             join_all(
                 abandoned
                     .into_iter()
-                    .map(|(database, reader)| self.delete_reader(range, database, reader)),
+                    .map(|(scope, reader)| self.delete_reader(range, scope, reader)),
             )
             .await;
             if self.expired(range, now_ms).await.is_empty() {
@@ -85,10 +84,10 @@ impl Retention {
         }
     }
 
-    async fn delete_reader(&self, range: RangeId, database: DatabaseId, reader: String) {
+    async fn delete_reader(&self, range: RangeId, scope: ScopeKey, reader: String) {
         for change in [ReaderChange::DeleteMembers, ReaderChange::DeleteAll] {
             let command = RangeCommand::ChangeOffsets {
-                database,
+                scope,
                 reader: reader.clone(),
                 changes: vec![change],
                 max_bytes: 0,
@@ -112,20 +111,20 @@ impl Retention {
 
 /// Up to `MAX_DELETED_READERS` groups whose group scopes were dropped. Groups with committed offsets that the backup
 /// still needs are left out.
-fn abandoned_readers(catalog: &CatalogState, committed_offsets: &OffsetTable) -> Vec<(DatabaseId, String)> {
+fn abandoned_readers(catalog: &CatalogState, committed_offsets: &OffsetTable) -> Vec<(ScopeKey, String)> {
     let ended = committed_offsets
-        .databases()
-        .filter(|database| catalog.was_scope_dropped(*database));
-    let readers = ended.flat_map(|database| {
+        .scopes()
+        .filter(|scope| catalog.was_scope_dropped(*scope));
+    let readers = ended.flat_map(|scope| {
         committed_offsets
-            .readers(database)
+            .readers(scope)
             .filter(|(_, reader)| {
                 reader
                     .committed_offsets
                     .keys()
                     .all(|id| catalog.kept_topic(id.topic).is_none())
             })
-            .map(move |(name, _)| (database, name.clone()))
+            .map(move |(name, _)| (scope, name.clone()))
     });
     readers.take(MAX_DELETED_READERS).collect()
 }

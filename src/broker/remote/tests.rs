@@ -7,13 +7,13 @@ use crate::testing::spread::SpreadCluster;
 use crate::testing::store::{batch_at, content};
 use crate::{CommittedOffset, PartitionOffsets, ReaderChange};
 use bytes::Bytes;
+use cluster::catalog::ScopeKey;
 use messages::{decode, encode};
 use partition_log::{Offset, ReadError, Slice};
 use proptest::prelude::*;
 use proto::RecordFetch;
 use proto::offset_query::Find;
 use record::BatchHeader;
-use storage::ids::DatabaseId;
 
 fn from(offset: Offset) -> FetchFrom {
     FetchFrom {
@@ -305,39 +305,33 @@ async fn committed_offsets_are_the_same_from_every_member() {
         index: 1,
     };
     let change = vec![ReaderChange::Set(id, committed.clone())];
-    let database = topic.database;
+    let scope = ScopeKey::from(topic.database);
     trio.get(3)
         .broker
         .committed_offsets
-        .change(database, "r", change)
+        .change(scope, "r", change)
         .await
         .unwrap();
     let mut leaders = 0;
     for member in [1, 2, 3].map(|id| &trio.get(id).broker) {
-        let committed_offsets = member.committed_offsets.of_reader(database, "r").await.unwrap();
+        let committed_offsets = member.committed_offsets.of_reader(scope, "r").await.unwrap();
         assert_eq!(committed_offsets, [(id, committed.clone())]);
-        assert_eq!(
-            member.committed_offsets.of_reader(database, "nobody").await.unwrap(),
-            []
-        );
+        assert_eq!(member.committed_offsets.of_reader(scope, "nobody").await.unwrap(), []);
         // Only the leader of the coordinator range has a barrier.
-        if member.committed_offsets.read_barrier(database).await.is_ok() {
-            assert_eq!(member.committed_offsets.local_readers(database, |_| true), ["r"]);
+        if member.committed_offsets.read_barrier(scope).await.is_ok() {
+            assert_eq!(member.committed_offsets.local_readers(scope, |_| true), ["r"]);
             leaders += 1;
         }
         let all = member.committed_offsets.in_topic(&topic).await.unwrap();
         assert_eq!(all, [("r".to_owned(), 1, committed.clone())]);
-        let (kept, missed) = member
-            .committed_offsets
-            .in_databases(&[database].into(), topic.id)
-            .await;
+        let (kept, missed) = member.committed_offsets.in_scopes(&[scope].into(), topic.id).await;
         assert_eq!(
             (kept, missed),
-            (vec![(database, "r".to_owned(), 1, committed.clone())], None)
+            (vec![(scope, "r".to_owned(), 1, committed.clone())], None)
         );
         let (others, _) = member
             .committed_offsets
-            .in_databases(&[DatabaseId(99)].into(), topic.id)
+            .in_scopes(&[ScopeKey(99)].into(), topic.id)
             .await;
         assert_eq!(others, []);
     }

@@ -6,6 +6,7 @@ use crate::{
     AccessError, AppendError, BrokerConfig, CommittedOffset, DeleteError, OffsetQuery, OffsetStoreError,
     PartitionQuery, ReaderChange,
 };
+use cluster::catalog::ScopeKey;
 use cluster::catalog::{CatalogError, CatalogFailure, Requester, Topic, TopicSpec};
 use cluster::raft::ProposeError;
 use futures::FutureExt;
@@ -17,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::clock::own_ms;
 use storage::fs::MemoryFs;
-use storage::ids::{DatabaseId, PartitionId, UserId};
+use storage::ids::{PartitionId, UserId};
 
 /// Runs `query` on the topic's first partition, and returns the offset, timestamp and leader epoch of the match.
 fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset, i64, i32)> {
@@ -449,28 +450,25 @@ async fn committed_offsets_are_kept_per_reader_and_survive() {
     ];
     broker
         .committed_offsets
-        .change(topic.database, "kafka:billing", set.clone())
+        .change(topic.database.into(), "kafka:billing", set.clone())
         .await
         .unwrap();
     let moved = broker
         .committed_offsets
-        .change(topic.database, "kafka:billing", set)
+        .change(topic.database.into(), "kafka:billing", set)
         .await;
     assert_eq!(moved, Err(OffsetStoreError::Conflict));
     let readers = broker
         .committed_offsets
-        .local_page(topic.database, "", 10, |reader| reader.group.clone());
+        .local_page(topic.database.into(), "", 10, |reader| reader.group.clone());
     assert_eq!(readers, [("kafka:billing".to_owned(), None)]);
-    let nowhere = broker
-        .committed_offsets
-        .of_reader(DatabaseId(99), "kafka:billing")
-        .await;
+    let nowhere = broker.committed_offsets.of_reader(ScopeKey(99), "kafka:billing").await;
     assert_eq!(nowhere, Err(OffsetStoreError::NoDatabase));
     let store = store.crash().await;
     let found = store
         .broker
         .committed_offsets
-        .of_reader(topic.database, "kafka:billing")
+        .of_reader(topic.database.into(), "kafka:billing")
         .await
         .unwrap();
     assert_eq!(found, [(id(0), committed(3)), (id(1), committed(4))]);
@@ -480,7 +478,7 @@ async fn committed_offsets_are_kept_per_reader_and_survive() {
         store
             .broker
             .committed_offsets
-            .of_reader(topic.database, "other")
+            .of_reader(topic.database.into(), "other")
             .await
             .unwrap(),
         []
@@ -499,7 +497,7 @@ async fn a_dropped_topic_is_gone_with_data_and_committed_offsets() {
         [&topic, &kept].map(|t| ReaderChange::Set(PartitionId { topic: t.id, index: 0 }, committed(1)));
     broker
         .committed_offsets
-        .change(topic.database, "r", committed_offsets.to_vec())
+        .change(topic.database.into(), "r", committed_offsets.to_vec())
         .await
         .unwrap();
     let dropped_user = Requester::User {
@@ -513,7 +511,11 @@ async fn a_dropped_topic_is_gone_with_data_and_committed_offsets() {
     for response in broker.appender.append(late).await.await {
         assert_eq!(response, Err(AppendError::Gone));
     }
-    let left = broker.committed_offsets.of_reader(topic.database, "r").await.unwrap();
+    let left = broker
+        .committed_offsets
+        .of_reader(topic.database.into(), "r")
+        .await
+        .unwrap();
     assert_eq!(left.iter().map(|(id, _)| id.topic).collect::<Vec<_>>(), [kept.id]);
     assert!(broker.deleter.drop_topic(topic, None).await.is_err(), "it is not there");
 }
@@ -534,7 +536,7 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
     store
         .broker
         .committed_offsets
-        .change(topic.database, "r", set)
+        .change(topic.database.into(), "r", set)
         .await
         .unwrap();
     // Drop only the catalog row.
@@ -550,7 +552,7 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
         store
             .broker
             .committed_offsets
-            .of_reader(topic.database, "r")
+            .of_reader(topic.database.into(), "r")
             .await
             .unwrap(),
         []

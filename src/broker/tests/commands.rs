@@ -3,10 +3,11 @@
 use crate::command::OffsetChangeResult::{Changed, Conflict, NoCapacity};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use crate::{CommittedOffset, GroupMetadata, ReaderChange};
+use cluster::catalog::ScopeKey;
 use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use storage::ids::{DatabaseId, PartitionId, TopicId};
+use storage::ids::{PartitionId, TopicId};
 
 fn partition() -> impl Strategy<Value = PartitionId> {
     any::<(u64, u32)>().prop_map(|(topic, index)| PartitionId {
@@ -76,13 +77,13 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             }
         ),
         vec((partition(), any::<i64>().prop_map(Offset)), 0..20).prop_map(RangeCommand::TrimLogStart),
-        (any::<u32>(), "\\PC{0,40}", vec(change(), 0..20)).prop_map(|(database, reader, changes)| {
+        (any::<u32>(), "\\PC{0,40}", vec(change(), 0..20)).prop_map(|(scope, reader, changes)| {
             RangeCommand::ChangeOffsets {
                 term: None,
-                database: DatabaseId(database),
+                scope: ScopeKey(scope),
                 reader,
                 changes,
-                max_bytes: database.into(),
+                max_bytes: scope.into(),
             }
         }),
         any::<u64>().prop_map(|topic| RangeCommand::DropTopic(TopicId(topic))),

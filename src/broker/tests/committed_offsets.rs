@@ -3,10 +3,11 @@
 use crate::command::OffsetChangeResult::Changed;
 use crate::committed_offsets::OffsetTable;
 use crate::{CommittedOffset, ConsumerOffsets, GroupMetadata, ReaderChange};
+use cluster::catalog::ScopeKey;
 use partition_log::Offset;
-use storage::ids::{DatabaseId, PartitionId, TopicId};
+use storage::ids::{PartitionId, TopicId};
 
-const DATABASE: DatabaseId = DatabaseId(1);
+const SCOPE: ScopeKey = ScopeKey(1);
 
 fn partition(topic: u64, index: u32) -> PartitionId {
     PartitionId {
@@ -43,14 +44,14 @@ fn group(generation: i32) -> GroupMetadata {
 }
 
 fn offsets(committed_offsets: &OffsetTable, reader: &str) -> Vec<(u64, u32, i64)> {
-    let of = committed_offsets.of(DATABASE, reader).into_iter();
+    let of = committed_offsets.of(SCOPE, reader).into_iter();
     of.map(|(id, p)| (id.topic.0, id.index, p.offset)).collect()
 }
 
 #[test]
 fn a_condition_that_fails_leaves_everything_as_it_was() {
     let mut committed_offsets = OffsetTable::default();
-    let mut change = |changes| committed_offsets.change(DATABASE, "r", changes, u64::MAX, |_| false) == Changed;
+    let mut change = |changes| committed_offsets.change(SCOPE, "r", changes, u64::MAX, |_| false) == Changed;
     assert!(change(vec![set_if(1, 0, None, 5)]));
     assert!(!change(vec![set_if(1, 0, None, 6)]), "somebody was there");
     assert!(!change(vec![set(1, 1, 9), set_if(1, 0, Some(4), 6)]));
@@ -64,17 +65,17 @@ fn changes_are_applied_in_order() {
     let mut committed_offsets = OffsetTable::default();
     let changes = vec![set(1, 0, 5), ReaderChange::DeleteAll, set(1, 1, 6), set(1, 1, 7)];
     assert_eq!(
-        committed_offsets.change(DATABASE, "r", changes, u64::MAX, |_| false),
+        committed_offsets.change(SCOPE, "r", changes, u64::MAX, |_| false),
         Changed
     );
     assert_eq!(offsets(&committed_offsets, "r"), [(1, 1, 7)]);
     let delete = vec![ReaderChange::Delete(partition(1, 1))];
     assert_eq!(
-        committed_offsets.change(DATABASE, "r", delete, u64::MAX, |_| false),
+        committed_offsets.change(SCOPE, "r", delete, u64::MAX, |_| false),
         Changed
     );
     assert!(
-        committed_offsets.readers(DATABASE).next().is_none(),
+        committed_offsets.readers(SCOPE).next().is_none(),
         "a reader without positions is none"
     );
 }
@@ -82,7 +83,7 @@ fn changes_are_applied_in_order() {
 #[test]
 fn a_groups_metadata_changes_only_from_the_expected_generation() {
     let mut committed_offsets = OffsetTable::default();
-    let mut change = |changes| committed_offsets.change(DATABASE, "g", changes, u64::MAX, |_| false) == Changed;
+    let mut change = |changes| committed_offsets.change(SCOPE, "g", changes, u64::MAX, |_| false) == Changed;
     assert!(!change(vec![ReaderChange::SetGroupIf(0, group(1))]), "there is none");
     assert!(change(vec![ReaderChange::SetGroup(group(4)), set(1, 0, 5)]));
     assert!(!change(vec![
@@ -90,30 +91,30 @@ fn a_groups_metadata_changes_only_from_the_expected_generation() {
         ReaderChange::DeleteAll
     ]));
     assert!(change(vec![ReaderChange::SetGroupIf(4, group(5))]));
-    let stored = committed_offsets.reader(DATABASE, "g").unwrap();
+    let stored = committed_offsets.reader(SCOPE, "g").unwrap();
     assert_eq!(stored.group, Some(group(5)));
     assert_eq!((stored.committed_offsets.len(), stored.active_ms()), (1, 9));
-    let mut change = |changes| committed_offsets.change(DATABASE, "g", changes, u64::MAX, |_| false) == Changed;
+    let mut change = |changes| committed_offsets.change(SCOPE, "g", changes, u64::MAX, |_| false) == Changed;
     assert!(change(vec![ReaderChange::Delete(partition(1, 0))]));
     assert!(change(vec![ReaderChange::DeleteGroup]));
-    assert!(committed_offsets.reader(DATABASE, "g").is_none());
+    assert!(committed_offsets.reader(SCOPE, "g").is_none());
 }
 
 #[test]
 fn dropping_a_topic_removes_its_committed_offsets_for_good() {
     let mut committed_offsets = OffsetTable::default();
-    committed_offsets.change(DATABASE, "both", vec![set(1, 0, 5), set(2, 0, 6)], u64::MAX, |_| false);
-    committed_offsets.change(DATABASE, "one", vec![set(1, 0, 5)], u64::MAX, |_| false);
+    committed_offsets.change(SCOPE, "both", vec![set(1, 0, 5), set(2, 0, 6)], u64::MAX, |_| false);
+    committed_offsets.change(SCOPE, "one", vec![set(1, 0, 5)], u64::MAX, |_| false);
     committed_offsets.take_changed();
     committed_offsets.drop_topic(TopicId(1));
     assert_eq!(offsets(&committed_offsets, "both"), [(2, 0, 6)]);
-    let readers: Vec<_> = committed_offsets.readers(DATABASE).map(|(name, _)| name).collect();
+    let readers: Vec<_> = committed_offsets.readers(SCOPE).map(|(name, _)| name).collect();
     assert_eq!(readers, ["both"]);
     assert_eq!(committed_offsets.topics(), [TopicId(2)].into());
     let changed = committed_offsets.take_changed();
-    assert_eq!(changed, [(DATABASE, "both".to_owned()), (DATABASE, "one".to_owned())]);
+    assert_eq!(changed, [(SCOPE, "both".to_owned()), (SCOPE, "one".to_owned())]);
     assert_eq!(
-        committed_offsets.change(DATABASE, "late", vec![set(1, 0, 5)], u64::MAX, |t| t == TopicId(1)),
+        committed_offsets.change(SCOPE, "late", vec![set(1, 0, 5)], u64::MAX, |t| t == TopicId(1)),
         Changed
     );
     assert_eq!(offsets(&committed_offsets, "late"), []);
@@ -123,15 +124,15 @@ fn dropping_a_topic_removes_its_committed_offsets_for_good() {
 fn readers_are_separate_by_database_and_found_by_topic() {
     let mut committed_offsets = OffsetTable::default();
     committed_offsets.change(
-        DATABASE,
+        SCOPE,
         "a",
         vec![set(1, 0, 5), set(1, 7, 6), set(2, 0, 7)],
         u64::MAX,
         |_| false,
     );
-    committed_offsets.change(DATABASE, "b", vec![set(1, 0, 8)], u64::MAX, |_| false);
-    committed_offsets.change(DatabaseId(2), "a", vec![set(1, 0, 9)], u64::MAX, |_| false);
-    let readers = committed_offsets.readers(DATABASE);
+    committed_offsets.change(SCOPE, "b", vec![set(1, 0, 8)], u64::MAX, |_| false);
+    committed_offsets.change(ScopeKey(2), "a", vec![set(1, 0, 9)], u64::MAX, |_| false);
+    let readers = committed_offsets.readers(SCOPE);
     let found: Vec<_> = readers
         .flat_map(|(name, reader)| {
             reader
@@ -142,27 +143,25 @@ fn readers_are_separate_by_database_and_found_by_topic() {
     assert_eq!(found, [("a", 0, 5), ("a", 7, 6), ("b", 0, 8)]);
 }
 
-fn encoded(committed_offsets: &OffsetTable, database: DatabaseId, reader: &str) -> Option<Vec<u8>> {
-    committed_offsets.reader(database, reader).map(ConsumerOffsets::encode)
+fn encoded(committed_offsets: &OffsetTable, scope: ScopeKey, reader: &str) -> Option<Vec<u8>> {
+    committed_offsets.reader(scope, reader).map(ConsumerOffsets::encode)
 }
 
 #[test]
 fn changed_readers_are_reported_once_and_can_be_restored() {
     let mut committed_offsets = OffsetTable::default();
-    committed_offsets.change(DATABASE, "a", vec![set(1, 0, 5), set(2, 3, 6)], u64::MAX, |_| false);
-    committed_offsets.change(DATABASE, "b", vec![set(1, 0, 5)], u64::MAX, |_| false);
-    committed_offsets.change(DATABASE, "b", vec![ReaderChange::DeleteAll], u64::MAX, |_| false);
-    committed_offsets.change(DATABASE, "g", vec![ReaderChange::SetGroup(group(4))], u64::MAX, |_| {
-        false
-    });
+    committed_offsets.change(SCOPE, "a", vec![set(1, 0, 5), set(2, 3, 6)], u64::MAX, |_| false);
+    committed_offsets.change(SCOPE, "b", vec![set(1, 0, 5)], u64::MAX, |_| false);
+    committed_offsets.change(SCOPE, "b", vec![ReaderChange::DeleteAll], u64::MAX, |_| false);
+    committed_offsets.change(SCOPE, "g", vec![ReaderChange::SetGroup(group(4))], u64::MAX, |_| false);
     let mut restored = OffsetTable::default();
-    for (database, reader) in committed_offsets.take_changed() {
-        if let Some(encoded) = encoded(&committed_offsets, database, &reader) {
-            restored.restore(database, reader, ConsumerOffsets::decode(&encoded).unwrap());
+    for (scope, reader) in committed_offsets.take_changed() {
+        if let Some(encoded) = encoded(&committed_offsets, scope, &reader) {
+            restored.restore(scope, reader, ConsumerOffsets::decode(&encoded).unwrap());
         }
     }
     assert_eq!(restored, committed_offsets);
     assert!(committed_offsets.take_changed().is_empty());
-    let encoded = encoded(&committed_offsets, DATABASE, "a").unwrap();
+    let encoded = encoded(&committed_offsets, SCOPE, "a").unwrap();
     assert!(ConsumerOffsets::decode(&encoded[..encoded.len() - 1]).is_err());
 }

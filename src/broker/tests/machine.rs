@@ -14,6 +14,7 @@ use crate::reads::wakeups::Wakeups;
 use crate::snapshot::BatchSource;
 use crate::{CommittedOffset, ReaderChange, log_checkpoints};
 use bytes::Bytes;
+use cluster::catalog::ScopeKey;
 use cluster::raft::Leadership;
 use metrics::BrokerMetrics;
 use partition_log::{LogConfig, Logs};
@@ -22,7 +23,7 @@ use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::path::Path;
 use std::sync::Arc;
 use storage::fs::MemoryFs;
-use storage::ids::{DatabaseId, NodeId, PartitionId, RangeId, TopicId};
+use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use storage::machine::LogIndex;
 use storage::machine::{BulkFetcher, BulkSource, EntryPosition, Machine, Payload};
 use storage::meta::MetaStore;
@@ -31,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 const ME: NodeId = NodeId(1);
 const RANGE: RangeId = RangeId(3);
-pub(super) const DATABASE: DatabaseId = DatabaseId(1);
+pub(super) const SCOPE: ScopeKey = ScopeKey(1);
 pub(super) const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
 pub(super) fn partition(topic: u64, index: u32) -> PartitionId {
@@ -253,7 +254,7 @@ fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
     RangeCommand::ChangeOffsets {
         term: None,
         max_bytes: u64::MAX,
-        database: DATABASE,
+        scope: SCOPE,
         reader: "r".into(),
         changes: vec![ReaderChange::Set(
             partition(topic, index),

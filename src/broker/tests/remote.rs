@@ -4,7 +4,7 @@ use super::member::until;
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_of, content, partitions, to};
 use crate::{AppendError, Broker, CommittedOffset, ReaderChange};
-use cluster::catalog::{CatalogCommand, CatalogReply, Topic};
+use cluster::catalog::{CatalogCommand, CatalogReply, ScopeKey, Topic};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -246,10 +246,10 @@ async fn requests_move_to_the_next_leader_when_one_stops() {
 async fn committed_offsets_are_changed_from_any_member_and_by_a_coordinator_in_its_term_only() {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "t", partitions(1)).await;
-    let database = topic.database;
+    let scope = ScopeKey::from(topic.database);
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
-        view.coordinator_range(database).unwrap()
+        view.coordinator_range(scope).unwrap()
     };
     many.give(coordinator_range, 1).await;
     let committed = |offset| CommittedOffset {
@@ -266,26 +266,19 @@ async fn committed_offsets_are_changed_from_any_member_and_by_a_coordinator_in_i
     let set = |offset| vec![ReaderChange::Set(partition, committed(offset))];
     let one = &many.member(1).broker;
     let three = &many.member(3).broker;
-    three.committed_offsets.change(database, "r", set(5)).await.unwrap();
+    three.committed_offsets.change(scope, "r", set(5)).await.unwrap();
     assert_eq!(
-        one.committed_offsets.of_reader(database, "r").await.unwrap()[0]
-            .1
-            .offset,
+        one.committed_offsets.of_reader(scope, "r").await.unwrap()[0].1.offset,
         5
     );
     let term = one.ranges.leadership(coordinator_range).unwrap().borrow().term;
-    one.committed_offsets
-        .change_in(term, database, "r", set(6))
-        .await
-        .unwrap();
+    one.committed_offsets.change_in(term, scope, "r", set(6)).await.unwrap();
     for (broker, term) in [(one, term + 1), (three, term)] {
-        let refused = broker.committed_offsets.change_in(term, database, "r", set(9)).await;
+        let refused = broker.committed_offsets.change_in(term, scope, "r", set(9)).await;
         assert!(refused.is_err());
     }
     assert_eq!(
-        one.committed_offsets.of_reader(database, "r").await.unwrap()[0]
-            .1
-            .offset,
+        one.committed_offsets.of_reader(scope, "r").await.unwrap()[0].1.offset,
         6
     );
 }

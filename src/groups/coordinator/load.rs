@@ -47,18 +47,18 @@ impl Coordinator {
         let select = |reader: &ConsumerOffsets| Some((reader.group.clone()?, reader.members.clone(), reader.account));
         self.broker
             .committed_offsets
-            .local_reader(group_scope.storage_id(), &reader_name(group), select)?
+            .local_reader(group_scope.key(), &reader_name(group), select)?
     }
 
     /// The metadata of a group in this node's replica; `None` if the group does not exist. A share group exists as long
     /// as it has a queue.
     pub(super) fn stored_metadata(&self, group_scope: Scope, group: &str) -> Option<GroupMetadata> {
-        let stored =
-            self.broker
-                .committed_offsets
-                .local_reader(group_scope.storage_id(), &reader_name(group), |reader| {
-                    reader.group.clone().unwrap_or_default()
-                });
+        let stored = self
+            .broker
+            .committed_offsets
+            .local_reader(group_scope.key(), &reader_name(group), |reader| {
+                reader.group.clone().unwrap_or_default()
+            });
         if self.has_queues(group_scope, group) {
             return Some(as_share(stored.unwrap_or_default()));
         }
@@ -103,7 +103,7 @@ impl Coordinator {
     }
 
     fn writer(&self, (group_scope, group): &GroupKey, (range, term): CoordinatorTerm) -> Option<GroupWriter> {
-        (range != SYSTEM_RANGE).then(|| GroupWriter::new(self.broker.clone(), group_scope.storage_id(), group, term))
+        (range != SYSTEM_RANGE).then(|| GroupWriter::new(self.broker.clone(), group_scope.key(), group, term))
     }
 
     pub(crate) fn restore(&self, metadata: GroupMetadata, members: MemberRows) -> Group {

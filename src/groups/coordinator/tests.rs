@@ -143,7 +143,7 @@ async fn the_next_coordinator_continues_the_generations() {
     let topic = many.topic(1, "orders", partitions(1)).await;
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
-        view.coordinator_range(topic.database).unwrap()
+        view.coordinator_range(topic.database.into()).unwrap()
     };
     let address = at("billing", Some(&topic));
     let mut last = 0;
@@ -345,7 +345,7 @@ async fn a_replaced_coordinator_completes_waiting_requests() {
     let topic = many.topic(1, "orders", partitions(1)).await;
     let range = {
         let view = many.member(1).broker.catalog().view();
-        view.coordinator_range(topic.database).unwrap()
+        view.coordinator_range(topic.database.into()).unwrap()
     };
     many.give(range, 2).await;
     let groups = Coordinator::new(many.member(2).broker.clone(), quick());

@@ -134,13 +134,13 @@ fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usi
     let mut series = 0;
     let mut count = 0;
     let catalog = broker.catalog().view();
-    for (database, reader) in broker.committed_offsets.led_readers() {
+    for (scope, reader) in broker.committed_offsets.led_readers() {
         let Some(group) = group_of_reader(&reader) else {
             continue;
         };
         let commits: HashMap<PartitionId, Offset> = broker
             .committed_offsets
-            .led_offsets(database, &reader)
+            .led_offsets(scope, &reader)
             .into_iter()
             .collect();
         let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic).collect();
@@ -227,17 +227,21 @@ mod tests {
         let changes = vec![commit(indexes[0], 1), commit(indexes[1], 1)];
         broker
             .committed_offsets
-            .change(topic.database, "kafka:billing", changes)
+            .change(topic.database.into(), "kafka:billing", changes)
             .await
             .unwrap();
         let other = vec![commit(indexes[0], 0)];
         broker
             .committed_offsets
-            .change(topic.database, "no group", other)
+            .change(topic.database.into(), "no group", other)
             .await
             .unwrap();
 
-        let coordinator = broker.catalog().view().coordinator_range(topic.database).unwrap();
+        let coordinator = broker
+            .catalog()
+            .view()
+            .coordinator_range(topic.database.into())
+            .unwrap();
         for id in [1, 2, 3] {
             let broker = &cluster.get(id).broker;
             let labels = r#"group="billing",topic="shop.orders.paid""#;
@@ -256,7 +260,7 @@ mod tests {
             }
             broker
                 .committed_offsets
-                .change(topic.database, "kafka:billing", vec![ReaderChange::DeleteAll])
+                .change(topic.database.into(), "kafka:billing", vec![ReaderChange::DeleteAll])
                 .await
                 .unwrap();
             assert_eq!(lags(broker, false).await, [""; 0]);
@@ -275,7 +279,7 @@ mod tests {
         let changed = store
             .broker
             .committed_offsets
-            .change(topic.database, "kafka:billing", change);
+            .change(topic.database.into(), "kafka:billing", change);
         changed.await.unwrap();
         let monitor = LagMonitor::start(store.broker.clone(), false);
         let names: Names = vec![("group", "billing".into()), ("topic", "shop.orders.paid".into())];

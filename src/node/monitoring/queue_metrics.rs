@@ -20,7 +20,7 @@ pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
             continue;
         };
         let coordinator = catalog
-            .coordinator_range(topic.database)
+            .coordinator_range(topic.database.into())
             .and_then(|range| routes.range(range));
         if !coordinator.is_some_and(|leader| leader.serves_here) {
             continue;

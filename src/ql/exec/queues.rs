@@ -142,7 +142,7 @@ async fn define(
         ));
     }
     let positions = retry_without_leader(broker, || async {
-        Ok(broker.committed_offsets.of_reader(topic.database, group).await?)
+        Ok(broker.committed_offsets.of_reader(topic.database.into(), group).await?)
     });
     let mut starts = vec![0; topic.partitions.len()];
     for (id, position) in positions.await?.into_iter().filter(|(id, _)| id.topic == topic.id) {

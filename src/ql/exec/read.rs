@@ -18,14 +18,14 @@ use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
 use auth::Action;
 use broker::{Broker, OffsetStoreError, ReaderChange};
-use cluster::catalog::Topic;
+use cluster::catalog::{ScopeKey, Topic};
 use consumer_groups::group_of_reader;
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::clock::own_ms;
-use storage::ids::{DatabaseId, PartitionId};
+use storage::ids::PartitionId;
 
 pub(super) const DEFAULT_LIMIT: u64 = 100;
 /// How often a read is retried when another client with the same reader name changes the committed offsets meanwhile.
@@ -126,10 +126,7 @@ impl MessageReader {
         }
         self.groups.check_movable(&reader, group_scope).await?;
         for _ in 0..MAX_MOVE_RETRIES {
-            if let Some(result) = self
-                .advance(work, start.as_deref(), group_scope.storage_id(), &reader)
-                .await?
-            {
+            if let Some(result) = self.advance(work, start.as_deref(), group_scope.key(), &reader).await? {
                 return Ok(result);
             }
         }
@@ -144,10 +141,10 @@ impl MessageReader {
         &self,
         work: &TopicRead<'_>,
         start: Option<&[Offset]>,
-        database: DatabaseId,
+        scope: ScopeKey,
         consumer: &str,
     ) -> Result<Option<ReadResult>, ErrorKind> {
-        let positions = self.broker.committed_offsets.of_reader(database, consumer).await?;
+        let positions = self.broker.committed_offsets.of_reader(scope, consumer).await?;
         let positions = positions.into_iter().filter(|(id, _)| id.topic == work.topic.id);
         let seen: BTreeMap<u32, Offset> = positions
             .map(|(id, position)| (id.index, Offset(position.offset)))
@@ -202,7 +199,7 @@ impl MessageReader {
         changes.extend(
             (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.permissions.access.account().for_readers())),
         );
-        match with_commit_timeout(self.broker.committed_offsets.change(database, consumer, changes)).await? {
+        match with_commit_timeout(self.broker.committed_offsets.change(scope, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.finish(scan, notes))),
             Err(OffsetStoreError::Conflict) => Ok(None),
             Err(error) => Err(error.into()),

@@ -10,13 +10,12 @@ use super::permissions::StatementPermissions;
 use auth::Action;
 use broker::StoredOffset;
 use broker::{Broker, CommittedOffset};
-use cluster::catalog::Scope;
 use cluster::catalog::Topic;
+use cluster::catalog::{Scope, ScopeKey};
 use connections::NoMemory;
 use consumer_groups::{MAX_READER_NAME, group_of_reader, reader_name};
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::DatabaseId;
 
 /// Committed offsets by reader and partition.
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;
@@ -31,15 +30,15 @@ pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffs
     }
 }
 
-/// The storage ids of all group scopes within the caller's scope, except the topic's own database.
-fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
+/// The scope keys of all group scopes within the caller's scope, except the topic's own database.
+fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<ScopeKey> {
     let group_scopes = permissions
         .state
         .scopes()
         .filter(|group_scope| permissions.state.is_within(*group_scope, permissions.access.scope()));
     group_scopes
-        .map(Scope::storage_id)
-        .filter(|id| *id != topic.database)
+        .map(Scope::key)
+        .filter(|id| *id != topic.database.into())
         .collect()
 }
 
@@ -93,7 +92,7 @@ pub(super) async fn readers_of(
     )?;
     let (in_others, missed) = broker
         .committed_offsets
-        .in_databases(&other_group_scopes(permissions, topic), topic.id)
+        .in_scopes(&other_group_scopes(permissions, topic), topic.id)
         .await;
     reserve(
         permissions,
@@ -104,10 +103,10 @@ pub(super) async fn readers_of(
     }
     let own = own
         .into_iter()
-        .map(|(reader, partition, committed)| (topic.database, reader, partition, committed));
+        .map(|(reader, partition, committed)| (topic.database.into(), reader, partition, committed));
     let mut readers = Readers::new();
-    for (database, reader, partition, committed) in own.chain(in_others) {
-        if let Some(reader) = visible_name(permissions, topic, Scope::of_storage_id(database), reader) {
+    for (scope, reader, partition, committed) in own.chain(in_others) {
+        if let Some(reader) = visible_name(permissions, topic, scope.scope(), reader) {
             readers
                 .entry(reader)
                 .or_default()

@@ -167,7 +167,10 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
 async fn has_reader(call: &RespCall<'_>, stream: &StreamPartition, name: &str) -> Result<bool, ErrorKind> {
     let broker = &call.shared.broker;
     let committed_offsets = retry_without_leader(broker, || async {
-        Ok(broker.committed_offsets.of_reader(stream.topic.database, name).await?)
+        Ok(broker
+            .committed_offsets
+            .of_reader(stream.topic.database.into(), name)
+            .await?)
     });
     Ok(committed_offsets
         .await?

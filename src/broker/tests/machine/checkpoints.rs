@@ -30,9 +30,7 @@ fn a_checkpoint_waits_while_the_disk_is_full_unless_the_node_stops() {
         (0, true)
     );
     assert_eq!(
-        node.machine.view().committed_offsets.lock().of(DATABASE, "r")[0]
-            .1
-            .offset,
+        node.machine.view().committed_offsets.lock().of(SCOPE, "r")[0].1.offset,
         2
     );
 }
@@ -49,7 +47,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     let forget = || RangeCommand::ChangeOffsets {
         term: None,
         max_bytes: u64::MAX,
-        database: DATABASE,
+        scope: SCOPE,
         reader: "r".into(),
         changes: vec![ReaderChange::DeleteAll],
     };
@@ -62,7 +60,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     leader.run(&RangeCommand::DropTopic(id.topic));
     node.install_from(&mut leader, b"3").unwrap();
     let node = node.crash();
-    assert_eq!(node.machine.view().committed_offsets.lock().of(DATABASE, "r"), []);
+    assert_eq!(node.machine.view().committed_offsets.lock().of(SCOPE, "r"), []);
     assert!(node.logs.get(id).is_none(), "the partition's row is gone, too");
 }
 
@@ -116,7 +114,7 @@ fn with_member() -> Vec<ReaderChange> {
 fn change_group(term: Option<u64>, changes: Vec<ReaderChange>) -> RangeCommand {
     RangeCommand::ChangeOffsets {
         max_bytes: u64::MAX,
-        database: DATABASE,
+        scope: SCOPE,
         reader: "kafka:g".into(),
         changes,
         term,
@@ -128,7 +126,7 @@ fn stored_group(node: &Node) -> Option<crate::ConsumerOffsets> {
         .view()
         .committed_offsets
         .lock()
-        .reader(DATABASE, "kafka:g")
+        .reader(SCOPE, "kafka:g")
         .cloned()
 }
 

@@ -218,7 +218,7 @@ impl Pair {
                 assert_eq!(node.content(id), self.steady.content(id), "{id}");
             }
         }
-        let committed_offsets = |n: &Node| n.machine.view().committed_offsets.lock().of(DATABASE, "r");
+        let committed_offsets = |n: &Node| n.machine.view().committed_offsets.lock().of(SCOPE, "r");
         assert_eq!(committed_offsets(node), committed_offsets(&self.steady));
     }
 }

@@ -68,7 +68,7 @@ async fn members_expire_after_a_takeover_without_any_request() {
         store
             .broker
             .committed_offsets
-            .local_reader(topic.database, "kafka:g", |reader| reader.members.clone())
+            .local_reader(topic.database.into(), "kafka:g", |reader| reader.members.clone())
     };
     until("the member is removed", || {
         stored().is_some_and(|members| members.is_empty())
@@ -90,7 +90,7 @@ async fn no_assignment_is_sent_before_it_is_stored() {
         let members = store
             .broker
             .committed_offsets
-            .local_reader(topic.database, "kafka:g", |reader| reader.members.clone())
+            .local_reader(topic.database.into(), "kafka:g", |reader| reader.members.clone())
             .unwrap();
         assert_eq!(members.len(), n + 1);
     }

@@ -139,7 +139,7 @@ async fn other_readers_leave_capacity_for_new_groups() {
             .broker
             .committed_offsets
             .change(
-                topic.database,
+                topic.database.into(),
                 &format!("reader {n}"),
                 vec![set.clone(), ReaderChange::ChargeTo(Account::default().for_readers())],
             )

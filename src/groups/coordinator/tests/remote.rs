@@ -6,7 +6,7 @@ use super::*;
 async fn coordinated_by_second(many: &ReplicatedCluster, database: DatabaseId) -> [Arc<Coordinator>; 3] {
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
-        view.coordinator_range(database).unwrap()
+        view.coordinator_range(database.into()).unwrap()
     };
     many.give(coordinator_range, 2).await;
     let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
@@ -60,7 +60,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
         let change = vec![ReaderChange::Set(id, committed)];
         broker
             .committed_offsets
-            .change(topic.database, &crate::reader_name(&format!("g{n}")), change)
+            .change(topic.database.into(), &crate::reader_name(&format!("g{n}")), change)
             .await
     });
     for committed in futures::future::join_all(commits).await {

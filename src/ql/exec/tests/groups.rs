@@ -174,7 +174,7 @@ async fn the_committed_offsets_of_a_kafka_group_with_members_are_not_moved() {
         let positions = store
             .broker
             .committed_offsets
-            .of_reader(topic.database, "kafka:live")
+            .of_reader(topic.database.into(), "kafka:live")
             .await
             .unwrap();
         let in_topic = positions.into_iter().find(|(id, _)| id.topic == topic.id);

@@ -59,7 +59,10 @@ async fn groups_are_listed_with_what_they_have_not_read() {
             ..CommittedOffset::default()
         };
         let change = vec![ReaderChange::Set(id, position)];
-        let changed = store.broker.committed_offsets.change(topic.database, reader, change);
+        let changed = store
+            .broker
+            .committed_offsets
+            .change(topic.database.into(), reader, change);
         changed.await.unwrap();
     }
     let listed = store.text("INFO FOR GROUPS").await;
@@ -147,7 +150,7 @@ async fn errors_suggest_the_nearest_name_that_the_caller_sees() {
     let changed = store
         .broker
         .committed_offsets
-        .change(topic.database, "kafka:billing", change);
+        .change(topic.database.into(), "kafka:billing", change);
     changed.await.unwrap();
     store.define("ada", "", "none").await;
     store.as_user("root", "GRANT read ON shop.orders.plain TO ada").await;

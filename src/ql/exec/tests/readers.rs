@@ -69,7 +69,7 @@ async fn a_kafka_group_and_its_named_reader_share_their_committed_offsets() {
     store
         .broker
         .committed_offsets
-        .change(topic.database, "kafka:billing", change)
+        .change(topic.database.into(), "kafka:billing", change)
         .await
         .unwrap();
     assert!(
@@ -82,7 +82,7 @@ async fn a_kafka_group_and_its_named_reader_share_their_committed_offsets() {
     let positions = store
         .broker
         .committed_offsets
-        .of_reader(topic.database, "kafka:billing")
+        .of_reader(topic.database.into(), "kafka:billing")
         .await
         .unwrap();
     assert_eq!(
@@ -244,7 +244,7 @@ async fn a_committed_offset_beyond_the_end_is_reported_and_reset() {
     store
         .broker
         .committed_offsets
-        .change(topic.database, "c", change)
+        .change(topic.database.into(), "c", change)
         .await
         .unwrap();
     let read = "READ FROM plain FOR CONSUMER 'c'";

@@ -81,11 +81,10 @@ async fn one_member_describes_topics_and_groups_of_all() {
         ReaderChange::Set(id, CommittedOffset::default())
     });
     let broker = &trio.get(1).broker;
-    let changed = broker.committed_offsets.change(
-        cluster::catalog::Scope::Store.storage_id(),
-        "kafka:billing",
-        change.collect(),
-    );
+    let changed =
+        broker
+            .committed_offsets
+            .change(cluster::catalog::Scope::Store.key(), "kafka:billing", change.collect());
     changed.await.unwrap();
     for (engine, read) in engines.iter().zip(1..) {
         let topics = text(engine, "INFO FOR TOPICS").await;

@@ -26,7 +26,7 @@ async fn commit(store: &Store, positions: &[(u32, i64)]) {
     let changed = store
         .broker
         .committed_offsets
-        .change(topic.database, "kafka:billing", changes);
+        .change(topic.database.into(), "kafka:billing", changes);
     changed.await.unwrap();
 }
 
@@ -36,7 +36,7 @@ async fn positions(store: &Store) -> Vec<i64> {
     let positions = store
         .broker
         .committed_offsets
-        .of_reader(database, "kafka:billing")
+        .of_reader(database.into(), "kafka:billing")
         .await
         .unwrap();
     positions.iter().map(|(_, position)| position.offset).collect()

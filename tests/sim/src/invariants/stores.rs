@@ -202,7 +202,7 @@ impl RestoredStore {
     fn committed(&self, group: &str, topic: &str, index: u32) -> Option<CommittedOffset> {
         let id = PartitionId::new(self.topic(topic)?.id.0, index);
         let committed_offsets = &self.node.broker.committed_offsets;
-        committed_offsets.local_reader(Scope::Store.storage_id(), &format!("kafka:{group}"), |reader| {
+        committed_offsets.local_reader(Scope::Store.key(), &format!("kafka:{group}"), |reader| {
             reader.committed_offsets.get(&id).cloned()
         })?
     }

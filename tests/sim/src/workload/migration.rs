@@ -162,9 +162,7 @@ async fn check(clients: &Clients) -> Option<()> {
     let endpoints = &clients.endpoints;
     let committed_offsets = endpoints.ask(endpoints.some(), |life| async move {
         let committed_offsets = &life.node().broker.committed_offsets;
-        committed_offsets
-            .of_reader(Scope::Store.storage_id(), "kafka:moved")
-            .await
+        committed_offsets.of_reader(Scope::Store.key(), "kafka:moved").await
     });
     let committed_offsets = committed_offsets.await.ok()?.ok()?;
     let has_committed_offset =

@@ -77,7 +77,7 @@ impl Operator {
         let rows = self.ask(move |life| {
             Box::pin(async move {
                 let committed_offsets = &life.node().broker.committed_offsets;
-                let rows = committed_offsets.of_reader(Scope::Store.storage_id(), &reader).await;
+                let rows = committed_offsets.of_reader(Scope::Store.key(), &reader).await;
                 rows.map_err(|error| BackupError::Unavailable(error.to_string()))
             })
         });
