@@ -31,7 +31,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
-use metrics::{ApiName, Timer};
+use metrics::Timer;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -289,7 +289,7 @@ fn decode_header(
     };
     let api = Api::of(head.key).ok_or_else(|| not_served.clone())?;
     let durations = &shared.metrics.request_seconds;
-    hold.timed = Some(Timer::new(durations.get_or_create_owned(&[("api", ApiName(api.key))])));
+    hold.timed = Some(Timer::new(durations.get_or_create_owned(&[("api", api.name())])));
     if !api.decodes(head.version) {
         // KIP-511: ApiVersions gets a response even in an unknown version. Its body is not decoded then.
         return match api.key {

@@ -3,6 +3,8 @@
 
 use super::schema::{BLOB, Field, I8, I8S, I16, I32, I32S, I64, TEXT, TEXTS, UUID, array, structure};
 use kafka_protocol::messages::ApiKey;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 /// A served request type.
 #[derive(Clone, Copy, Debug)]
@@ -161,6 +163,17 @@ pub const TABLE: &[Api] = &[
 ];
 
 impl Api {
+    /// The name of the request type, such as `Produce`.
+    pub(super) fn name(&self) -> &'static str {
+        static NAMES: LazyLock<BTreeMap<i16, String>> = LazyLock::new(|| {
+            TABLE
+                .iter()
+                .map(|api| (api.key as i16, format!("{:?}", api.key)))
+                .collect()
+        });
+        &NAMES[&(self.key as i16)]
+    }
+
     /// Finds the entry of an API key in [`TABLE`]. `None` if the request type is not served.
     pub fn of(key: i16) -> Option<&'static Api> {
         TABLE.iter().find(|a| a.key as i16 == key)

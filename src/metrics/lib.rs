@@ -4,14 +4,13 @@
 //! values that are kept in other modules. Every name gets the prefix `tessaridb_`, and counters also get the suffix
 //! `_total`. Units are part of the name.
 
-use kafka_protocol::messages::ApiKey;
-use prometheus_client::encoding::{EncodeLabelValue, EncodeMetric, LabelValueEncoder, MetricEncoder, NoLabelSet, text};
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
-use std::fmt::{self, Write};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
@@ -231,7 +230,7 @@ metrics! {
     /// Requests on the Kafka port. The prefix is `kafka`.
     KafkaMetrics {
         /// Time from a request's arrival to the end of its response, including the time a fetch waits.
-        request_seconds: ByLabel<Durations, ApiName>,
+        request_seconds: ByLabel<Durations>,
     }
 
     /// Commands on the RESP port. The prefix is `resp`.
@@ -294,16 +293,6 @@ impl EncodeMetric for Durations {
 
     fn metric_type(&self) -> MetricType {
         Self::TYPE
-    }
-}
-
-/// A Kafka API as the value of a label.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ApiName(pub ApiKey);
-
-impl EncodeLabelValue for ApiName {
-    fn encode(&self, encoder: &mut LabelValueEncoder) -> fmt::Result {
-        write!(encoder, "{:?}", self.0)
     }
 }
 
@@ -438,7 +427,7 @@ mod tests {
             gauge.get_or_create(&group).set(1);
         }
         for micros in [10, 2000, 60_000_000] {
-            let produce = [("api", ApiName(ApiKey::Produce))];
+            let produce = [("api", "Produce")];
             let durations = kafka.request_seconds.get_or_create(&produce);
             durations.observe(Duration::from_micros(micros));
         }
