@@ -97,7 +97,8 @@ pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
         url,
         auth: flags.registry_auth_file.clone().map(|file| Secret::File { file }),
         ca: flags.registry_ca.clone(),
-        validate: None,
+        // The console also shows records that break their schema.
+        validate: Some(false),
     });
     let decoder = registry.map(|registry| RecordDecoder::new(&registry, names(config)));
     Ok(ConsoleSettings {

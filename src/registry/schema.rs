@@ -100,10 +100,7 @@ impl Schema {
                 Compiled::Protobuf(ProtobufSchema::parse(&source.text, references, &info)?)
             }
             "JSON" => {
-                let schema = JsonSchema::parse(&source.text, references)?;
-                if let Some(warning) = &schema.warning {
-                    tracing::warn!("schema {id}: {warning}");
-                }
+                let schema = JsonSchema::parse(id, &source.text, references)?;
                 let info = info("JSON", schema.title.as_deref());
                 Compiled::Json(schema, info)
             }

@@ -5,6 +5,7 @@
 //! records, for example below `not` or `oneOf`. The outline therefore keeps only keywords for which a looser subschema
 //! gives a looser schema.
 
+use super::validation::REFERENCES;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ pub(super) fn outline(schema: &Value) -> Value {
     for (keyword, value) in schema.as_object().into_iter().flatten() {
         let value = match (keyword.as_str(), value) {
             ("definitions" | "$defs", Value::Object(schemas)) => outlines(schemas),
-            ("$ref", Value::String(target)) if target.starts_with('#') || target.starts_with(super::REFERENCES) => {
+            ("$ref", Value::String(target)) if target.starts_with('#') || target.starts_with(REFERENCES) => {
                 value.clone()
             }
             // Older drafts ignore the keywords beside a reference.

@@ -1,0 +1,165 @@
+//! Validates values against a JSON Schema.
+
+use super::outline::outline;
+use super::{nulls, parse_document};
+use crate::{SchemaId, json};
+use jsonschema::{Draft, Retrieve, Uri, ValidationError, Validator};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::HashMap;
+use std::error::Error;
+
+/// The prefix of the [`address`] of each referenced schema.
+pub(super) const REFERENCES: &str = "registry://references/";
+
+#[derive(Debug)]
+pub(super) struct Validation {
+    /// `None` if not even the schema's outline can be compiled.
+    validator: Option<Validator>,
+}
+
+impl Validation {
+    /// Compiles the schema in `text`. Its `$ref`s may name only the `references`: no host or file is read.
+    pub fn compile<'a>(
+        id: SchemaId,
+        text: &str,
+        references: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Self, String> {
+        let references: Vec<(&str, &str)> = references.collect();
+        let names: Vec<&str> = references.iter().map(|(name, _)| *name).collect();
+        let parse = |name: &str, text: &str| -> Result<Value, String> {
+            let mut schema = parse_document(name, text)?;
+            bind_references(&mut schema, &names);
+            // Drop an unknown `$schema`, because the validator would have to fetch it.
+            if matches!(Draft::Draft7.detect(&schema), Draft::Unknown) {
+                schema.as_object_mut().and_then(|members| members.remove("$schema"));
+            }
+            Ok(schema)
+        };
+        let schema = parse("the schema", text)?;
+        let mut documents = HashMap::new();
+        for (index, (name, text)) in references.iter().enumerate() {
+            let document = parse(name, text)?;
+            documents.insert(address(index), document.clone());
+            documents.insert((*name).to_owned(), document);
+        }
+        let (validator, warning) = match compile(&schema, documents.clone()) {
+            Ok(validator) => (Some(validator), None),
+            Err(why) => {
+                documents
+                    .values_mut()
+                    .for_each(|document| *document = outline(document));
+                match compile(&outline(&schema), documents) {
+                    Ok(validator) => (
+                        Some(validator),
+                        Some(format!("only types and required members are checked: {why}")),
+                    ),
+                    Err(why) => (None, Some(format!("records are not checked: {why}"))),
+                }
+            }
+        };
+        if let Some(warning) = warning {
+            tracing::warn!("schema {id}: {warning}");
+        }
+        Ok(Self { validator })
+    }
+
+    /// Checks the value of a consumed record. A member that is `null` against the schema counts as absent.
+    pub fn check_consumed(&self, value: &RawValue) -> Result<(), String> {
+        let Some(validator) = &self.validator else {
+            return Ok(());
+        };
+        let tree = json::parse_lossy(value).map_err(|e| format!("not valid JSON: {e}"))?;
+        if validator.is_valid(&tree) {
+            return Ok(());
+        }
+        check(validator, &nulls::without_unset(validator, tree))
+    }
+
+    /// Checks a value to publish. Other consumers may be strict, so `null` does not count as absent.
+    pub fn check_published(&self, value: &Value) -> Result<(), String> {
+        self.validator
+            .as_ref()
+            .map_or(Ok(()), |validator| check(validator, value))
+    }
+}
+
+fn compile(schema: &Value, documents: HashMap<String, Value>) -> Result<Validator, String> {
+    let mut options = jsonschema::options()
+        // Resolves a relative reference, such as `$ref: "customer.json"`, in a schema without a base URI.
+        .with_base_uri("registry:///")
+        .with_retriever(References(documents))
+        // The standard treats formats and content types as annotations, and Confluent's clients do not validate them.
+        .should_validate_formats(false)
+        .without_content_media_type_support("application/json")
+        .without_content_encoding_support("base64");
+    if schema.get("$schema").is_none() {
+        // Draft 7 is the Schema Registry's default.
+        options = options.with_draft(Draft::Draft7);
+    }
+    options.build(schema).map_err(|e| describe(&e))
+}
+
+fn check(validator: &Validator, value: &Value) -> Result<(), String> {
+    validator.validate(value).map_err(|e| describe(&e))
+}
+
+/// Describes a validation error. The record's values are masked, because the text is logged.
+fn describe(error: &ValidationError<'_>) -> String {
+    match error.instance_path().as_str() {
+        "" => error.masked().to_string(),
+        path => format!("{path}: {}", error.masked()),
+    }
+}
+
+/// The synthetic URI of the referenced schema at `index`.
+fn address(index: usize) -> String {
+    format!("{REFERENCES}{index}")
+}
+
+/// Replaces each `$ref` to one of `names` with that reference's [`address`]. The registry matches reference names
+/// literally, and ignores the document's base URI.
+fn bind_references(schema: &mut Value, names: &[&str]) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(|item| bind_references(item, names)),
+        Value::Object(members) => {
+            members.values_mut().for_each(|member| bind_references(member, names));
+            if let Some(Value::String(target)) = members.get_mut("$ref") {
+                let (wanted, fragment) = split_fragment(target);
+                let is_wanted = |name: &&str| split_fragment(name).0 == wanted;
+                if let Some(index) = names.iter().position(is_wanted).filter(|_| !wanted.is_empty()) {
+                    *target = address(index) + fragment;
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Splits a URI into its document, without a leading `./`, and its fragment, including the `#`.
+fn split_fragment(address: &str) -> (&str, &str) {
+    let (document, fragment) = address.split_at(address.find('#').unwrap_or(address.len()));
+    (document.trim_start_matches("./"), fragment)
+}
+
+/// The referenced documents, keyed by their reference names in the registry.
+struct References(HashMap<String, Value>);
+
+impl Retrieve for References {
+    fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
+        // Relative names arrive here as absolute addresses.
+        let uri = uri.as_str();
+        let named = |name: &str| {
+            uri.strip_suffix(name)
+                .is_some_and(|rest| rest.is_empty() || rest.ends_with('/'))
+        };
+        let found = self
+            .0
+            .iter()
+            .filter(|(name, _)| named(name))
+            .max_by_key(|(name, _)| name.len());
+        let (_, document) =
+            found.ok_or_else(|| format!("{uri} is not among the schema's references, and is not fetched"))?;
+        Ok(document.clone())
+    }
+}
