@@ -25,7 +25,7 @@ mod response_reservation;
 mod shared_limit;
 mod stream;
 
-pub use limits::PortLimits;
+pub use limits::{DEFAULT_MAX_REQUEST_BYTES, DEFAULT_QUEUED_REQUESTS, PortLimits};
 pub use listen::{ListenSocket, SimulatedConnection};
 pub use memory::MemoryBudget;
 

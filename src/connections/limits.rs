@@ -5,6 +5,12 @@ use cluster::lease::Tenures;
 use ipnet::IpNet;
 use std::time::Duration;
 
+/// The default limit on the size of one Kafka or Redis request, in bytes. It equals Kafka's `socket.request.max.bytes`.
+pub const DEFAULT_MAX_REQUEST_BYTES: u32 = 100 << 20;
+
+/// The default number of requests that a Kafka or Redis connection reads ahead.
+pub const DEFAULT_QUEUED_REQUESTS: usize = 64;
+
 /// While requests wait for memory, an incomplete request must arrive at `MIN_RATE` once it is older than this.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// The minimum rate of an incomplete request while requests wait for memory, in bytes per second.
@@ -19,9 +25,9 @@ pub(super) const UNSENT_BYTES: u32 = 128 << 10;
 /// The limits of a client port.
 #[derive(Clone)]
 pub struct PortLimits {
-    /// Maximum number of connections. Default 16,384.
+    /// Maximum number of connections. Default 10,000.
     pub connections: usize,
-    /// Maximum number of connections per address. Default 16,384.
+    /// Maximum number of connections per address. Default 5,000.
     pub per_address: usize,
     /// Whether a connection beyond `connections` or `per_address` may evict any connection without an
     /// [`EvictionGuard`](crate::EvictionGuard). If false (the default), it evicts only a silent, unauthenticated
@@ -39,7 +45,7 @@ pub struct PortLimits {
     /// Size of the socket's send buffer in bytes; `None` leaves it to the system. Default 512 KiB.
     pub send_buffer: Option<usize>,
     /// Memory for the requests and responses of all connections. One request at a time may exceed it. Several ports can
-    /// share a budget. Default: 512 MiB for this port alone.
+    /// share a budget. Default: 256 MiB for this port alone.
     pub budget: MemoryBudget,
     /// How long a stopping port waits for requests in progress. Default 5 s.
     pub drain: Duration,
@@ -54,15 +60,15 @@ pub struct PortLimits {
 impl Default for PortLimits {
     fn default() -> Self {
         Self {
-            connections: 16_384,
-            per_address: 16_384,
+            connections: 10_000,
+            per_address: 5_000,
             evicts: false,
             unauthenticated: 1_000,
             authentication: Duration::from_secs(10),
             idle: Duration::from_secs(600),
             stall: Duration::from_secs(60),
             send_buffer: Some(512 << 10),
-            budget: MemoryBudget::new(512 << 20),
+            budget: MemoryBudget::new(MemoryBudget::DEFAULT_BYTES as usize),
             drain: Duration::from_secs(5),
             proxies: Vec::new(),
             tenures: Tenures::default(),

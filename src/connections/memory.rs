@@ -22,6 +22,9 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
+    /// The default memory for the requests of all ports, in bytes.
+    pub const DEFAULT_BYTES: u32 = 256 << 20;
+
     /// Creates a budget of `bytes` for requests, a quarter of it for incomplete requests, and of another `bytes` for
     /// responses.
     pub fn new(bytes: usize) -> Self {

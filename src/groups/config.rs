@@ -33,6 +33,9 @@ pub struct GroupConfig {
     pub topic_names: TopicNames,
 }
 
+/// How long the committed offsets of a group without members are kept by default: seven days, as in Kafka.
+pub const DEFAULT_OFFSETS_RETENTION_MINUTES: u32 = 7 * 24 * 60;
+
 impl Default for GroupConfig {
     fn default() -> Self {
         Self {
@@ -43,7 +46,7 @@ impl Default for GroupConfig {
 
             max_bytes: 256 << 20,
             max_offset_metadata: 4096,
-            offsets_retention: Some(Duration::from_secs(7 * 24 * 60 * 60)),
+            offsets_retention: Some(Duration::from_mins(DEFAULT_OFFSETS_RETENTION_MINUTES.into())),
             forget_empty: Duration::from_secs(10 * 60),
             topic_names: TopicNames::default(),
         }

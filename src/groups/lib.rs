@@ -31,7 +31,7 @@ mod timers;
 mod topics;
 mod writer;
 
-pub use config::GroupConfig;
+pub use config::{DEFAULT_OFFSETS_RETENTION_MINUTES, GroupConfig};
 pub use consumer::{
     Assignor, ConsumerDescription, ConsumerHeartbeat, DescribedConsumer, HeartbeatResult, NamedPartitions,
     STATIC_LEAVE_EPOCH,

@@ -32,7 +32,7 @@ pub struct KafkaConfig {
     pub port: PortLimits,
     /// Maximum number of requests read ahead per connection. Default 64, minimum 1.
     pub pipeline: usize,
-    /// Maximum size of the requests read ahead per connection. Default 128 MiB. A single frame may exceed it.
+    /// Maximum size of the requests read ahead per connection. Default 64 MiB. A single frame may exceed it.
     pub pipeline_bytes: usize,
     /// Maximum size of a fetch response, whatever the client asks for. A single batch may exceed it. Default 64 MiB.
     pub max_fetch: usize,
@@ -40,24 +40,34 @@ pub struct KafkaConfig {
     pub fetch_sessions: usize,
 }
 
-impl KafkaConfig {
-    pub fn new(cluster_id: String) -> Self {
+impl Default for KafkaConfig {
+    fn default() -> Self {
         Self {
             names: TopicNames::default(),
             auto_create_limit: None,
             partitions: 1,
-            cluster_id,
+            cluster_id: String::new(),
             walk_records: true,
-            max_message_bytes: 1_048_588,
+            max_message_bytes: record::BatchLimits::DEFAULT_MAX_BATCH_BYTES as u32,
             segment_bytes: 512 << 20,
             log_dir: "data".into(),
-            max_frame: 100 << 20,
+            max_frame: connections::DEFAULT_MAX_REQUEST_BYTES as usize,
             session: None,
             port: PortLimits::default(),
-            pipeline: 64,
-            pipeline_bytes: 128 << 20,
+            pipeline: connections::DEFAULT_QUEUED_REQUESTS,
+            pipeline_bytes: 64 << 20,
             max_fetch: 64 << 20,
             fetch_sessions: 1000,
+        }
+    }
+}
+
+impl KafkaConfig {
+    /// The default configuration for the store with this id.
+    pub fn new(cluster_id: String) -> Self {
+        Self {
+            cluster_id,
+            ..Self::default()
         }
     }
 }

@@ -20,8 +20,12 @@ pub use tls::{Certs, Tls};
 
 use anyhow::{anyhow, bail, ensure};
 use auth::MAX_PASSWORD;
+use broker::{BrokerConfig, ScrubConfig};
 use clap::{Args, Parser, ValueEnum};
+use cluster::raft::HostConfig;
+use kafka::KafkaConfig;
 use std::path::PathBuf;
+use storage::wal::WalConfig;
 use values::{address, bare_address, database, parameter, rack, user};
 use zeroize::Zeroizing;
 
@@ -182,8 +186,8 @@ pub struct Kafka {
     pub kafka_auto_create_limit: u32,
 
     /// Default number of partitions of a topic that a client creates (Kafka's num.partitions).
-    #[arg(long, value_name = "COUNT", env = "TESSARIDB_KAFKA_PARTITIONS", default_value_t = 1,
-          value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_KAFKA_PARTITIONS",
+          default_value_t = KafkaConfig::default().partitions, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub kafka_partitions: u32,
 
     /// Address that a listener advertises to its clients (Kafka's advertised.listeners). Default: the address that the
@@ -203,7 +207,8 @@ pub struct Kafka {
     pub kafka_validate: Validate,
 
     /// Largest accepted batch in bytes, as sent. A topic's MAX BYTES (max.message.bytes) overrides it.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_MESSAGE_BYTES", default_value_t = 1_048_588,
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_MESSAGE_BYTES",
+          default_value_t = KafkaConfig::default().max_message_bytes,
           value_parser = clap::value_parser!(u32).range(1024..=104_857_600))]
     pub max_message_bytes: u32,
 
@@ -221,7 +226,8 @@ pub struct Kafka {
 
     /// Minutes to keep the committed offsets of a group without members (Kafka's offsets.retention.minutes); 0:
     /// forever.
-    #[arg(long, value_name = "MINUTES", env = "TESSARIDB_OFFSETS_RETENTION_MINUTES", default_value_t = 10_080,
+    #[arg(long, value_name = "MINUTES", env = "TESSARIDB_OFFSETS_RETENTION_MINUTES",
+          default_value_t = consumer_groups::DEFAULT_OFFSETS_RETENTION_MINUTES,
           value_parser = clap::value_parser!(u32).range(0..=2_147_483_647))]
     pub offsets_retention_minutes: u32,
 }
@@ -280,38 +286,45 @@ pub struct Storage {
     #[arg(long, value_name = "URL", env = "TESSARIDB_BUCKET", hide_env_values = true)]
     pub bucket: Option<String>,
     /// Size in bytes at which a partition's segment file is closed.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEGMENT_BYTES", default_value_t = 536_870_912,
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEGMENT_BYTES",
+          default_value_t = KafkaConfig::default().segment_bytes,
           value_parser = clap::value_parser!(u64).range(1_048_576..=2_147_483_648))]
     pub segment_bytes: u64,
 
     /// Take a checkpoint after this many bytes in the write-ahead log.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_CHECKPOINT_BYTES", default_value_t = 268_435_456,
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_CHECKPOINT_BYTES",
+          default_value_t = HostConfig::default().checkpoint_bytes,
           value_parser = clap::value_parser!(u64).range(1_048_576..=17_179_869_184))]
     pub checkpoint_bytes: u64,
 
     /// Take a checkpoint after this many seconds, if anything changed.
-    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_CHECKPOINT_SECONDS", default_value_t = 30,
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_CHECKPOINT_SECONDS",
+          default_value_t = HostConfig::default().checkpoint_interval.as_secs(),
           value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub checkpoint_seconds: u64,
 
     /// Seconds between two retention runs.
-    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_RETENTION_CHECK_SECONDS", default_value_t = 30,
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_RETENTION_CHECK_SECONDS",
+          default_value_t = BrokerConfig::default().retention_interval.as_secs(),
           value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub retention_check_seconds: u64,
 
     /// Batches of at least this many bytes stay in the files of the write-ahead log, so that they are written once. 0:
     /// copy all batches, for a write-ahead log on a small disk of its own.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES", default_value_t = 12_288)]
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES",
+          default_value_t = WalConfig::default().extent_bytes)]
     pub extent_bytes: usize,
 
     /// Bytes per second that the scrubber reads while it looks for damage.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_SCRUB_BYTES_PER_SECOND", default_value_t = 8_000_000,
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_SCRUB_BYTES_PER_SECOND",
+          default_value_t = ScrubConfig::default().bytes_per_second,
           value_parser = clap::value_parser!(u64).range(1_000..))]
     pub scrub_bytes_per_second: u64,
 
     /// Minimum pause of the scrubber between two rounds, in seconds. After a long round it pauses up to 180 times as
     /// long.
-    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_SCRUB_PAUSE_SECONDS", default_value_t = 20,
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_SCRUB_PAUSE_SECONDS",
+          default_value_t = ScrubConfig::default().pause.as_secs(),
           value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
     pub scrub_pause_seconds: u64,
 

@@ -30,13 +30,13 @@ impl Default for RespConfig {
             names: TopicNames::default(),
             auto_create_limit: None,
             limits: CommandLimits {
-                bytes: 100 << 20,
+                bytes: connections::DEFAULT_MAX_REQUEST_BYTES as usize,
                 arguments: 65_536,
             },
             port: PortLimits::default(),
             reply_bytes: 16 << 20,
             transaction_bytes: 16 << 20,
-            pipeline: 64,
+            pipeline: connections::DEFAULT_QUEUED_REQUESTS,
         }
     }
 }

@@ -15,11 +15,11 @@ pub struct HostConfig {
     /// [leases](crate::lease), and of Raft's leader lease. It must be long compared to a round trip, and to the pauses
     /// of a process on a busy machine. Default 1.2 s.
     pub lease: Duration,
-    /// Bytes of commands after which a range takes a checkpoint. Default 64 MiB.
+    /// Bytes of commands after which a range takes a checkpoint. Default 256 MiB.
     pub checkpoint_bytes: u64,
     /// Longest time from a change to the checkpoint that covers it. Default 30 s.
     pub checkpoint_interval: Duration,
-    /// When the log spans more bytes than this, every range takes a checkpoint. Default 512 MiB.
+    /// When the log spans more bytes than this, every range takes a checkpoint. Default 1 GiB.
     pub log_span: u64,
     /// Bytes of log that all ranges together keep for lagging members, although checkpoints already cover these
     /// entries. Default 256 MiB.
@@ -41,9 +41,9 @@ impl Default for HostConfig {
         Self {
             wal: WalConfig::default(),
             lease: Duration::from_millis(1200),
-            checkpoint_bytes: 64 << 20,
+            checkpoint_bytes: 256 << 20,
             checkpoint_interval: Duration::from_secs(30),
-            log_span: 512 << 20,
+            log_span: 1 << 30,
             keep_bytes: 256 << 20,
             fetch_rate: None,
             in_flight_bytes: 64 << 20,

@@ -3,19 +3,24 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use cluster::raft::HostConfig;
+use connections::{MemoryBudget, PortLimits};
+use kafka::KafkaConfig;
 
 /// Limits on clients.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Limits")]
 pub struct Limits {
     /// Maximum number of connections to the Kafka port.
-    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_CONNECTIONS", default_value_t = 10_000,
-          hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_CONNECTIONS",
+          default_value_t = PortLimits::default().connections, hide_short_help = true,
+          value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_connections: usize,
 
     /// Maximum number of connections to the Kafka port from one address.
-    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_CONNECTIONS_PER_ADDRESS", default_value_t = 5_000,
-          hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_CONNECTIONS_PER_ADDRESS",
+          default_value_t = PortLimits::default().per_address, hide_short_help = true,
+          value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_connections_per_address: usize,
 
     /// Maximum number of connections to the HTTP port. Half of them may wait in READ .. WAIT.
@@ -30,56 +35,65 @@ pub struct Limits {
 
     /// Maximum number of connections to a port that are in their TLS handshake or have yet to authenticate. Above this
     /// limit, the connection that has been silent longest is closed.
-    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_UNAUTHENTICATED", default_value_t = 1_000,
-          hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_UNAUTHENTICATED",
+          default_value_t = PortLimits::default().unauthenticated, hide_short_help = true,
+          value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_unauthenticated: usize,
 
     /// Timeout in seconds for the TLS handshake. On the Kafka and RESP ports, it also covers authentication.
     #[arg(long, alias = "sign-in-seconds", value_name = "SECONDS", env = "TESSARIDB_AUTHENTICATION_SECONDS",
-          default_value_t = 10,
-          hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=600))]
+          default_value_t = PortLimits::default().authentication.as_secs(), hide_short_help = true,
+          value_parser = clap::value_parser!(u64).range(1..=600))]
     pub authentication_seconds: u64,
 
     /// Largest request on the Kafka and RESP ports, in bytes. Before authentication, the limits are 524288 and 16384.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_REQUEST_BYTES", default_value_t = 104_857_600,
-          hide_short_help = true, value_parser = clap::value_parser!(u32).range(1_048_576..=1_073_741_824))]
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_REQUEST_BYTES",
+          default_value_t = connections::DEFAULT_MAX_REQUEST_BYTES, hide_short_help = true,
+          value_parser = clap::value_parser!(u32).range(1_048_576..=1_073_741_824))]
     pub max_request_bytes: u32,
 
     /// Memory for requests of all connections, in bytes. A quarter of it is for requests that are still arriving.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_INFLIGHT_BYTES", default_value_t = 268_435_456,
-          hide_short_help = true, value_parser = clap::value_parser!(u32).range(4_194_304..))]
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_INFLIGHT_BYTES",
+          default_value_t = MemoryBudget::DEFAULT_BYTES, hide_short_help = true,
+          value_parser = clap::value_parser!(u32).range(4_194_304..))]
     pub max_inflight_bytes: u32,
 
     /// Memory for requests of one Kafka connection, in bytes. A single larger request is always accepted.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_INFLIGHT_BYTES_PER_CONNECTION", default_value_t = 67_108_864,
-          hide_short_help = true, value_parser = clap::value_parser!(u32).range(65_536..=1_073_741_824))]
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_INFLIGHT_BYTES_PER_CONNECTION",
+          default_value_t = KafkaConfig::default().pipeline_bytes as u32, hide_short_help = true,
+          value_parser = clap::value_parser!(u32).range(65_536..=1_073_741_824))]
     pub max_inflight_bytes_per_connection: u32,
 
     /// Requests to read ahead per Kafka connection, and pending XADDs per RESP connection.
-    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_QUEUED_REQUESTS", default_value_t = 64,
-          hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_024))]
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_QUEUED_REQUESTS",
+          default_value_t = connections::DEFAULT_QUEUED_REQUESTS, hide_short_help = true,
+          value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_024))]
     pub max_queued_requests: usize,
 
     /// Close Kafka and RESP connections that are idle for this many seconds.
-    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_IDLE_SECONDS", default_value_t = 600,
-          hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=604_800))]
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_IDLE_SECONDS",
+          default_value_t = PortLimits::default().idle.as_secs(), hide_short_help = true,
+          value_parser = clap::value_parser!(u64).range(1..=604_800))]
     pub idle_seconds: u64,
 
     /// Close connections that stall within a request or don't read a response for this many seconds. While other
     /// connections wait for memory, slow connections that hold memory are closed after a few seconds.
-    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_STALL_SECONDS", default_value_t = 60,
-          hide_short_help = true, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_STALL_SECONDS",
+          default_value_t = PortLimits::default().stall.as_secs(), hide_short_help = true,
+          value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub stall_seconds: u64,
 
     /// Bytes of responses that the kernel buffers per connection. 0: the kernel decides, which suits distant clients.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEND_BUFFER_BYTES", default_value_t = 524_288,
-          hide_short_help = true, value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEND_BUFFER_BYTES",
+          default_value_t = PortLimits::default().send_buffer.unwrap_or(0) as u32, hide_short_help = true,
+          value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
     pub send_buffer_bytes: u32,
 
     /// How long a member may be silent before the other members continue without it, and it closes its client
     /// connections. Choose at least ten round trips between members. The timeouts of health checks and clients must be
     /// a quarter longer.
-    #[arg(long, value_name = "MS", env = "TESSARIDB_LEASE_MS", default_value_t = 1200,
+    #[arg(long, value_name = "MS", env = "TESSARIDB_LEASE_MS",
+          default_value_t = HostConfig::default().lease.as_millis() as u64,
           value_parser = clap::value_parser!(u64).range(300..=20_000))]
     pub lease_ms: u64,
 }
