@@ -46,7 +46,8 @@ pub enum CatalogError {
     TooManyTopics { max: u32 },
     /// The tenant has used up its share of the catalog.
     #[error(
-        "this database or namespace has used up its share of the catalog; drop topics, groups, users or grants that are not needed"
+        "this database or namespace has used up its share of the catalog; \
+         drop topics, groups, users or grants that are not needed"
     )]
     #[serde(rename = "no_room")]
     NoCapacity,

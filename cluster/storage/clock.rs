@@ -150,7 +150,8 @@ impl Clock {
             if is_wrong {
                 tracing::error!(
                     off_seconds,
-                    "this node's clock differs from those of the other members, which are used instead; correct the wrong one"
+                    "this node's clock differs from those of the other members, which are used instead; \
+                     correct the wrong one"
                 )
             } else {
                 tracing::info!("this node's clock agrees with the other members again")

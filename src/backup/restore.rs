@@ -214,7 +214,8 @@ pub(crate) async fn run(backup: Arc<Backup>) {
 
 async fn execute(backup: &Arc<Backup>, restore: &Restore) {
     let id = restore.spec.id;
-    tracing::info!(%id, topics = restore.topics.len(), point = datetime(restore.spec.point_ms), "restoring from the backup");
+    let point = datetime(restore.spec.point_ms);
+    tracing::info!(%id, topics = restore.topics.len(), point, "restoring from the backup");
     let last = fill(backup, restore).await.unwrap_or_else(|error| {
         tracing::error!(%id, %error, "a restore has failed");
         BackupCommand::AbortRestore {

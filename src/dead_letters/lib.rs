@@ -83,12 +83,21 @@ impl DeadLetterWriter {
     /// records.
     async fn attempt(&self, target: QueuePartition, log: &RateLimitedLog) -> i64 {
         let result = timeout(ATTEMPT_TIMEOUT, self.archive(target)).await;
-        result.unwrap_or_else(|_| Err(QueueError::Unknown.into())).unwrap_or_else(|error| {
-            if let Some(queue) = self.broker.catalog().view().queue(target.partition().topic, target.queue()) {
-                log.log_limited(|more| tracing::warn!(group = ?queue.group, %error, more, "can't write dead letters, will retry"));
-            }
-            0
-        })
+        result
+            .unwrap_or_else(|_| Err(QueueError::Unknown.into()))
+            .unwrap_or_else(|error| {
+                if let Some(queue) = self
+                    .broker
+                    .catalog()
+                    .view()
+                    .queue(target.partition().topic, target.queue())
+                {
+                    log.log_limited(|more| {
+                        tracing::warn!(group = ?queue.group, %error, more, "can't write dead letters, will retry");
+                    });
+                }
+                0
+            })
     }
 
     async fn archive(&self, target: QueuePartition) -> Result<i64, DeadLetterError> {

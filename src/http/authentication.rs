@@ -78,7 +78,8 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
     if view.is_open() {
         if let Some(name) = rebinding::foreign_name(&request.headers, &shared.names, &view) {
             let message = format!(
-                "a store without users runs no scripts for pages of {name}; if that is a name of this node, add it to --serve-names"
+                "a store without users runs no scripts for pages of {name}; \
+                 if that is a name of this node, add it to --serve-names"
             );
             return Err(response::refusal(Code::Forbidden, &message));
         }

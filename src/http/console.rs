@@ -18,11 +18,11 @@ macro_rules! files {
 
 /// Name and content of each file.
 pub(super) const FILES: &[(&str, &[u8])] = files!(
-    "index.html" "icon.svg" "base.css" "parts.css" "views.css"
-    "api.js" "app.js" "chart.js" "client-code.js" "connectors.js" "dialog.js" "dom.js" "editor.js" "format.js"
-    "group.js" "groups.js" "keys.js" "messages.js" "overview.js" "parts.js" "placement.js" "produce.js" "query.js" "queues.js"
-    "record.js" "reset.js" "permissions.js" "search.js" "series.js" "login.js" "snippets.js" "tessariql.js"
-    "topic-forms.js" "topic.js" "topics.js" "typed.js" "users.js" "view.js"
+    "index.html" "icon.svg" "base.css" "parts.css" "views.css" "api.js" "app.js" "chart.js" "client-code.js"
+    "connectors.js" "dialog.js" "dom.js" "editor.js" "format.js" "group.js" "groups.js" "keys.js" "messages.js"
+    "overview.js" "parts.js" "placement.js" "produce.js" "query.js" "queues.js" "record.js" "reset.js" "permissions.js"
+    "search.js" "series.js" "login.js" "snippets.js" "tessariql.js" "topic-forms.js" "topic.js" "topics.js" "typed.js"
+    "users.js" "view.js"
 );
 
 /// The Content-Security-Policy of the console: the page runs only its own scripts, loads nothing from other hosts and

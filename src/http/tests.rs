@@ -267,7 +267,8 @@ async fn a_body_beyond_the_limit_is_refused_and_the_sender_hears_it() {
     let (status, body) = status_and_body(node.address, &post(&large, "")).await;
     assert_eq!((status, body.contains("may have at most")), (413, true), "{body}");
     let chunked = format!(
-        "POST /script HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{large}\r\n0\r\n\r\n",
+        "POST /script HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n\
+         {large}\r\n0\r\n\r\n",
         large.len()
     );
     assert_eq!(status_and_body(node.address, chunked.as_bytes()).await.0, 413);

@@ -26,7 +26,10 @@ pub(crate) enum FrameError {
     End,
     #[error("closed by the client within a frame")]
     Cut,
-    #[error("invalid frame length {length}, expected 1 to {limit}{}", .hint.map(|h| format!(": {h}")).unwrap_or_default())]
+    #[error(
+        "invalid frame length {length}, expected 1 to {limit}{}",
+        .hint.map(|h| format!(": {h}")).unwrap_or_default()
+    )]
     Length {
         length: i32,
         limit: usize,

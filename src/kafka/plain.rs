@@ -75,7 +75,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_taken_is_what_was_sent(token in proptest::collection::vec(prop_oneof![Just(0u8), any::<u8>()], 0..40)) {
+        fn what_is_taken_is_what_was_sent(token in proptest::collection::vec(prop_oneof![Just(0u8), any::<u8>()],
+            0..40)) {
             if let Ok(plain) = parse(&token) {
                 let tail = [b"\0", plain.name.as_bytes(), b"\0", plain.password].concat();
                 prop_assert!(token.ends_with(&tail));

@@ -99,8 +99,8 @@ pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, replication: Opt
     let requested = settings.min_in_sync.unwrap_or_default();
     let majority = majority(replicas);
     Err(invalid(format!(
-        "invalid value {requested} for configuration {MIN_IN_SYNC}: writes to this topic wait for {majority} of its {replicas} \
-         replicas, so set {majority} or less"
+        "invalid value {requested} for configuration {MIN_IN_SYNC}: writes to this topic wait for {majority} of its \
+         {replicas} replicas, so set {majority} or less"
     )))
 }
 

@@ -349,7 +349,8 @@ impl PartitionLog {
         match self.times(id) {
             Ok(times) => Some(times?.last_append_ms),
             Err(e) => {
-                tracing::warn!(partition = %self.id, segment = %id.base, error = %e, "can't read a segment's append time: retention keeps the segment");
+                tracing::warn!(partition = %self.id, segment = %id.base, error = %e,
+                    "can't read a segment's append time: retention keeps the segment");
                 None
             }
         }

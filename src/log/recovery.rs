@@ -168,7 +168,8 @@ impl Listing {
         }
         if log_start < log_end && state.segment_of(log_start).is_none() {
             let first = state.segments.front().map_or(log_end, |segment| segment.base);
-            tracing::info!(%partition, from = %log_start, to = %first, "segment files are missing: their records were deleted after the last checkpoint, or are lost");
+            tracing::info!(%partition, from = %log_start, to = %first, "segment files are missing: \
+                their records were deleted after the last checkpoint, or are lost");
         }
         Ok(state)
     }

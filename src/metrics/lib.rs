@@ -49,7 +49,10 @@ macro_rules! metrics {
         impl $group {
             /// Registers every metric of the group, with its doc comment as the help text.
             pub fn register(&self, to: &mut Registry) {
-                $(to.register(stringify!($name), concat!($($help),+).trim().trim_end_matches('.'), self.$name.clone());)+
+                $(
+                    let help = concat!($($help),+).trim().trim_end_matches('.');
+                    to.register(stringify!($name), help, self.$name.clone());
+                )+
             }
         }
     )+};

@@ -183,7 +183,8 @@ impl ReassignedRanges {
             if host.last(id) == last {
                 self.removing.insert(id);
             } else {
-                tracing::warn!(range = %id, "a stopped range received new entries: it stays stopped until this node restarts");
+                tracing::warn!(range = %id,
+                    "a stopped range received new entries: it stays stopped until this node restarts");
                 self.kept.insert(id);
             }
         }

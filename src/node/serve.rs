@@ -33,6 +33,12 @@ const OTHER_DESCRIPTORS: usize = 512;
 pub async fn serve(config: &Config) -> anyhow::Result<()> {
     let mut signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
     tasks::spawn("sighup", log_hangups(signal(SignalKind::hangup())?));
+    if config.kafka.kafka_validate == Validate::Header {
+        tracing::warn!(
+            "--kafka-validate header is deprecated: it stores unreadable batches, which block consumers. \
+             Remove the flag"
+        );
+    }
     let mut claimed = None;
     loop {
         match serve_once(config, claimed.take(), &mut signals).await? {
@@ -43,7 +49,8 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
                  it keeps its own store"
             ),
             StopReason::Claimed(store) => {
-                tracing::warn!(%store, "another store has this node as a member: leaving the node's own empty store to join it");
+                tracing::warn!(%store,
+                    "another store has this node as a member: leaving the node's own empty store to join it");
                 claimed = Some(store);
             }
             StopReason::Wanted(store) => {
@@ -392,7 +399,8 @@ fn raise_descriptor_limit(config: &Config) {
         Ok(most) if (most as usize) < wanted + OTHER_DESCRIPTORS => tracing::warn!(
             most,
             wanted,
-            "the limit on open files is too low for the configured number of connections: raise LimitNOFILE or ulimit -n"
+            "the limit on open files is too low for the configured number of connections: \
+             raise LimitNOFILE or ulimit -n"
         ),
         Ok(_) => {}
         Err(error) => tracing::warn!(%error, "can't raise the limit on open files"),

@@ -274,7 +274,8 @@ mod tests {
     fn types_that_json_lacks_are_restored() {
         let source = object(
             "{ a: dec 12.340, b: 0x00ff, c: 1h30m, d: datetime '2026-10-22T11:45:47.225Z',
-               e: uuid '9f2c4e1a-70bb-43d5-a1c6-e2f480937d55', f: [NONE, { 'x/y~z': 0x01 }], g: NONE, h: 1.0, i: NULL }",
+               e: uuid '9f2c4e1a-70bb-43d5-a1c6-e2f480937d55', f: [NONE, { 'x/y~z': 0x01 }], g: NONE, h: \
+               1.0, i: NULL }",
         );
         let document = Document::encode(&source, &[], 1000).unwrap();
         assert_eq!(

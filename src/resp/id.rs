@@ -73,7 +73,8 @@ impl From<EntryId> for Reply {
 pub(crate) fn of_record(id_ms: Option<i64>, offset: Offset) -> Result<EntryId, RespError> {
     id_ms.map(|ms| entry_id(ms, offset)).ok_or_else(|| {
         RespError::invalid(format!(
-            "a damaged index has lost the id of the entry at position {}; wait for its repair, or read it with TessariQL",
+            "a damaged index has lost the id of the entry at position {}; \
+             wait for its repair, or read it with TessariQL",
             offset + 1
         ))
     })

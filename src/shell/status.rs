@@ -215,7 +215,8 @@ mod tests {
     #[test]
     fn a_member_shows_what_it_reports() {
         let source = "{ bytes: 5, lag: 0, leading: 4, name: 'one', node: 'a7', state: 'voting',
-            load: { disk_free: 1024, disk_size: 2048, memory: 1, repaired_segments: 2, scrub_percent: 40, uptime: 1m, version: '1' } }";
+            load: { disk_free: 1024, disk_size: 2048, memory: 1, repaired_segments: 2, scrub_percent: 40, uptime: \
+            1m, version: '1' } }";
         let row: Vec<String> = member(&parse_literal(source).unwrap())
             .iter()
             .map(|(_, value)| shown(value))

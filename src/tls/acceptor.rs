@@ -20,8 +20,8 @@ pub struct Acceptor(pub(super) Option<TlsAcceptor>);
 pub enum AcceptError {
     /// The client does not speak TLS. The stream is returned, so that the caller can respond in plain text.
     #[error(
-        "a client without TLS on a port with TLS: a Kafka client's security.protocol must be SSL or SASL_SSL, a URL must begin \
-         with https or rediss"
+        "a client without TLS on a port with TLS: a Kafka client's security.protocol must be SSL or SASL_SSL, a URL \
+         must begin with https or rediss"
     )]
     PlainText(TcpStream),
     /// The handshake failed. The client got an alert if TLS has one for the cause.

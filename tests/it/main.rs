@@ -1,7 +1,7 @@
 //! Tests with real processes, sockets and clients, by subject. They are one binary, to link only once.
 //!
-//! A test that needs more than Rust says so in `#[ignore = "needs Python, Java"]`, and a long one in `#[ignore = "slow"]`.
-//! `tests/with-tools` runs both kinds. CONTRIBUTING.md says which script of the CI runs which test.
+//! A test that needs more than Rust says so in `#[ignore = "needs Python, Java"]`, and a long one in `#[ignore =
+//! "slow"]`. `tests/with-tools` runs both kinds. CONTRIBUTING.md says which script of the CI runs which test.
 
 mod clients;
 mod cluster;

@@ -1,4 +1,5 @@
-//! `.ci/long upgrade` builds a broker with `tests/upgrade/example.patch`. This notices early when the patch is outdated.
+//! `.ci/long upgrade` builds a broker with `tests/upgrade/example.patch`. This notices early when the patch is
+//! outdated.
 
 use std::path::Path;
 

@@ -206,7 +206,9 @@ async fn drive(
             response = responses.message() => {
                 let outcome = match response?.ok_or_else(|| broken("the leader ended the stream"))?.message {
                     Some(Response::Closed(_)) => return Ok(()),
-                    Some(Response::Applied(proto::Applied { response, index })) => Ok(Applied { index: LogIndex(index), response }),
+                    Some(Response::Applied(proto::Applied { response, index })) => {
+                        Ok(Applied { index: LogIndex(index), response })
+                    }
                     Some(Response::NotLeader(_)) => Err(ProposeError::NotLeader { range, leader: None }),
                     Some(Response::NoSpace(_)) => Err(ProposeError::NoSpace),
                     Some(Response::Revoked(_)) => Err(ProposeError::Late),

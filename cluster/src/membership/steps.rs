@@ -347,7 +347,9 @@ mod tests {
             let mut steps = 0;
             while let Some(step) = next_step(sim.me, &goal, &sim.members) {
                 let before = sim.voters();
-                let live = |sim: &Sim| has_live_majority(&sim.voters(), |n| sim.members.get(n).is_some_and(|m| m.heard));
+                let live = |sim: &Sim| {
+                    has_live_majority(&sim.voters(), |n| sim.members.get(n).is_some_and(|m| m.heard))
+                };
                 let went_on = live(&sim);
                 sim.take(&step);
                 // A node that is away stays away, even as a learner.

@@ -131,7 +131,8 @@ fn recursion_ends_before_the_stack_does() {
     let deep = [vec![b'['; 120], vec![b']'; 120]].concat();
     json.decode(&payload(&deep)).unwrap();
 
-    let protobuf = "syntax = \"proto3\"; import \"google/protobuf/any.proto\"; message M { M m = 1; google.protobuf.Any any = 2; }";
+    let protobuf = "syntax = \"proto3\"; import \"google/protobuf/any.proto\"; message M { M m = 1; \
+        google.protobuf.Any any = 2; }";
     let protobuf = compile("PROTOBUF", protobuf);
     let nested = |levels: usize, wrap: &dyn Fn(Vec<u8>) -> Vec<u8>| {
         let bytes = (0..levels).fold(Vec::new(), |inner, _| wrap(inner));

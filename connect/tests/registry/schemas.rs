@@ -43,7 +43,8 @@ async fn avro_schemas_that_java_reads_are_read() {
     server.register("bare", "AVRO", r#"{"type": "fixed", "name": "Bare", "size": 1}"#, &[]);
     let id = server.register("s", "AVRO", schema, &[("Bare", "bare")]);
     let decoded = decode(&registry, id, &[2, 0, 1, 1, 0, 0, 2, 9, 2, 7]).await.unwrap();
-    let expected = json!({"at-time": 1, "kind": "not a name", "kinds": ["not a name"], "other": {"bare": "CQ=="}, "scale": "Bw=="});
+    let expected = json!({"at-time": 1, "kind": "not a name", "kinds": ["not a name"], "other": {"bare": "CQ=="},
+        "scale": "Bw=="});
     assert_eq!(tree(&decoded), expected);
 }
 
@@ -153,7 +154,8 @@ async fn a_json_reference_is_found_by_its_name_whatever_the_base_address_is() {
 async fn types_of_kafka_connect_are_typed_under_a_json_schema() {
     let server = RegistryServer::start().await;
     let schema = json!({"type": "object", "properties": {
-        "price": {"type": "number", "title": "org.apache.kafka.connect.data.Decimal", "connect.parameters": {"scale": "2"}},
+        "price": {"type": "number", "title": "org.apache.kafka.connect.data.Decimal",
+            "connect.parameters": {"scale": "2"}},
         "due": {"oneOf": [{"type": "null"}, {"type": "integer", "title": "io.debezium.time.Date"}]}}});
     let id = server.register("s", "JSON", &schema.to_string(), &[]);
     let decoded = decode(&client(&server), id, br#"{"price": "B88=", "due": 20000}"#)

@@ -46,7 +46,8 @@ impl Backup {
                 && stored_bytes(self, scope, size_queries(&catalog, scope)).await + bytes >= quota
             {
                 return Err(BackupError::Invalid(format!(
-                    "the migration does not fit: {}* would use up its storage quota of {quota} bytes. Raise the quota, and \
+                    "the migration does not fit: {}* would use up its storage quota of {quota} bytes. \
+                     Raise the quota, and \
                      repeat the command",
                     catalog.name_prefix(scope)
                 )));

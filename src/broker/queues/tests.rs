@@ -242,7 +242,8 @@ fn a_full_account_can_finish_its_records_and_leaves_capacity_for_others() {
 proptest! {
     /// The encoding must preserve gaps between spans (KAFKA-18494). Decoding recomputes the totals.
     #[test]
-    fn each_record_ends_once_and_the_window_survives_its_encoding(steps in prop::collection::vec((0..12, 0..3u64, 0..20i64, 1..6i64), 1..150)) {
+    fn each_record_ends_once_and_the_window_survives_its_encoding(steps in prop::collection::vec((0..12, 0..3u64,
+        0..20i64, 1..6i64), 1..150)) {
         let mut queue = Fixture::new();
         let mut accepted = BTreeSet::new();
         queue.acquire(0..1);
@@ -259,7 +260,8 @@ proptest! {
                     let _ = queue.acknowledge(outcome, offsets);
                 }
                 Err(_) if step == 6 => queue.command.term += 1,
-                Err(_) => prop_assert!(queue.acquire(offsets).iter().all(|(offset, count)| *count <= 3 && !accepted.contains(offset))),
+                Err(_) => prop_assert!(queue.acquire(offsets).iter()
+                    .all(|(offset, count)| *count <= 3 && !accepted.contains(offset))),
             }
             let window = queue.window();
             let unfinished: i64 = window.spans.within(ALL).map(|span| span.records()).sum();

@@ -468,14 +468,18 @@ proptest! {
             slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: offsets.log_end, is_next_cold: false },
         });
         round_trip(fetched, |a, b| {
-            (a.offsets, a.diverging, a.slice.bytes, a.slice.next) == (b.offsets, b.diverging, b.slice.bytes, b.slice.next)
+            (a.offsets, a.diverging, a.slice.bytes, a.slice.next)
+                == (b.offsets, b.diverging, b.slice.bytes, b.slice.next)
         })?;
     }
 
     #[test]
-    fn offset_query_results_round_trip(responded in responded((offsets(), any::<Option<(i64, Option<i64>, Option<i32>)>>()))) {
-        let to_match = |(at, timestamp, leader_epoch)| crate::OffsetMatch { offset: Offset(at), timestamp, leader_epoch };
-        round_trip(responded.map(|(offsets, found)| OffsetQueryResult { offsets, found: found.map(to_match) }), PartialEq::eq)?;
+    fn offset_query_results_round_trip(responded in responded((offsets(),
+        any::<Option<(i64, Option<i64>, Option<i32>)>>()))) {
+        let to_match =
+            |(at, timestamp, leader_epoch)| crate::OffsetMatch { offset: Offset(at), timestamp, leader_epoch };
+        round_trip(responded.map(|(offsets, found)| OffsetQueryResult { offsets, found: found.map(to_match) }),
+            PartialEq::eq)?;
     }
 
     #[test]
@@ -483,7 +487,8 @@ proptest! {
         let run = responded.map(|(offsets, from, batches)| BatchRun {
             offsets,
             from: Offset(from),
-            batches: batches.into_iter().map(|(append_ms, batch)| crate::StoredBatch { append_ms, id_ms: None, bytes: Bytes::from(batch) }).collect(),
+            batches: batches.into_iter().map(|(append_ms, batch)| crate::StoredBatch { append_ms, id_ms: None,
+                bytes: Bytes::from(batch) }).collect(),
         });
         round_trip(run, |a, b| (a.offsets, a.from, &a.batches) == (b.offsets, b.from, &b.batches))?;
     }

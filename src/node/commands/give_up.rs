@@ -98,7 +98,8 @@ fn rewrite(
                 let last = *end - 1;
                 ensure!(
                     named.start <= *start && *end <= named.end,
-                    "offsets {first} to {last} are damaged, too, and in the same file: name them as well. Nothing was changed"
+                    "offsets {first} to {last} are damaged, too, and in the same file: name them as well. \
+                     Nothing was changed"
                 );
                 report.push(format!("gave up offsets {first} to {last}"));
             }

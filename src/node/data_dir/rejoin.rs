@@ -43,8 +43,8 @@ pub(crate) async fn rejoin(
         return Err(damage);
     };
     let waits = format!(
-        "{damage:#}. The node waits until the other members confirm that they have all its data, and then copies it from \
-         them. INFO FOR NODE on a member says what prevents it"
+        "{damage:#}. The node waits until the other members confirm that they have all its data, and then copies it \
+         from them. INFO FOR NODE on a member says what prevents it"
     );
     tracing::error!("{waits}");
     reason.set(waits);

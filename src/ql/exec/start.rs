@@ -34,7 +34,8 @@ pub(super) async fn start_offsets(
     match start {
         ReadStart::After(position) if partitions.len() == 1 => Ok(vec![position.next_offset()]),
         ReadStart::After(_) => Err(ErrorKind::InvalidPosition(format!(
-            "{name} has {count} partitions, each with positions of its own; name one with PARTITION, or give a position \
+            "{name} has {count} partitions, each with positions of its own; \
+             name one with PARTITION, or give a position \
                  for each: AFTER [..]"
         ))),
         ReadStart::AfterEach(positions) if positions.len() > count => Err(ErrorKind::InvalidPosition(format!(

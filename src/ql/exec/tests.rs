@@ -60,7 +60,10 @@ impl Store {
     async fn with_topic() -> Self {
         let store = Self::new().await;
         store
-            .done("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC orders PARTITIONS 3 BY customer; DEFINE TOPIC plain")
+            .done(
+                "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
+                DEFINE TOPIC orders PARTITIONS 3 BY customer; DEFINE TOPIC plain",
+            )
             .await;
         store
     }

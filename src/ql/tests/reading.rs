@@ -117,8 +117,10 @@ fn statements_print_in_their_full_form() {
             "READ FROM consumer FOR CONSUMER 'c'",
         ),
         (
-            "DEFINE REPLICA second AT 'db-2.internal:9180'\n CLIENTS AT 'db-2.example:9080' KAFKA AT 'db-2.example:9092'\n NODE '9f2c4e1a70bb43d5a1c6e2f480937d55' ROLES serving, coordinating",
-            "DEFINE REPLICA second AT 'db-2.internal:9180' CLIENTS AT 'db-2.example:9080' KAFKA AT 'db-2.example:9092' NODE '9f2c4e1a70bb43d5a1c6e2f480937d55' ROLES serving, coordinating",
+            "DEFINE REPLICA second AT 'db-2.internal:9180'\n CLIENTS AT 'db-2.example:9080' KAFKA AT \
+             'db-2.example:9092'\n NODE '9f2c4e1a70bb43d5a1c6e2f480937d55' ROLES serving, coordinating",
+            "DEFINE REPLICA second AT 'db-2.internal:9180' CLIENTS AT 'db-2.example:9080' KAFKA AT \
+             'db-2.example:9092' NODE '9f2c4e1a70bb43d5a1c6e2f480937d55' ROLES serving, coordinating",
         ),
         (
             "DEFINE REPLICA second KAFKA NONE AT 'db-2.internal:9180' ROLES NONE",
@@ -300,11 +302,13 @@ fn refusals_say_what_and_where() {
         ),
         (
             "CREATE orders:'a' = {}",
-            "the topic orders is append-only: messages can't be changed, and the store assigns their positions (at 13..14)",
+            "the topic orders is append-only: messages can't be changed, and the store assigns their positions (at \
+             13..14)",
         ),
         (
             "DELETE FROM orders:'a'",
-            "the topic orders is append-only: messages can't be changed, and the store assigns their positions (at 12..18)",
+            "the topic orders is append-only: messages can't be changed, and the store assigns their positions (at \
+             12..18)",
         ),
         (
             "BEGIN; READ FROM t; COMMIT",

@@ -205,7 +205,8 @@ proptest! {
         let mut builder = BatchBuilder::new();
         for (timestamp, key, value, headers) in &records {
             let headers: Vec<_> = headers.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
-            builder.push(NewRecord { timestamp: *timestamp, key: key.as_deref(), value: value.as_deref(), headers: &headers }).unwrap();
+            builder.push(NewRecord { timestamp: *timestamp, key: key.as_deref(), value: value.as_deref(),
+                headers: &headers }).unwrap();
         }
         let batch = compressed(&builder.build().unwrap(), CODECS[codec], form);
         let validated = validate(&batch, &BatchLimits::default()).unwrap();

@@ -140,7 +140,8 @@ proptest! {
 
     #[test]
     fn any_bytes_are_read_the_same_however_they_are_cut(
-        bytes in prop::collection::vec(prop_oneof![Just(b'*'), Just(b'$'), Just(b'\r'), Just(b'\n'), Just(b'1'), Just(b'"'), any::<u8>()], 0..60),
+        bytes in prop::collection::vec(prop_oneof![Just(b'*'), Just(b'$'), Just(b'\r'), Just(b'\n'), Just(b'1'),
+            Just(b'"'), any::<u8>()], 0..60),
         at in any::<prop::sample::Index>(),
     ) {
         let (before, after) = bytes.split_at(at.index(bytes.len() + 1));

@@ -35,7 +35,8 @@ impl Setup {
     /// Writes records of `size` bytes to each partition in turn. Returns the report of `bench load`.
     pub fn produce(&self, partitions: u32, records: u64, size: usize) -> Result<Value> {
         let arguments = format!(
-            "load --mode produce --create false --spread round-robin --bootstrap 127.0.0.1:{KAFKA} --topic bench.bench.{TOPIC} \
+            "load --mode produce --create false --spread round-robin --bootstrap 127.0.0.1:{KAFKA} --topic \
+             bench.bench.{TOPIC} \
              --partitions {partitions} --records {records} --size {size}"
         );
         let out = Command::new(std::env::current_exe()?)

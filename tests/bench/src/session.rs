@@ -1,4 +1,5 @@
-//! One record at a time to a consumer with a fetch session. librdkafka has no sessions, so this speaks the protocol itself.
+//! One record at a time to a consumer with a fetch session. librdkafka has no sessions, so this speaks the protocol
+//! itself.
 
 use crate::client::producer;
 use crate::meter::{Meter, percentiles, round};

@@ -80,7 +80,8 @@ pub struct Load {
     /// Topic.
     #[arg(long, default_value = "load")]
     pub topic: String,
-    /// So many topics are written together (produce), or have a producer and a consumer each (e2e). The others have a number after the name.
+    /// So many topics are written together (produce), or have a producer and a consumer each (e2e). The others have a
+    /// number after the name.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub topics: u32,
     /// Number of producers, which share the records (latency).

@@ -158,8 +158,10 @@ pub fn document_path() -> PathBuf {
 const NOT_SERVED: &str = "\
 | requests that are not served | instead |
 |---|---|
-| AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit, DescribeTransactions, ListTransactions, DescribeProducers | idempotent producers |
-| AlterUserScramCredentials; CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken | `DEFINE USER` |
+| AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit, DescribeTransactions, \
+ListTransactions, DescribeProducers | idempotent producers |
+| AlterUserScramCredentials; CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, \
+DescribeDelegationToken | `DEFINE USER` |
 | AlterPartitionReassignments, AlterReplicaLogDirs | the store places its replicas |
 | AddRaftVoter, RemoveRaftVoter, UnregisterBroker | `DEFINE REPLICA` and `DROP REPLICA` |
 | UpdateFeatures | the [store version](../operate/upgrade.md) is raised automatically |
@@ -175,7 +177,8 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
     writeln!(
         text,
         "# Differences from Apache Kafka\n\n\
-         Unmodified Kafka clients work with tessaridb. This page lists the requests that are not served, and the responses that differ from Apache Kafka 4.4.0.\n\n\
+         Unmodified Kafka clients work with tessaridb. This page lists the requests that are not served, and the \
+         responses that differ from Apache Kafka 4.4.0.\n\n\
          | feature of Kafka | here |\n\
          |---|---|\n\
          | produce, fetch, idempotent producers, consumer groups of both protocols, admin clients | yes |\n\
@@ -185,10 +188,13 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
          | topic names with dots | with `--kafka-plain-names` |\n\
          | [log compaction](../use/compaction.md) | yes |\n\n\
          {NOT_SERVED}\n\
-         The differences below were found with {exchanges} requests in {scenarios} scenarios. They cover the served requests in each version, with good,\n\
-         unusual and broken bodies. Both servers get the same bytes, and their responses are compared field by field, except for\n\
+         The differences below were found with {exchanges} requests in {scenarios} scenarios. \
+         They cover the served requests in each version, with good,\n\
+         unusual and broken bodies. Both servers get the same bytes, and their responses are compared field by field, \
+         except for\n\
          generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\
-         The scenarios about names, lists, creation and settings run a second time with plain names and auto-creation.\n\n\
+         The scenarios about names, lists, creation and settings run a second time with plain names and \
+         auto-creation.\n\n\
          This page is generated from `tests/differential/differences.json`: `cargo run -p differential -- document`."
     )?;
     let headings = [

@@ -105,7 +105,8 @@ fn judge(rows: &[allowed::Row], found: &[compare::Difference], whole: bool) -> b
         }
     }
     println!(
-        "{} differences, {} explained by {} rows, {} not; {} patterns without a difference, {} rows with another number",
+        "{} differences, {} explained by {} rows, {} not; {} patterns without a difference, {} rows with \
+         another number",
         found.len(),
         judged.covered.iter().sum::<usize>(),
         rows.len(),

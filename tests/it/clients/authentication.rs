@@ -20,7 +20,8 @@ fn closed(process: Process) -> Process {
         PASSWORD,
         &format!(
             "DEFINE NAMESPACE bank; USE NAMESPACE bank; DEFINE DATABASE accounts;
-             DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC orders;
+             DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
+             DEFINE TOPIC orders;
              DEFINE USER tenant ON NAMESPACE bank ROLE editor PASSWORD '{PASSWORD}';
              DEFINE USER guest ROLE viewer PASSWORD '{PASSWORD}';
              DEFINE USER reader ROLE none PASSWORD '{PASSWORD}'; GRANT read ON orders TO reader;

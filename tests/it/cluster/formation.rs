@@ -315,8 +315,8 @@ fn a_topic_lost_with_its_only_replica_can_be_declared_again() {
     let mut cluster = Cluster::form(3);
     cluster.anywhere(
         &[0],
-        "DEFINE NAMESPACE IF NOT EXISTS lone REPLICATION NONE; USE NAMESPACE lone; DEFINE DATABASE IF NOT EXISTS d; USE DATABASE d; \
-         DEFINE TOPIC IF NOT EXISTS t PARTITIONS 12 BY id;",
+        "DEFINE NAMESPACE IF NOT EXISTS lone REPLICATION NONE; USE NAMESPACE lone; DEFINE DATABASE IF NOT EXISTS d; \
+         USE DATABASE d; DEFINE TOPIC IF NOT EXISTS t PARTITIONS 12 BY id;",
     );
     let topic = "USE NAMESPACE lone DATABASE d; INFO FOR TOPIC t";
     let led = |reported: &str| Cluster::leaders(reported).len();

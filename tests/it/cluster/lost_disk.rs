@@ -70,7 +70,8 @@ fn members_restore_a_lost_data_dir_without_losing_records() {
         until("the ISRs are full again", || is_full(&cluster.nodes[other]));
         let killing = acknowledged.longest_wait(kill);
         eprintln!(
-            "round {round}: member {wiped} ready after {ready:?}, ISRs full after {full:?}; longest pause until then {filling:?}, and \
+            "round {round}: member {wiped} ready after {ready:?}, ISRs full after {full:?}; \
+             longest pause until then {filling:?}, and \
              after the kill of {killed} {killing:?}"
         );
         pauses.push(filling.max(killing));

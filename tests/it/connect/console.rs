@@ -34,7 +34,8 @@ fn stop_a_connector(node: &Process, registry: &RegistryServer) {
     let connector = ConnectorFile::new(
         node,
         &format!(
-            "group.id = \"fraud\"\n[source]\ntopics = [\"payments\"]\n[deliver]\nexec = [\"false\"]\n[registry]\nurl = \"{}\"\n\
+            "group.id = \"fraud\"\n[source]\ntopics = [\"payments\"]\n[deliver]\nexec = [\"false\"]\n[registry]\n\
+             url = \"{}\"\n\
              [produce]\nlisten = \"127.0.0.1:0\"\ntopics = [\"payments\"]\nvalue = \"registry\"",
             registry.url()
         ),

@@ -16,7 +16,8 @@ use tessaridb_connect::ledger::Ledger;
 /// The configuration of a connector that reads `topic`.
 fn file(topic: &str, run: &Run) -> String {
     format!(
-        "[source]\ntopics = [\"{topic}\"]\n[deliver]\nurl = \"{}\"\ntimeout = \"2s\"\nretry = {{ base = \"50ms\", max = \"1s\" }}",
+        "[source]\ntopics = [\"{topic}\"]\n[deliver]\nurl = \"{}\"\ntimeout = \"2s\"\n\
+         retry = {{ base = \"50ms\", max = \"1s\" }}",
         run.url
     )
 }

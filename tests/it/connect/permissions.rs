@@ -13,7 +13,8 @@ fn node() -> Process {
 fn node_with(arguments: &[&str]) -> Process {
     let node = Process::start(arguments);
     node.script(
-        "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; USE DATABASE orders;
+        "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
+         USE DATABASE orders;
          DEFINE TOPIC payments; DEFINE TOPIC dead; DEFINE TOPIC others;",
     );
     node.script(&format!("DEFINE USER owner ROLE owner PASSWORD '{PASSWORD}'"));

@@ -159,7 +159,8 @@ fn debeziums_types_are_typed_like_those_of_avro() {
     let decoding = Decoding::start("");
     let named = |below: &str, name: &str| json!({"type": below, "connect.name": format!("io.debezium.time.{name}")});
     let schema = json!({"type": "record", "name": "Value", "fields": [
-        {"name": "total", "type": ["null", {"type": "record", "name": "VariableScaleDecimal", "namespace": "io.debezium.data",
+        {"name": "total",
+            "type": ["null", {"type": "record", "name": "VariableScaleDecimal", "namespace": "io.debezium.data",
             "fields": [{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}]}]},
         {"name": "due", "type": named("int", "Date")},
         {"name": "opens", "type": named("long", "MicroTime")},
@@ -168,7 +169,8 @@ fn debeziums_types_are_typed_like_those_of_avro() {
         decoding.register("AVRO", &schema.to_string()),
         &[2, 4, 4, 0x07, 0xcf, 0xc0, 0xb8, 0x02, 2, 2],
     );
-    let expected = json!({"total": "19.99", "due": "2024-10-04", "opens": "00:00:00.000001", "changed": "1970-01-01T00:00:00.000001"});
+    let expected = json!({"total": "19.99", "due": "2024-10-04", "opens": "00:00:00.000001",
+        "changed": "1970-01-01T00:00:00.000001"});
     assert_eq!(value, expected);
 }
 

@@ -36,7 +36,8 @@ fn create(node: &Process) {
 fn payment_events_is_a_topic_on_every_port() {
     let node = Process::start(&["--kafka-database", "my-shop.orders-eu"]);
     node.script(
-        "DEFINE NAMESPACE `my-shop`; USE NAMESPACE `my-shop`; DEFINE DATABASE `orders-eu`; DEFINE DATABASE `2026-archive`;
+        "DEFINE NAMESPACE `my-shop`; USE NAMESPACE `my-shop`; DEFINE DATABASE `orders-eu`; \
+         DEFINE DATABASE `2026-archive`;
          DEFINE TOPIC `my-shop`.`2026-archive`.`payment-events`;",
     );
     create(&node);

@@ -281,9 +281,11 @@ fn small_runs_are_merged() {
 fn a_key_whose_tombstone_was_never_saved_stays_deleted() {
     let bucket = DirectoryBucket::new();
     let node = bucket.node();
-    node.script("DEFINE TOPIC prices COMPACT SEGMENT 1ms DIRTY RATIO 0 TOMBSTONES 1ms; \
-         PRODUCE INTO prices { key: 'gone', value: 'x' }; PRODUCE INTO prices { key: 'kept', value: 'y' }; BACKUP STORE; \
-         PRODUCE INTO prices { key: 'gone' }; PRODUCE INTO prices { key: 'last', value: 'z' }");
+    node.script(
+        "DEFINE TOPIC prices COMPACT SEGMENT 1ms DIRTY RATIO 0 TOMBSTONES 1ms; \
+         PRODUCE INTO prices { key: 'gone', value: 'x' }; PRODUCE INTO prices { key: 'kept', value: 'y' }; \
+         BACKUP STORE; PRODUCE INTO prices { key: 'gone' }; PRODUCE INTO prices { key: 'last', value: 'z' }",
+    );
     let stored = |topic| records(&fetch_one(&mut Wire::connect(node.kafka), topic, 0)).to_vec();
     until("the tombstone is removed", || {
         !stored("prices").windows(4).any(|bytes| bytes == b"gone")

@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use tempfile::TempDir;
 
-const SETTINGS: &str = "share.auto.offset.reset=earliest,share.session.timeout.ms=6000,share.record.lock.duration.ms=10000,\
+const SETTINGS: &str = "share.auto.offset.reset=earliest,share.session.timeout.ms=6000,\
+    share.record.lock.duration.ms=10000,\
     errors.deadletterqueue.topic.name=shop.orders.dead";
 
 /// The group `workers` on a topic.

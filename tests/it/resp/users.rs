@@ -170,7 +170,10 @@ fn users_that_go_take_their_connections_along_and_the_first_one_closes_the_store
     node.script_as(
         "root",
         ROOTS,
-        &format!("DEFINE USER ada ON shop.orders ROLE editor PASSWORD '{ADAS}'; DEFINE USER eve ON shop.orders ROLE editor PASSWORD '{ADAS}';"),
+        &format!(
+            "DEFINE USER ada ON shop.orders ROLE editor PASSWORD '{ADAS}'; \
+            DEFINE USER eve ON shop.orders ROLE editor PASSWORD '{ADAS}';"
+        ),
     );
     let mut idle = authenticated(&node, "ada", ADAS);
     let mut reads = authenticated(&node, "ada", ADAS);

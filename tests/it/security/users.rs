@@ -264,7 +264,8 @@ fn passwords_are_never_logged_but_their_changes_are() {
         reported += &refused(&node, name, password, &script);
     }
     for request in [
-        "POST /session HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 0\r\nAuthorization: Basic {}\r\n\r\n",
+        "POST /session HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 0\r\n\
+         Authorization: Basic {}\r\n\r\n",
         "GET /metrics HTTP/1.1\r\nHost: h\r\nConnection: close\r\nAuthorization: Basic {}\r\n\r\n",
     ] {
         // `ada:` and her password.

@@ -48,7 +48,8 @@ fn compact_with_a_cut_index(mut cluster: Cluster) -> (i64, i64) {
     const REWRITTEN: &str = "-00000000000000000000-";
     let member = cluster.nodes.len() - 1;
     let define = "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
-                  USE DATABASE orders; DEFINE TOPIC IF NOT EXISTS t PARTITIONS 1 BY id COMPACT DIRTY RATIO 0 MIN LAG 1h";
+                  USE DATABASE orders; DEFINE TOPIC IF NOT EXISTS t PARTITIONS 1 BY id COMPACT DIRTY RATIO 0 \
+                  MIN LAG 1h";
     cluster.anywhere(&[0], define);
     let mut id = 0;
     let mut write = |cluster: &Cluster| {

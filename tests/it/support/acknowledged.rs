@@ -12,8 +12,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The offset that librdkafka reports for a batch whose outcome was unknown, if a later batch is acknowledged before its
-/// retry. The later sequence proves that it was stored.
+/// The offset that librdkafka reports for a batch whose outcome was unknown, if a later batch is acknowledged before
+/// its retry. The later sequence proves that it was stored.
 const IMPLICIT: i64 = -1001;
 
 /// A producer context that stores the acknowledgements. Values begin with a little-endian number that grows within a

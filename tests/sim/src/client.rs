@@ -109,12 +109,14 @@ impl Client {
         restarts
     }
 
-    /// Whether the last request must be repeated. Send no other request first: its success would end the measured pause.
+    /// Whether the last request must be repeated. Send no other request first: its success would end the measured
+    /// pause.
     pub fn must_retry(&self) -> bool {
         self.waits_since.is_some()
     }
 
-    /// The time that a request allows the broker. By default, librdkafka itself waits longer than that, and Java does not.
+    /// The time that a request allows the broker. By default, librdkafka itself waits longer than that, and Java does
+    /// not.
     pub fn broker_timeout_ms(&self) -> i32 {
         let own = self.clients.plan.request_timeout as i32;
         if self.library == Library::Java { own } else { own / 2 }

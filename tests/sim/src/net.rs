@@ -2,7 +2,7 @@
 //! determines.
 //!
 //! ```text
-//!   node A, its runtime:  Carrier::call --> Open, Ask, Ask ..    --+                  +--> handled by node B's services,
+//!   node A, its runtime:  Carrier::call --> Open, RequestPiece ..--+                  +--> handled by node B's services,
 //!                                                                  +--> queue by time +    in B's runtime
 //!   A gets the response  <-- Head, ResponsePiece ..                --+                  +
 //! ```

@@ -65,7 +65,10 @@ fn noticed_by(bug: Bug) -> &'static str {
 /// Whether a plan has the faults that a bug needs to show.
 fn may_show(bug: Bug, plan: &Plan) -> bool {
     let damages = |suffix, ways: &[How]| {
-        plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.suffix == suffix && ways.contains(&damage.how)))
+        plan.has(|fault| {
+            matches!(fault, Fault::Damage { damage, .. } if damage.suffix == suffix
+            && ways.contains(&damage.how))
+        })
     };
     let operator_errors = |wanted| {
         plan.has(|fault| matches!(fault, Fault::OperatorError { operator_error, .. } if *operator_error == wanted))

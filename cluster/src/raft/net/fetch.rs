@@ -111,7 +111,9 @@ impl Fetcher {
         let has_alternative = self.failures + 1 < self.members.len();
         let response = tokio::select! {
             biased;
-            () = self.down.until_down(node), if has_alternative => return Err(PeerError::Unreachable("it is down".into())),
+            () = self.down.until_down(node), if has_alternative => {
+                return Err(PeerError::Unreachable("it is down".into()));
+            }
             response = timeout(RESPONSE_TIMEOUT, client.fetch(request)) => response,
         };
         let response =

@@ -155,7 +155,9 @@ where
                     // `Unreachable` would start the backoff, during which the follower falls behind again.
                     return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());
                 }
-                () = sleep_until(*last_response + RESPONSE_TIMEOUT), if !in_flight.is_empty() => return Err(silent(RESPONSE_TIMEOUT)),
+                () = sleep_until(*last_response + RESPONSE_TIMEOUT), if !in_flight.is_empty() => {
+                    return Err(silent(RESPONSE_TIMEOUT));
+                }
             }
         }
     }

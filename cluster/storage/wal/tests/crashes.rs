@@ -183,7 +183,8 @@ proptest! {
             let found = observed(&wal);
             for (g, acked) in (0..).zip(acked) {
                 let step = history.iter().rposition(|state| state[&g] == found[&g]);
-                prop_assert!(step >= Some(acked), "life {}, group {}: step {:?} of {} acknowledged", life, g, step, acked);
+                prop_assert!(step >= Some(acked), "life {}, group {}: step {:?} of {} acknowledged", life, g, step,
+                    acked);
             }
             now = found;
             drop(wal);
@@ -192,7 +193,8 @@ proptest! {
 
     /// One flipped bit anywhere is either detected or harmless.
     #[test]
-    fn a_flipped_bit_is_found(seed in any::<u64>(), ops in prop::collection::vec(op(), 5..40), place in any::<(prop::sample::Index, u64)>()) {
+    fn a_flipped_bit_is_found(seed in any::<u64>(), ops in prop::collection::vec(op(), 5..40),
+        place in any::<(prop::sample::Index, u64)>()) {
         let files = MemoryFs::new(seed);
         let dir = Path::new("/wal");
         let wal = Wal::open(files.for_process(), dir, small()).unwrap();

@@ -52,7 +52,8 @@ proptest! {
         for (&size, topic) in sizes.iter().zip(0..) {
             let is_read = masks.iter().any(|mask| mask >> topic & 1 == 1);
             for index in 0..25 {
-                let owners = targets.iter().zip(&masks).filter(|(own, _)| own.contains(&PartitionId::new(topic, index)));
+                let owners = targets.iter().zip(&masks)
+                    .filter(|(own, _)| own.contains(&PartitionId::new(topic, index)));
                 let subscribes: Vec<bool> = owners.map(|(_, mask)| mask >> topic & 1 == 1).collect();
                 prop_assert_eq!(subscribes, vec![true; usize::from(is_read && index < size)]);
             }

@@ -28,18 +28,21 @@ async fn a_kafka_record_reads_as_its_parts() {
     store.produce("orders", 1, builder.build().unwrap()).await;
     assert_eq!(
         store.text("READ FROM orders PARTITION 1 LIMIT 1;").await,
-        "1: { appended: T, position: 1, value: { headers: [{ key: 'source', value: 0x776562 }], key: 0x632d3137, timestamp: datetime '2026-10-22T11:45:47.184Z', value: 0x3132302e3030 } }\n"
+        "1: { appended: T, position: 1, value: { headers: [{ key: 'source', value: 0x776562 }], key: \
+         0x632d3137, timestamp: datetime '2026-10-22T11:45:47.184Z', value: 0x3132302e3030 } }\n"
     );
     assert_eq!(
         store.text("READ FROM orders PARTITION 1 AFTER 1;").await,
-        "2: { appended: T, position: 2, value: { headers: [{ key: 'empty', value: NULL }], key: NULL, timestamp: NULL, value: NULL } }\n"
+        "2: { appended: T, position: 2, value: { headers: [{ key: 'empty', value: NULL }], key: NULL, timestamp: \
+         NULL, value: NULL } }\n"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_reads_as_it_was_written_also_after_a_restart() {
     let store = Store::with_topic().await;
-    let value = "{ at: datetime '2026-10-22T11:45:47.225Z', for: 1h30m, id: uuid '9f2c4e1a-70bb-43d5-a1c6-e2f480937d55', list: [1, 2.5, NULL, { b: 0x00ff }], total: dec 19.90 }";
+    let value = "{ at: datetime '2026-10-22T11:45:47.225Z', for: 1h30m, id: \
+        uuid '9f2c4e1a-70bb-43d5-a1c6-e2f480937d55', list: [1, 2.5, NULL, { b: 0x00ff }], total: dec 19.90 }";
     let created = store.text(&format!("CREATE plain = {value};")).await;
     assert_eq!(created, format!("1: {{ appended: T, position: 1, value: {value} }}\n"));
     assert_eq!(store.text("READ FROM plain;").await, created);
@@ -63,7 +66,10 @@ async fn messages_whose_append_time_was_lost_show_their_own_time() {
     };
     let store = Store::open_with(Arc::new(MemoryFs::new(1)), config).await;
     store
-        .done("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC orders PARTITIONS 2 BY id")
+        .done(
+            "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
+            DEFINE TOPIC orders PARTITIONS 2 BY id",
+        )
         .await;
     for partition in 0..2 {
         store
@@ -113,7 +119,10 @@ async fn messages_are_placed_by_their_field_and_in_turn_without_it() {
     let store = Store::with_topic().await;
     assert_eq!(
         store
-            .text("INSERT INTO orders (customer, n) VALUES ('c-42', 1), ('c-17', 2), ('c-42', 3); CREATE orders = { customer: 'c-17' }")
+            .text(
+                "INSERT INTO orders (customer, n) VALUES ('c-42', 1), ('c-17', 2), ('c-42', 3); \
+                CREATE orders = { customer: 'c-17' }"
+            )
             .await,
         "0:1: { appended: T, partition: 0, position: 1, value: { customer: 'c-42', n: 1 } }
 1:1: { appended: T, partition: 1, position: 1, value: { customer: 'c-17', n: 2 } }
@@ -210,8 +219,8 @@ async fn unsupported_topic_statements_are_refused() {
         ),
         (
             "READ FROM orders AFTER 1",
-            "orders has 3 partitions, each with positions of its own; name one with PARTITION, or give a position for each: \
-             AFTER [..]",
+            "orders has 3 partitions, each with positions of its own; name one with PARTITION, or give a position for \
+             each: AFTER [..]",
         ),
         (
             "READ FROM plain FOR CONSUMER 'c' AFTER 1",

@@ -12,8 +12,10 @@ async fn info_shows_objects_as_declared() {
         store.text("INFO FOR DATABASE; INFO FOR NAMESPACE; INFO FOR TOPIC plain; INFO FOR TOPIC t").await,
         "{ name: 'orders', namespace: 'shop', topics: ['orders', 'plain', 't'] }
 { acknowledge: 'majority', databases: ['orders'], name: 'shop' }
-{ each: [{ bytes: 0, consumers: {}, first: 1, last: 0, partition: 0 }], max_bytes: 1048576, name: 'plain', partitions: 1 }
-{ by: 'two words', each: [{ bytes: 0, consumers: {}, first: 1, last: 0, partition: 0 }, { bytes: 0, consumers: {}, first: 1, last: 0, partition: 1 }], max_bytes: 1000, name: 't', partitions: 2, retain: 168h, retain_bytes: 5000 }\n"
+{ each: [{ bytes: 0, consumers: {}, first: 1, last: 0, partition: 0 }], max_bytes: 1048576, name: \
+'plain', partitions: 1 }
+{ by: 'two words', each: [{ bytes: 0, consumers: {}, first: 1, last: 0, partition: 0 }, { bytes: 0, consumers: \
+{}, first: 1, last: 0, partition: 1 }], max_bytes: 1000, name: 't', partitions: 2, retain: 168h, retain_bytes: 5000 }\n"
     );
     let version = env!("CARGO_PKG_VERSION");
     let node = NODE.to_string();
@@ -21,7 +23,8 @@ async fn info_shows_objects_as_declared() {
         store.text("INFO FOR STORE; INFO FOR NODE").await,
         format!(
             "{{ namespaces: ['shop'], node: '{node}', version: '{version}' }}
-{{ broker: 1, members: [{{ broker: 1, node: '{node}', roles: ['serving', 'writable', 'coordinating'], state: 'voting' }}], node: '{node}', store_version: 0, version: '{version}' }}\n"
+{{ broker: 1, members: [{{ broker: 1, node: '{node}', roles: ['serving', 'writable', 'coordinating'], state: \
+'voting' }}], node: '{node}', store_version: 0, version: '{version}' }}\n"
         )
     );
 }
@@ -30,7 +33,10 @@ async fn info_shows_objects_as_declared() {
 async fn a_topic_is_altered_one_thing_at_a_time() {
     let store = Store::with_topic().await;
     store
-        .text("ALTER TOPIC plain RETAIN 1h; ALTER TOPIC plain RETAIN BYTES 9; ALTER TOPIC plain MAX BYTES 5; ALTER TOPIC orders PARTITIONS 4")
+        .text(
+            "ALTER TOPIC plain RETAIN 1h; ALTER TOPIC plain RETAIN BYTES 9; ALTER TOPIC plain MAX BYTES 5; \
+            ALTER TOPIC orders PARTITIONS 4",
+        )
         .await;
     let plain = store.topic("plain");
     assert_eq!(
@@ -84,7 +90,10 @@ async fn invalid_names_and_non_empty_drops_are_refused() {
         "no namespace is selected; USE NAMESPACE selects one (at 0..17)"
     );
     store
-        .text("DEFINE NAMESPACE IF NOT EXISTS shop; DEFINE DATABASE IF NOT EXISTS orders; DEFINE TOPIC IF NOT EXISTS orders")
+        .text(
+            "DEFINE NAMESPACE IF NOT EXISTS shop; DEFINE DATABASE IF NOT EXISTS orders; \
+            DEFINE TOPIC IF NOT EXISTS orders",
+        )
         .await;
     assert_eq!(store.topic("orders").partitions.len(), 3);
     store
@@ -125,7 +134,10 @@ async fn a_script_stops_where_it_fails_and_what_came_before_stays() {
 async fn declarations_between_begin_and_commit_are_applied_together() {
     let store = Store::new().await;
     store
-        .done("BEGIN; DEFINE NAMESPACE a; USE NAMESPACE a; DEFINE DATABASE d; USE DATABASE d; DEFINE TOPIC t PARTITIONS 2 BY f; COMMIT; CREATE t = { f: 1 }")
+        .done(
+            "BEGIN; DEFINE NAMESPACE a; USE NAMESPACE a; DEFINE DATABASE d; USE DATABASE d; \
+            DEFINE TOPIC t PARTITIONS 2 BY f; COMMIT; CREATE t = { f: 1 }",
+        )
         .await;
     let version = store.broker.catalog().view().version();
     let names = || {
@@ -168,7 +180,10 @@ async fn declarations_between_begin_and_commit_are_applied_together() {
         (vec!["t".to_owned()], version)
     );
     store
-        .done("USE NAMESPACE a DATABASE d; BEGIN; DROP TOPIC t; DEFINE TOPIC v; ALTER NAMESPACE a ACKNOWLEDGE LEADER; COMMIT")
+        .done(
+            "USE NAMESPACE a DATABASE d; BEGIN; DROP TOPIC t; DEFINE TOPIC v; \
+            ALTER NAMESPACE a ACKNOWLEDGE LEADER; COMMIT",
+        )
         .await;
     assert_eq!(names(), ["v"]);
 }

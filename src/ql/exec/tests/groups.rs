@@ -67,10 +67,14 @@ async fn info_shows_a_groups_members_and_committed_offsets() {
     let commits = vec![commit(0, Offset(0)), commit(2, Offset(1))];
     groups.commit(&address, &claim, commits).await.unwrap();
 
-    let topics = "topics: [{ database: 'orders', each: [{ lag: 0, partition: 0, position: 0 }, { behind_since: T, lag: 1, partition: 1 }, { behind_since: T, lag: 2, partition: 2, position: 1 }], name: 'orders', namespace: 'shop' }]";
-    let member = "{ assigned: [{ partitions: [0, 2], topic: 'shop.orders.orders' }], client: 'reports', host: '10.0.0.7', id: 'm-1', instance: 'first' }";
+    let topics = "topics: [{ database: 'orders', each: [{ lag: 0, partition: 0, position: 0 }, { behind_since: \
+        T, lag: 1, partition: 1 }, { behind_since: T, lag: 2, partition: 2, position: 1 }], name: \
+        'orders', namespace: 'shop' }]";
+    let member = "{ assigned: [{ partitions: [0, 2], topic: 'shop.orders.orders' }], client: 'reports', host: \
+        '10.0.0.7', id: 'm-1', instance: 'first' }";
     let stable = format!(
-        "{{ members: [{member}], name: 'kafka:billing', protocol: 'range', state: 'Stable', {topics}, type: 'classic' }}\n"
+        "{{ members: [{member}], name: 'kafka:billing', protocol: 'range', state: 'Stable', {topics}, type: \
+         'classic' }}\n"
     );
     let info = "INFO FOR GROUP 'billing'";
     for info in [info, "INFO FOR GROUP 'kafka:billing'"] {
@@ -208,7 +212,8 @@ async fn moving_the_committed_offsets_of_a_kafka_group_needs_more_than_read_perm
         Subject::User(store.auth.authenticate(name, password, &ORIGIN).await.unwrap())
     };
     let root = user("root", b"a long one").await;
-    let grant = "USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO bob; GRANT read ON GROUP 'reports' TO bob; \
+    let grant = "USE NAMESPACE shop DATABASE orders; GRANT read ON orders TO bob; \
+        GRANT read ON GROUP 'reports' TO bob; \
                  GRANT read ON GROUP 'reports' TO eve";
     store.run_as(root, grant).await.unwrap();
     let as_group = "READ FROM orders FOR CONSUMER 'kafka:billing'";

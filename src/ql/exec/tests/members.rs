@@ -20,7 +20,13 @@ async fn rows_are_shown_as_declared() {
     assert_eq!(
         store.text("INFO FOR NODE").await,
         format!(
-            "{{ broker: 1, members: [{{ at: 'db-1.internal:9180', broker: 1, http_at: 'https://db-1.example', kafka_at: '[fd00::1]:9092', leads: 3, name: 'first', node: '{node}', roles: ['serving', 'writable', 'coordinating'], state: 'voting' }}, {{ at: 'db-2.internal:9180', broker: 2, clients_at: 'db-2.example:9080', kafka_at: 'db-2.example:9092', name: 'second', node: '9f2c4e1a70bb43d5a1c6e2f480937d55', roles: ['serving', 'coordinating'], state: 'joining' }}], moves: {{ bytes: 0, bytes_left: 0, paused: false, ranges: 0, rate: 100000000, replace_after: 15m }}, node: '{node}', store_version: 0, version: '{version}' }}\n"
+            "{{ broker: 1, members: [{{ at: 'db-1.internal:9180', broker: 1, http_at: \
+             'https://db-1.example', kafka_at: '[fd00::1]:9092', leads: 3, name: 'first', node: '{node}', roles: \
+             ['serving', 'writable', 'coordinating'], state: 'voting' }}, {{ at: 'db-2.internal:9180', broker: \
+             2, clients_at: 'db-2.example:9080', kafka_at: 'db-2.example:9092', name: 'second', node: \
+             '9f2c4e1a70bb43d5a1c6e2f480937d55', roles: ['serving', 'coordinating'], state: 'joining' }}], \
+             moves: {{ bytes: 0, bytes_left: 0, paused: false, ranges: 0, rate: 100000000, replace_after: 15m }}, \
+             node: '{node}', store_version: 0, version: '{version}' }}\n"
         )
     );
 }

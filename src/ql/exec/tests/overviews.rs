@@ -19,13 +19,14 @@ async fn topics_are_listed_as_far_as_the_caller_sees_them() {
     }
     let bytes = 2 * values("v", 3, Compression::None).len();
     let orders = format!(
-        "{{ bytes: {bytes}, database: 'orders', leaderless: 0, messages: 6, name: 'orders', namespace: 'shop', partitions: 3, \
+        "{{ bytes: {bytes}, database: 'orders', leaderless: 0, messages: 6, name: 'orders', namespace: \
+         'shop', partitions: 3, \
          replication: 1, under_replicated: 0, written: 6 }}"
     );
     let empty = |namespace: &str, database: &str, name: &str| {
         format!(
-            "{{ bytes: 0, database: '{database}', leaderless: 0, messages: 0, name: '{name}', namespace: '{namespace}', \
-             partitions: 1, replication: 1, under_replicated: 0, written: 0 }}"
+            "{{ bytes: 0, database: '{database}', leaderless: 0, messages: 0, name: '{name}', namespace: \
+             '{namespace}', partitions: 1, replication: 1, under_replicated: 0, written: 0 }}"
         )
     };
     let plain = empty("shop", "orders", "plain");

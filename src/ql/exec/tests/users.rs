@@ -41,7 +41,8 @@ impl Store {
         store
             .done(&format!(
                 "USE NAMESPACE shop; DEFINE DATABASE stock; USE DATABASE stock; DEFINE TOPIC orders;
-                 DEFINE NAMESPACE other; USE NAMESPACE other; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC orders;
+                 DEFINE NAMESPACE other; USE NAMESPACE other; DEFINE DATABASE orders; USE DATABASE orders; \
+                 DEFINE TOPIC orders;
                  DEFINE USER root ROLE owner PASSHASH '{HASH}'"
             ))
             .await;
@@ -123,7 +124,8 @@ async fn info_shows_users_as_declared() {
         )
         .await;
     let ada = "{ name: 'ada', on: 'shop.orders', role: 'owner' }";
-    let bob = "{ grants: { 'shop.orders.orders': ['read'], 'shop.orders.plain': ['read'] }, name: 'bob', on: 'shop', role: 'viewer' }";
+    let bob = "{ grants: { 'shop.orders.orders': ['read'], 'shop.orders.plain': ['read'] }, name: 'bob', on: \
+        'shop', role: 'viewer' }";
     let in_full = bob.replace(
         "name:",
         "may: ['read all topics in shop', 'consume in the groups that no grant closes in shop', \

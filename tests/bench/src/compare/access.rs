@@ -103,7 +103,8 @@ fn tls(tessaridb: &Path, dir: &Path, port: u16) -> Result<Settings> {
         format!("ssl.truststore.location={ca}"),
     ];
     let kafka = format!(
-        "listeners=CLIENTS://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\nadvertised.listeners=CLIENTS://127.0.0.1:{port}\n\
+        "listeners=CLIENTS://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\n\
+         advertised.listeners=CLIENTS://127.0.0.1:{port}\n\
          listener.security.protocol.map=CLIENTS:SASL_SSL,CONTROLLER:PLAINTEXT\ninter.broker.listener.name=CLIENTS\n\
          sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
          listener.name.clients.plain.sasl.jaas.config={LOGIN} user_bench=bench;\n\

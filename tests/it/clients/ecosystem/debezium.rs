@@ -32,7 +32,8 @@ fn scenario(members: usize) {
     let customers = store.topic("dbserver1.inventory.customers");
     customers.until_values(&["Ada"]);
     install::run(&mut database.psql(
-        "INSERT INTO inventory.customers VALUES (2, 'Grace'); UPDATE inventory.customers SET name = 'Edsger' WHERE id = 1",
+        "INSERT INTO inventory.customers VALUES (2, 'Grace'); UPDATE inventory.customers SET name = 'Edsger' \
+         WHERE id = 1",
     ));
     customers.until_values(&["Ada", "Grace", "Edsger"]);
     expect_typed_events(&store);
@@ -48,6 +49,7 @@ fn expect_typed_events(store: &TestStore) {
     ));
     let _running = connector.start("run", &[]);
     run.accepted(3);
-    let row = json!({"id": 1, "name": "Ada", "debt": "19.99", "credit": "-5.00", "born": "2024-10-04", "seen": "2024-10-04T12:00:00.500"});
+    let row = json!({"id": 1, "name": "Ada", "debt": "19.99", "credit": "-5.00", "born": "2024-10-04",
+        "seen": "2024-10-04T12:00:00.500"});
     assert_eq!(run.book().by_key[r#"{"id":1}"#][0]["after"], row);
 }

@@ -81,11 +81,12 @@ impl HostedCluster {
                  ssl.truststore.type=PEM\nssl.truststore.location={ca}\nssl.client.auth=required
                  sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER
                  connections.max.reauth.ms=60000
-                 listener.name.hosted.plain.sasl.jaas.config={module}.plain.PlainLoginModule required user_API_KEY=\"{PASSWORD}\";
+                 listener.name.hosted.plain.sasl.jaas.config={module}.plain.PlainLoginModule required \
+                 user_API_KEY=\"{PASSWORD}\";
                  listener.name.hosted.scram-sha-256.sasl.jaas.config={module}.scram.ScramLoginModule required;
                  listener.name.hosted.scram-sha-512.sasl.jaas.config={module}.scram.ScramLoginModule required;
-                 listener.name.hosted.oauthbearer.sasl.jaas.config={module}.oauthbearer.OAuthBearerLoginModule required \
-                     unsecuredLoginStringClaim_sub=\"broker\";"
+                 listener.name.hosted.oauthbearer.sasl.jaas.config={module}.oauthbearer.OAuthBearerLoginModule \
+                 required unsecuredLoginStringClaim_sub=\"broker\";"
             )
         };
         let users = [256, 512].map(|bits| format!("--add-scram=SCRAM-SHA-{bits}=[name=fraud,password={PASSWORD}]"));

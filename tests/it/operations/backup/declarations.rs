@@ -71,7 +71,8 @@ fn the_response_names_the_groups_and_queues_that_differ() {
 fn the_response_names_the_declarations_that_the_new_store_keeps() {
     let declare = |number: u32| {
         format!(
-            "DEFINE NAMESPACE shop; ALTER NAMESPACE shop DEFAULT RETAIN {number}d; ALTER STORE DEFAULT RETAIN {number}d; \
+            "DEFINE NAMESPACE shop; ALTER NAMESPACE shop DEFAULT RETAIN {number}d; \
+             ALTER STORE DEFAULT RETAIN {number}d; \
              ALTER QUOTA FOR USER ada READ {number}000000; DEFINE USER root ROLE owner PASSWORD '{number}'"
         )
     };

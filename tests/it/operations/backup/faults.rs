@@ -88,7 +88,10 @@ fn retention_and_starts_go_on_without_the_bucket_and_the_backup_resumes() {
     let [data, aside] = ["data", "aside"].map(|name| bucket.0.path().join(name));
     fs::rename(&data, &aside).expect("a directory");
     fs::write(&data, "no directory").expect("a file");
-    node.script("ALTER STORE BACKUP EVERY 100ms; CREATE paid = { n: 4 }; DEFINE TOPIC brief RETAIN 1ms; CREATE brief = { n: 1 }");
+    node.script(
+        "ALTER STORE BACKUP EVERY 100ms; CREATE paid = { n: 4 }; DEFINE TOPIC brief RETAIN 1ms; \
+        CREATE brief = { n: 1 }",
+    );
     until("the record expires", || offsets(&node, "brief") == [1, 1]);
     node.kill();
     node.restart();

@@ -256,7 +256,8 @@ fn a_member_with_the_only_replica_of_a_range_is_not_declared_lost_by_accident() 
     let _ = with_topic(&cluster, "FACTOR 2");
     cluster.anywhere(
         &[0],
-        "DEFINE NAMESPACE one REPLICATION NONE; USE NAMESPACE one; DEFINE DATABASE d; DEFINE TOPIC one.d.t PARTITIONS 6",
+        "DEFINE NAMESPACE one REPLICATION NONE; USE NAMESPACE one; DEFINE DATABASE d; \
+         DEFINE TOPIC one.d.t PARTITIONS 6",
     );
     let node = &mut cluster.nodes[0];
     node.terminate();

@@ -1,6 +1,6 @@
 //! What was acknowledged is read, once, in order. An idempotent producer tries until it is acknowledged, so all its
-//! records are read. Of another producer, no refused record is read, and one with an unknown outcome is stored before the
-//! next acknowledged one, or never.
+//! records are read. Of another producer, no refused record is read, and one with an unknown outcome is stored before
+//! the next acknowledged one, or never.
 
 use super::{Checked, check};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +90,8 @@ impl Acknowledged {
         check(NAME, number == wanted, || {
             let kind = if number < wanted { "again" } else { "too early" };
             format!(
-                "partition {partition} offset {offset}: record {number} of producer {producer} comes {kind}, {wanted} is next"
+                "partition {partition} offset {offset}: record {number} of producer {producer} comes {kind}, {wanted} \
+                 is next"
             )
         })
     }
@@ -106,7 +107,8 @@ impl Acknowledged {
             let next = self.next.get(&(*partition, *producer)).copied().unwrap_or(0);
             check(NAME, next == *sent, || {
                 format!(
-                    "partition {partition}: {next} records of producer {producer} were read, of {sent} acknowledged ones"
+                    "partition {partition}: {next} records of producer {producer} were read, of {sent} \
+                     acknowledged ones"
                 )
             })?;
         }
@@ -114,7 +116,8 @@ impl Acknowledged {
             let read = self.read.get(partition).and_then(|read| read.get(*offset as usize));
             check(NAME, read == Some(&(*offset, *producer, *number)), || {
                 format!(
-                    "partition {partition}: record {number} of producer {producer} was acknowledged at {offset}, where {read:?} was read"
+                    "partition {partition}: record {number} of producer {producer} was acknowledged at {offset}, \
+                     where {read:?} was read"
                 )
             })?;
         }

@@ -11,7 +11,8 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    /// A client has a final response, `pause` after its first attempt. `most`: `None` if the plan may take the majority away.
+    /// A client has a final response, `pause` after its first attempt. `most`: `None` if the plan may take the majority
+    /// away.
     pub fn end(&mut self, client: &str, pause: u64, most: Option<u64>) -> Checked {
         self.longest = self.longest.max(pause);
         check(NAME, most.is_none_or(|most| pause <= most), || {

@@ -1,8 +1,8 @@
 //! Each object that an administrator changes is linearizable.
 //!
-//! An object has one writer, which repeats a change until it is acknowledged. So each read must find the last value. Any
-//! other value comes from an outdated member, from a change that was acknowledged but not written, or from an abandoned
-//! request that ran after a later one.
+//! An object has one writer, which repeats a change until it is acknowledged. So each read must find the last value.
+//! Any other value comes from an outdated member, from a change that was acknowledged but not written, or from an
+//! abandoned request that ran after a later one.
 
 use super::{Checked, check};
 

@@ -1,7 +1,8 @@
 //! The connections of clients, as TCP has them: two ordered queues of bytes, cut at random places.
 //!
-//! Bytes that were sent outlive a close, and the FIN follows them as a packet of its own. The kernel of a paused node still
-//! accepts connections and buffers their bytes. When an unplugged node returns, each connection resumes at its own time.
+//! Bytes that were sent outlive a close, and the FIN follows them as a packet of its own. The kernel of a paused node
+//! still accepts connections and buffers their bytes. When an unplugged node returns, each connection resumes at its
+//! own time.
 //!
 //! Nothing delays a connection to a healthy member. No server could tell such a request from a new one.
 

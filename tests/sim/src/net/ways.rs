@@ -10,7 +10,8 @@ use storage::ids::NodeId;
 pub const SILENCE: u64 = 5000;
 /// A connection that can't be made in this time has failed, in milliseconds.
 const CONNECT: u64 = 2000;
-/// The longest delay of a call after its way is freed, in milliseconds: while its caller waits, and once it has given up.
+/// The longest delay of a call after its way is freed, in milliseconds: while its caller waits, and once it has given
+/// up.
 const RESUME: u64 = 500;
 const RESUME_CANCELLED: u64 = 3000;
 

@@ -1,5 +1,6 @@
-//! Producers. An idempotent one has several batches in flight, and resends them until they are acknowledged. A plain one
-//! has one in flight, and each of its attempts has a record of its own, so that the log shows which attempts were stored.
+//! Producers. An idempotent one has several batches in flight, and resends them until they are acknowledged. A plain
+//! one has one in flight, and each of its attempts has a record of its own, so that the log shows which attempts were
+//! stored.
 
 use super::Clients;
 use crate::client::{Client, Route, topic_name};
