@@ -57,8 +57,15 @@ fn incompatible_changes(released: &Schema, current: &Schema, has_new_version: bo
         }
     }
     // The order decides between untagged variants, and members compare hashes of their encoded catalogs.
-    let old_order = released.iter().filter(|(path, _)| now.contains_key(path));
-    let new_order = current.iter().filter(|(path, _)| before.contains_key(path));
+    let in_both = |schema: &Schema| {
+        let mut entries = schema.clone();
+        entries.retain(|(path, _)| before.contains_key(path) && now.contains_key(path));
+        // The order of the types themselves does not matter.
+        entries.sort_by_key(|(path, _)| path.split([':', '.']).next().map(str::to_owned));
+        entries
+    };
+    let old_order = in_both(released).into_iter();
+    let new_order = in_both(current);
     if let Some(((old, _), (new, _))) = old_order.zip(new_order).find(|(old, new)| old.0 != new.0) {
         changes.push(format!("{new} was moved before {old}"));
     }
@@ -130,6 +137,16 @@ fn a_released_form_must_not_change_in_any_store_version() {
         for reported in after_edit(from, to) {
             assert!(reported.contains(expected), "{to}: {reported}");
         }
+    }
+}
+
+#[test]
+fn a_new_name_in_rust_is_compatible_if_serde_keeps_the_stored_name() {
+    for (from, to) in [
+        ("is_new", r#"#[serde(rename = "is_new")] is_fresh"#),
+        ("Stop", r#"#[serde(rename = "stop")] Halt"#),
+    ] {
+        assert_eq!(after_edit(from, to), ["", ""]);
     }
 }
 

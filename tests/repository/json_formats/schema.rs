@@ -59,7 +59,11 @@ fn describe_item(item: &Item) -> Schema {
                     Some((_, number)) => format!("variant {}", text(number)),
                     None => "variant".to_owned(),
                 };
-                let path = format!("{}::{}", item.ident, variant.ident);
+                // The baseline has variants as Rust writes them, whatever `rename_all` does.
+                let capitalised = |word: &str| word[..1].to_uppercase() + &word[1..];
+                let former = renamed(&variant.attrs).map(|name| name.split('_').map(capitalised).collect());
+                let name: String = former.unwrap_or_else(|| variant.ident.to_string());
+                let path = format!("{}::{name}", item.ident);
                 entries.extend(describe_fields(&path, &kind, &variant.attrs, &variant.fields));
             }
             entries
@@ -70,21 +74,37 @@ fn describe_item(item: &Item) -> Schema {
 
 /// The entry of a type or variant, and those of its named fields. A tuple can't grow, so it is a single entry.
 fn describe_fields(path: &str, kind: &str, own: &[Attribute], fields: &Fields) -> Schema {
-    let form = |field: &syn::Field| format!("{}{}", text(&field.ty), attributes(&field.attrs, "serde"));
+    let form = |field: &syn::Field| format!("{}{}", text(&field.ty), settings(&field.attrs));
     let shape = match fields {
         Fields::Named(_) => " {..}".to_owned(),
         Fields::Unnamed(_) => format!(" ({})", Vec::from_iter(fields.iter().map(form)).join(", ")),
         Fields::Unit => String::new(),
     };
-    let mut entries = vec![(path.to_owned(), format!("{kind}{shape}{}", attributes(own, "serde")))];
+    let mut entries = vec![(path.to_owned(), format!("{kind}{shape}{}", settings(own)))];
     for field in fields {
         if let Some(name) = &field.ident
             && !has_word(&attributes(&field.attrs, "serde"), "skip")
         {
+            let name = renamed(&field.attrs).unwrap_or_else(|| name.to_string());
             entries.push((format!("{path}.{name}"), form(field)));
         }
     }
     entries
+}
+
+/// The name in `#[serde(rename = "..")]`. A field or variant that keeps its stored name this way has not changed.
+fn renamed(all: &[Attribute]) -> Option<String> {
+    let serde = attributes(all, "serde");
+    let (_, rest) = serde.split_once("rename=\"")?;
+    Some(rest.split_once('"')?.0.to_owned())
+}
+
+/// The serde attributes without `rename`.
+fn settings(all: &[Attribute]) -> String {
+    let serde = attributes(all, "serde");
+    let rename = format!("rename=\"{}\"", renamed(all).unwrap_or_default());
+    let serde = serde.replace(&format!(" serde({rename})"), "");
+    serde.replace(&format!("{rename},"), "")
 }
 
 fn is_encoded(all: &[Attribute]) -> bool {
