@@ -13,6 +13,7 @@ mod tests;
 mod tls;
 mod values;
 
+pub use environment::FORMER_VARIABLES;
 pub use limits::Limits;
 pub use listeners::PerListener;
 pub use tasks::{Check, Connect, Form, GiveUp, NodeAccess, Ready, Status, Task, UnsafeRecover};
@@ -196,7 +197,8 @@ pub struct Kafka {
           value_parser = listeners::advertised)]
     pub kafka_advertise: Vec<PerListener<(String, u16)>>,
 
-    /// How to validate produced batches: all records, or only header and checksum.
+    /// Deprecated. With header, a node stores batches whose records it has not validated, and these can block
+    /// consumers.
     #[arg(
         long,
         value_enum,

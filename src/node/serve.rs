@@ -5,7 +5,7 @@ use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
 use super::{LocalStore, Node, advertise, descriptors, name_check, settings};
 use crate::commands::check;
-use crate::config::{Config, Credentials, Listen, PerListener};
+use crate::config::{Config, Credentials, Listen, PerListener, Validate};
 use crate::data_dir::{adoption, ballast};
 use anyhow::Context;
 use cluster::membership::has_declarations;

@@ -6,13 +6,28 @@
 use super::{Config, help};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches};
-use std::ffi::OsString;
+use clap::{Arg, CommandFactory, FromArgMatches};
+use std::ffi::{OsStr, OsString};
 
 /// Flags that make the process a node.
 const PORTS: [&str; 4] = ["serve", "kafka", "resp", "cluster_address"];
 /// Flags of a process that runs TessariQL and exits.
 const SCRIPT: [&str; 4] = ["execute", "file", "format", "parameters"];
+
+/// Variables that were renamed after a release: the flag's id, and the former name. A former name is read if the
+/// current one is not set.
+pub const FORMER_VARIABLES: [(&str, &str); 2] = [
+    ("authentication_seconds", "TESSARIDB_SIGN_IN_SECONDS"),
+    ("registry_ca", "TESSARIDB_REGISTRY_AUTHORITY"),
+];
+
+fn with_former_variable(flag: Arg) -> Arg {
+    let is_set = |name: &OsStr| std::env::var_os(name).is_some();
+    match FORMER_VARIABLES.iter().find(|(id, _)| flag.get_id() == id) {
+        Some((_, former)) if is_set(former.as_ref()) && !flag.get_env().is_some_and(is_set) => flag.env(former),
+        _ => flag,
+    }
+}
 
 impl Config {
     /// Reads the configuration of this process.
@@ -29,7 +44,7 @@ impl Config {
     /// See [`Self::read`].
     pub fn read_from(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
         let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
-        let mut command = Self::command();
+        let mut command = Self::command().mut_args(with_former_variable);
         if arguments.iter().any(|argument| argument == "-h") {
             command = help::shorten(command);
         }
@@ -75,7 +90,8 @@ impl Config {
         if self.is_node() && any(&SCRIPT) {
             if listens {
                 return conflict(
-                    "-e, -f, --format and --param are for scripts; they can't be combined with --serve, --kafka, --resp or --cluster-address",
+                    "-e, -f, --format and --param are for scripts; they can't be combined with --serve, --kafka, \
+                     --resp or --cluster-address",
                 );
             }
             self.listen.serve = None;

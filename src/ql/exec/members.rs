@@ -113,6 +113,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         KafkaAddress::Reported if is_row && member.reported.kafka.is_none() => Value::Null,
         KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address(None).map(host_and_port).into(),
     };
+    let replicas = observed.map(|observed| observed.replicas as u64);
     let clients_at = member.clients_at.as_deref().or(member.reported.serve.as_deref());
     Value::object([
         ("at", member.at.as_deref().into()),
@@ -120,7 +121,8 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         ("bytes", observed.and_then(|observed| observed.bytes).into()),
         ("bytes_left", bytes_left.into()),
         ("clients_at", clients_at.into()),
-        ("copies", observed.map(|observed| observed.replicas as u64).into()),
+        // The name of `replicas` in 0.1.0.
+        ("copies", replicas.into()),
         ("http_at", member.http_at.as_deref().into()),
         ("kafka_at", kafka),
         ("kafka_listeners", named_listeners(member)),
@@ -135,6 +137,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         ("name", member.name.as_deref().into()),
         ("node", member.node.map(|node| node.to_string()).into()),
         ("rack", member.rack().into()),
+        ("replicas", replicas.into()),
         ("roles", Value::Array(member.roles.names().map(Value::from).collect())),
         ("state", state.into()),
         ("why", why.into()),

@@ -40,7 +40,7 @@ pub(super) fn is_even(reported: &str, count: usize) -> bool {
         loads.iter().all(|load| (load - even).abs() <= slack + even / 4)
     };
     let has_settled = reported.matches("state: 'voting'").count() == count && reported.contains("ranges: 0");
-    let has_count = of_members(reported, "copies").len() == count;
+    let has_count = of_members(reported, "replicas").len() == count;
     // A few megabytes are not worth a move.
     has_settled && has_count && is_even("leading_partitions", 0) && is_even("bytes", 32 << 20)
 }

@@ -67,7 +67,7 @@ fn consumers_read_in_their_rack_and_the_store_survives_the_loss_of_one() {
     // The other two racks get three replicas of everything.
     cluster.anywhere(&[2], "ALTER STORE REPLACE AFTER 10s");
     cluster.wait("the copies are made again", &[2], |reported| {
-        of_members(reported, "copies")[..2] == [0, 0] && reported.contains("ranges: 0")
+        of_members(reported, "replicas")[..2] == [0, 0] && reported.contains("ranges: 0")
     });
     cluster.wait_for("health names a rack", &[2], "INFO FOR HEALTH", |health| {
         health.contains("would leave no majority") && !health.contains("with a replica that is unreachable")

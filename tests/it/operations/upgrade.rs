@@ -2,11 +2,13 @@
 //!
 //! * [`rolling`]: three members change between two builds under load;
 //! * [`fixtures`] opens the data directories and the bucket of each release, and [`generate`] writes them;
+//! * [`names`]: flags, metrics and the fields of `INFO` keep their names;
 //! * [`transcript`] and [`kafka`]: the requests that fill and read the fixtures.
 
 mod fixtures;
 mod generate;
 mod kafka;
+mod names;
 mod rolling;
 mod transcript;
 
