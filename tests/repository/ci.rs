@@ -9,7 +9,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// The directories of the test targets in which `tests/with-tools` looks for marks.
 const TARGETS_WITH_TOOLS: [&str; 2] = ["tests/it", "connect/tests/registry"];
 
-fn read(file: impl AsRef<Path>) -> String {
+pub fn read(file: impl AsRef<Path>) -> String {
     let file = Path::new(ROOT).join(file);
     std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
@@ -29,8 +29,8 @@ fn sources_in(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn sources() -> impl Iterator<Item = PathBuf> {
-    ["cluster", "connect", "src", "tests"]
+pub fn sources() -> impl Iterator<Item = PathBuf> {
+    ["cluster", "connect", "proto", "src", "tests"]
         .map(Path::new)
         .into_iter()
         .flat_map(sources_in)
