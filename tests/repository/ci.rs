@@ -1,7 +1,8 @@
 //! Every test belongs to `.ci/run` or to `.ci/long`.
 //!
-//! `.ci/run` runs `cargo test`. `.ci/long` runs the ignored tests through `tests/with-tools`, which selects them by
-//! their marks. So a test is lost if it has an unknown mark, or if it is in a package that neither script tests.
+//! `.ci/run` runs `cargo test` and the simulation. `.ci/long` runs the ignored tests through `tests/with-tools`, which
+//! selects them by their marks. So a test is lost if it has an unknown mark, or if it is in a package that neither
+//! script tests.
 
 use std::path::{Path, PathBuf};
 
@@ -141,6 +142,11 @@ fn a_script_tests_every_package_that_has_tests() {
             file.display()
         );
     }
+}
+
+#[test]
+fn the_short_run_includes_the_simulation() {
+    assert!(read(".ci/run").contains(" cargo test --locked --test sim\n"));
 }
 
 #[test]

@@ -163,6 +163,7 @@ fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
 
 /// Regression: a consumer that had read from the next leader was sent back to the start of its partition.
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_is_cut_off_resets_no_consumer() {
     let cluster = Cluster::form(MEMBERS);
     cluster.define_topic("led", 1);

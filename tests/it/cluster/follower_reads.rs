@@ -128,6 +128,7 @@ fn a_follower_serves_every_port_from_its_replica() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fetch_at_a_follower_sees_each_acknowledged_record() {
     let cluster = form();
     for _ in 0..10 {

@@ -161,6 +161,7 @@ fn a_node_with_declarations_of_its_own_is_left_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dropped_member_goes_and_cannot_come_back() {
     let cluster = Cluster::form(3);
     cluster.drop_member(0, 2);
@@ -172,6 +173,7 @@ fn a_dropped_member_goes_and_cannot_come_back() {
 /// Regression: a dropped member got no more catalog updates, so it continued as a broker, and `/ready` reported it as
 /// ready.
 #[test]
+#[ignore = "slow"]
 fn a_dropped_member_stops() {
     let mut cluster = Cluster::form(3);
     cluster.drop_member(0, 2);
@@ -340,6 +342,7 @@ fn a_topic_lost_with_its_only_replica_can_be_declared_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_leader_hands_over_first() {
     let mut cluster = Cluster::form(3);
     let status = cluster.nodes[0].terminate();
@@ -364,6 +367,7 @@ fn certificates_come_all_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_with_a_first_owner_never_serves_a_store_without_users() {
     let mut cluster = Cluster::start(2);
     let secured = &mut cluster.nodes[1];

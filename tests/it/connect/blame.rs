@@ -59,6 +59,7 @@ fn more_bad_records_without_keys_than_a_commit_can_list_stop_no_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_record_that_is_always_rejected_among_accepted_ones_uses_up_its_attempts() {
     let broker = Broker::start();
     let topic = broker.topic("rejected", 1);
@@ -99,6 +100,7 @@ done
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_record_whose_key_fills_the_buffer_still_uses_up_its_attempts() {
     let broker = Broker::start();
     let topic = broker.topic("filled", 1);
@@ -133,6 +135,7 @@ fn costs_no_record(name: &str, attempts: u32, status: fn(usize) -> u16) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_that_expires_between_deliveries_costs_no_record() {
     costs_no_record("expired", 1, |n| if (100..200).contains(&n) { 403 } else { 202 });
 }

@@ -8,6 +8,7 @@ use harness::paths;
 const ADVICE: &str = "see above: cargo run -p differential -- replay";
 
 #[test]
+#[ignore = "slow"]
 fn responses_are_kafkas_or_differ_for_a_reason() {
     let chosen = run::chosen(&[]);
     let names: Vec<&str> = {
@@ -28,6 +29,7 @@ fn responses_are_kafkas_or_differ_for_a_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_plain_names_and_auto_create_all_names_are_kafkas() {
     let kafka = run::recorded(&run::chosen(&[])).unwrap();
     assert!(run::replay(paths::broker(), Setup::Plain, &kafka).unwrap(), "{ADVICE}");

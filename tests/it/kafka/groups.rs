@@ -81,6 +81,7 @@ fn scale_at_one_node(setting: (&str, &str)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cooperative_members_rise_to_four_and_fall_to_one() {
     scale_at_one_node(("partition.assignment.strategy", "cooperative-sticky"));
 }
@@ -91,6 +92,7 @@ fn eager_members_rise_to_four_and_fall_to_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_of_the_consumer_protocol_rise_to_four_and_fall_to_one() {
     scale_at_one_node(CONSUMER_PROTOCOL);
 }

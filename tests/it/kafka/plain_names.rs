@@ -277,6 +277,7 @@ fn a_pattern_picks_up_new_topics(bootstrap: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_members_serve_a_pattern_and_health_names_one_with_other_flags() {
     let mut cluster = Cluster::form_with_arguments(3, &[PLAIN, AUTO_CREATE]);
     a_pattern_picks_up_new_topics(&cluster.nodes[1].bootstrap());

@@ -278,6 +278,7 @@ fn small_runs_are_merged() {
 
 /// KAFKA-15388.
 #[test]
+#[ignore = "slow"]
 fn a_key_whose_tombstone_was_never_saved_stays_deleted() {
     let bucket = DirectoryBucket::new();
     let node = bucket.node();

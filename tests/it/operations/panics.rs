@@ -10,6 +10,7 @@ use std::process::Command;
 const PLANTED: &str = "TESSARIDB_PLANTED_PANIC";
 
 #[test]
+#[ignore = "slow"]
 fn a_panic_in_a_background_task_stops_the_node_with_its_name() {
     let mut cluster = Cluster::start_with_arguments(1, &["--retention-check-seconds", "1"]);
     let node = &mut cluster.nodes[0];

@@ -163,6 +163,7 @@ fn a_blocked_consumer_learns_that_its_group_was_destroyed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_consumer_goes_on_through_the_loss_of_the_leader() {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("jobs", 1);

@@ -90,6 +90,7 @@ fn assert_all_done(port: Port, node: &Process, workers: usize, jobs: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_workers_get_no_errors() {
     for port in Port::ALL {
         assert_all_done(port, &node_with(3_000, &[]), 100, 3_000);
@@ -97,6 +98,7 @@ fn a_hundred_workers_get_no_errors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_of_a_group_wait_for_scarce_memory() {
     let node = node_with(500, &["--max-inflight-bytes", "16777216"]);
     for _ in 0..20 {
@@ -139,6 +141,7 @@ fn assert_few_wake_up(port: Port, node: &Process, leader: &Process) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_wakes_one_blocked_worker() {
     for port in Port::ALL {
         let node = node_with(0, &[]);
@@ -161,6 +164,7 @@ fn a_job_wakes_one_blocked_worker_of_a_follower() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn altered_rules_apply_and_no_finished_job_returns() {
     for port in Port::ALL {
         let node = node_with(103, &[]);

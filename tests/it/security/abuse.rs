@@ -133,6 +133,7 @@ fn a_thousand_half_requests_do_not_starve_a_whole_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bomb_of_two_gibibytes_is_refused_in_little_memory() {
     let (node, mut good) = node();
     measure("quiet", &mut good);

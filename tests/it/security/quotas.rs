@@ -40,6 +40,7 @@ fn with_quota(quota: &str) -> (Process, Wire) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_producer_that_ignores_its_throttle_time_waits_all_the_same() {
     let (mut node, mut wire) = with_quota(&format!("CLIENT 'wire' WRITE {RATE}"));
     let start = Instant::now();
@@ -111,6 +112,7 @@ fn a_script_that_waits_holds_no_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_quota_of_a_user_holds_for_redis_clients_and_scripts() {
     let (node, _) = with_quota(&format!("DEFAULT USER WRITE {RATE} READ {RATE}"));
     let value = "x".repeat(RATE * 3 / 2);

@@ -139,6 +139,7 @@ fn a_refused_token_gets_a_response_before_the_connection_closes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unknown_users_and_wrong_passwords_get_the_same_response() {
     let node = node(&[]);
     let refuse = |user: &str| {

@@ -220,6 +220,7 @@ fn local_access_needs_a_password_only_for_a_named_user() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn passwords_are_never_logged_but_their_changes_are() {
     let mut node = Process::start_in(
         &["--log-format", "json", "--log", "debug,openraft=warn,audit=info"],

@@ -86,6 +86,7 @@ fn compact_with_a_cut_index(mut cluster: Cluster) -> (i64, i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn compaction_keeps_the_lost_append_times_of_a_sole_replica_unknown() {
     let (_, after) = compact_with_a_cut_index(Cluster::start_with_arguments(1, &ARGUMENTS));
     assert_eq!(after, UNKNOWN);

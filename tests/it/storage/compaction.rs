@@ -92,6 +92,7 @@ fn every_client_reads_the_newest_record_of_each_key_in_every_codec_after_a_kill(
 }
 
 #[test]
+#[ignore = "slow"]
 fn tessariql_and_redis_write_the_same_keys_and_a_tombstone_removes_one() {
     let mut node = node();
     run(

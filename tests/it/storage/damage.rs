@@ -19,6 +19,7 @@ use store::{Store, check, files, flip};
 const REJOINS: &str = "emptying the damaged data directory to join the store again";
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_in_one_checkpoint_deletes_nothing() {
     let store = Store::with_records(3);
     let leader = store.leader();
@@ -176,6 +177,7 @@ fn a_damaged_segment_of_the_leader_is_never_served_and_is_repaired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_replica_reports_its_damage_and_stays_as_it_is_until_it_is_given_up() {
     let mut store = Store::with_records(1).stopped(0);
     let segment = store.segment(0);

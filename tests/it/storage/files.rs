@@ -57,6 +57,7 @@ fn allocated(node: &Process, directory: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_batches_are_stored_once_and_their_space_returns() {
     let mut node = Process::start(&chaos::Table::FLAGS);
     node.script(

@@ -24,6 +24,7 @@ fn kills() -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_doubled_or_reordered_by_kill_9() {
     // Small segments and frequent checkpoints, so that kills also hit these.
     let small = ["--segment-bytes", "1048576", "--checkpoint-bytes", "2097152"];

@@ -64,6 +64,7 @@ fn a_stop_completes_what_waits() {
 
 /// A client that requests much but reads nothing uses little memory.
 #[test]
+#[ignore = "slow"]
 fn a_slow_reader_takes_no_memory() {
     let (node, mut wire) = node();
     create(&mut wire, "t", 1, &[("max.message.bytes", "4000000")]);

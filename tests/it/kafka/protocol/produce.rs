@@ -4,6 +4,7 @@ use super::*;
 
 /// F21: a small batch that decompresses to gigabytes is refused quickly, without much memory.
 #[test]
+#[ignore = "slow"]
 fn a_bomb_is_refused() {
     let (node, mut wire) = node();
     create(&mut wire, "t", 1, &[]);

@@ -473,6 +473,7 @@ fn topics_report_their_real_replication_factor() {
 /// Regression: behind a load balancer, a tool's request for one broker reaches any member, but members knew only
 /// themselves.
 #[test]
+#[ignore = "slow"]
 fn members_serve_requests_for_other_brokers() {
     let cluster = Cluster::form(3);
     for node in &cluster.nodes {

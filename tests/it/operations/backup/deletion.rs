@@ -23,6 +23,7 @@ pub(super) fn delete_records(wire: &mut Wire, topic: &str, offset: i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_record_of_a_pipeline_that_purges_is_in_its_input_or_its_output() {
     let bucket = SlowBucket::start();
     let node = Process::start_by(&bucket.launcher(), &["--kafka-plain-names"]);

@@ -46,6 +46,7 @@ fn has_logs(node: &Process) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_topic_that_is_dropped_under_its_producers_returns_with_all_acknowledged_records() {
     let bucket = SlowBucket::start();
     let launcher = bucket.launcher();

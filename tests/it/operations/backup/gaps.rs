@@ -54,6 +54,7 @@ pub(super) fn stop_after_checkpoint(node: &mut Process) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_on_all_ports_pass_a_gap_at_the_end() {
     let bucket = DirectoryBucket::new();
     let mut original = bucket.node();
@@ -92,6 +93,7 @@ fn readers_on_all_ports_pass_a_gap_at_the_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn give_up_names_the_records_that_the_backup_has_and_no_merge_replaces_them() {
     let bucket = DirectoryBucket::new();
     let mut node = bucket.node();

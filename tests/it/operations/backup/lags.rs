@@ -28,6 +28,7 @@ fn wait_for_round(node: &Process) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_names_the_purged_end_of_a_topic_that_waits() {
     let bucket = DirectoryBucket::new();
     let mut node = node_with_lag(&bucket);
@@ -44,6 +45,7 @@ fn a_restore_names_the_purged_end_of_a_topic_that_waits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_committed_offset_waits_for_a_dropped_topic() {
     let bucket = DirectoryBucket::new();
     let node = node_with_lag(&bucket);

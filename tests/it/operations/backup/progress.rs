@@ -53,6 +53,7 @@ fn a_backlog_on_a_narrow_link_is_saved_step_by_step_and_sent_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_records_before_an_unreadable_batch_are_saved_once() {
     let bucket = DirectoryBucket::new();
     let mut node = bucket.node();
@@ -146,6 +147,7 @@ fn a_large_table_whose_tombstone_was_removed_before_a_restart_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_age_of_the_last_restore_point_survives_a_restart_without_the_bucket() {
     let bucket = DirectoryBucket::new();
     let mut node = bucket.node();

@@ -79,6 +79,7 @@ fn assert_serves_operators(node: &Process) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn silent_connections_take_no_probe_away() {
     let node = node(&[]);
     let script = request("POST /script", "INFO FOR STORE");
@@ -90,6 +91,7 @@ fn silent_connections_take_no_probe_away() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_reads_take_no_probe_away() {
     let node = node(&[]);
     let read = request("POST /script", "READ FROM a.b.t WAIT 30s");

@@ -102,6 +102,7 @@ fn a_node_accepts_the_settings_of_the_unit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_unit_does_not_restart_a_dropped_member() {
     let mut cluster = Cluster::form(3);
     cluster.drop_member(0, 2);

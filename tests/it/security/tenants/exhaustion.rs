@@ -49,6 +49,7 @@ fn the_long_names_of_a_tenants_groups_use_up_only_its_own_share() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_partitions_that_patterns_match_are_charged() {
     let store = SharedStore::start(&[]);
     store.own("DEFINE TOPIC legacy.db.wide PARTITIONS 20000");

@@ -117,6 +117,7 @@ fn a_full_database_refuses_writes_on_all_ports_until_it_has_capacity() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_member_counts_the_partitions_of_all_leaders() {
     let cluster = Cluster::form(3);
     cluster.define_topic("t", 6);

@@ -103,6 +103,7 @@ fn assert_others_run(store: &SharedStore, script: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_team_has_five_hundred_waiting_reads_and_leaves_some_to_others() {
     let store = teams(&[]);
     let waiting = flood(&store, "READ FROM t WAIT 30s", 610);

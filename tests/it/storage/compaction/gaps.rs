@@ -62,6 +62,7 @@ fn tessariql_counts_messages_and_not_positions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn redis_counts_entries_and_not_positions() {
     let node = compacted();
     let mut redis = Wire::connect(node.resp);
