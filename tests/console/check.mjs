@@ -22,7 +22,7 @@ import { HOSTILE, Mock } from "./mock.mjs";
 const { chromium } = createRequire(import.meta.url)("playwright-core");
 
 const { CONSOLE_CONNECTOR, CONSOLE_OWNER, CONSOLE_KILL, CONSOLE_PYTHON, CONSOLE_KCAT, PATH } = process.env;
-const browserPath = PATH.split(delimiter).map((folder) => `${folder}/chromium`).find(existsSync);
+const browserPath = PATH.split(delimiter).map((directory) => `${directory}/chromium`).find(existsSync);
 assert(browserPath, "chromium is not on the PATH");
 // For events that must happen, far above any normal duration.
 const TIMEOUT = Number(process.env.CONSOLE_TIMEOUT ?? 60_000);

@@ -6,9 +6,9 @@
 import { readFile } from "node:fs/promises";
 import http from "node:http";
 
-const FOLDER = new URL("../../src/http/console/", import.meta.url);
+const DIRECTORY = new URL("../../src/http/console/", import.meta.url);
 // The policy of the store, so that the page runs under the same one.
-const POLICY = /POLICY: &str = "([^"]+)"/.exec(await readFile(new URL("../console.rs", FOLDER), "utf8"))[1]
+const POLICY = /POLICY: &str = "([^"]+)"/.exec(await readFile(new URL("../console.rs", DIRECTORY), "utf8"))[1]
   .replace(/\\\n\s*/g, "");
 const TYPES = { js: "text/javascript", css: "text/css", svg: "image/svg+xml", html: "text/html; charset=utf-8" };
 export const HOSTILE = "<img src=x onerror=alert(1)>";
@@ -361,7 +361,7 @@ export class Mock {
   async file(path) {
     const name = path === "/" ? "index.html" : path.replace(/^\/console\//, "");
     if (!/^[\w-]+\.\w+$/.test(name)) throw new Refusal(404, "invalid", "not found");
-    return [TYPES[name.split(".")[1]], await readFile(new URL(name, FOLDER))];
+    return [TYPES[name.split(".")[1]], await readFile(new URL(name, DIRECTORY))];
   }
 
   /** Listens on `port`, and answers the address of the page. */

@@ -28,14 +28,14 @@ const TOPICS = `
   DEFINE TOPIC carts PARTITIONS 6 BY customer COMPACT;
   DEFINE TOPIC clicks PARTITIONS 12 BY customer RETAIN 7d;`;
 
-const folder = mkdtempSync(join(tmpdir(), "console-picture-"));
-const cluster = spawn(inRepository("deploy/local-cluster"), [folder, "--free-ports", "--binary", binary],
+const directory = mkdtempSync(join(tmpdir(), "console-picture-"));
+const cluster = spawn(inRepository("deploy/local-cluster"), [directory, "--free-ports", "--binary", binary],
   { stdio: ["ignore", "pipe", "inherit"] });
 const stopped = once(cluster, "exit");
 let traffic, browser;
 try {
   for await (const line of createInterface(cluster.stdout)) if (line.includes("The console is at")) break;
-  const { one } = JSON.parse(readFileSync(join(folder, "ports.json"), "utf8"));
+  const { one } = JSON.parse(readFileSync(join(directory, "ports.json"), "utf8"));
   execFileSync(binary, ["--at", `127.0.0.1:${one.http}`, "-e", TOPICS]);
   browser = await chromium.launch({ executablePath: CHROMIUM });
   const page = await browser.newPage({ viewport: { width: 1440, height: 800 } });
@@ -51,5 +51,5 @@ try {
   await browser?.close();
   cluster.kill();
   await stopped;
-  rmSync(folder, { recursive: true });
+  rmSync(directory, { recursive: true });
 }

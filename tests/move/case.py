@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from functools import cache
 
 from clients import PASSWORD, numbered, until
-from servers import HERE, KAFKA_JARS, QUICK_JAVA, TESSARIDB, Kafka, Process, Store, new_folder, properties_file
+from servers import HERE, KAFKA_JARS, QUICK_JAVA, TESSARIDB, Kafka, Process, Store, new_directory, properties_file
 
 SHARED = ExitStack()
 atexit.register(SHARED.close)
@@ -28,7 +28,7 @@ def snapshot(endpoint, topics):
     """The records, offsets, settings and positions of topics, as lines."""
     program = snapshot_program()
     with ExitStack() as stack:
-        output = new_folder(stack) / "snapshot"
+        output = new_directory(stack) / "snapshot"
         request = [str(properties_file(stack, endpoint.java_settings())), str(output), *topics]
         program.child.stdin.write(("\t".join(request) + "\n").encode())
         program.until("the snapshot is complete", lambda: str(output) in program.output())
@@ -42,7 +42,7 @@ def move_command(stack, step, source, store, **keys):
     for title, section in {"kafka": source.settings, "move": move}.items():
         lines.append(f"[{title}]")
         lines += [f"{key} = {json.dumps(value, default=str)}" for key, value in section.items() if value is not None]
-    file = new_folder(stack) / "move.toml"
+    file = new_directory(stack) / "move.toml"
     secret = file.with_name("password")
     secret.write_text(PASSWORD)
     file.write_text("\n".join(lines).replace(f'"{PASSWORD}"', f'{{ file = "{secret}" }}'))

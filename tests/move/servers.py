@@ -40,23 +40,23 @@ def free_address():
     return next(address for address in addresses if not is_listening(address))
 
 
-def new_folder(stack):
+def new_directory(stack):
     # At exit, a TemporaryDirectory would be deleted before the shared Kafka has ended.
-    folder = tempfile.mkdtemp()
-    stack.callback(shutil.rmtree, folder)
-    return Path(folder)
+    directory = tempfile.mkdtemp()
+    stack.callback(shutil.rmtree, directory)
+    return Path(directory)
 
 
 def properties_file(stack, settings):
-    file = new_folder(stack) / "settings.properties"
+    file = new_directory(stack) / "settings.properties"
     file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     return file
 
 
-def certificates(folder):
+def certificates(directory):
     """Returns the files of a new authority, and of a certificate and a key for 127.0.0.1."""
-    subprocess.run([TESSARIDB, "certs", folder / "pki", "--node", "127.0.0.1"], check=True, capture_output=True)
-    return [folder / "pki" / name for name in ["ca.pem", "127.0.0.1.pem", "127.0.0.1.key"]]
+    subprocess.run([TESSARIDB, "certs", directory / "pki", "--node", "127.0.0.1"], check=True, capture_output=True)
+    return [directory / "pki" / name for name in ["ca.pem", "127.0.0.1.pem", "127.0.0.1.key"]]
 
 
 class Process:
@@ -66,7 +66,7 @@ class Process:
         # It must not outlive a test that crashes or is killed.
         self.command = ["setpriv", "--pdeathsig", "KILL", *command]
         self.environment = os.environ | environment
-        self.log = new_folder(stack) / "log"
+        self.log = new_directory(stack) / "log"
         self.start()
         stack.callback(self.kill)
 
@@ -103,11 +103,11 @@ class Kafka(Endpoint):
     """A cluster with ACLs. As an `Endpoint`, it is a super user on a port without authentication."""
 
     def __init__(self, stack, java=QUICK_JAVA, brokers=1):
-        folder = new_folder(stack)
+        directory = new_directory(stack)
         plain, controller, self.secured = free_address(), free_address(), free_address()
-        self.data = folder / "data"
-        self.authority, certificate, key = certificates(folder)
-        (folder / "keystore.pem").write_text(key.read_text() + certificate.read_text())
+        self.data = directory / "data"
+        self.authority, certificate, key = certificates(directory)
+        (directory / "keystore.pem").write_text(key.read_text() + certificate.read_text())
         modules = "org.apache.kafka.common.security"
         settings = {
             "process.roles": "broker,controller",
@@ -117,7 +117,7 @@ class Kafka(Endpoint):
             "listeners": f"PLAINTEXT://{plain},USERS://{self.secured},CONTROLLER://{controller}",
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,USERS:SASL_SSL,CONTROLLER:PLAINTEXT",
             "ssl.keystore.type": "PEM",
-            "ssl.keystore.location": folder / "keystore.pem",
+            "ssl.keystore.location": directory / "keystore.pem",
             "sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER",
             "listener.name.users.scram-sha-512.sasl.jaas.config": f"{modules}.scram.ScramLoginModule required;",
             "listener.name.users.oauthbearer.sasl.jaas.config": (
@@ -150,7 +150,7 @@ class Kafka(Endpoint):
         self.process = start({}, *users)
         self.other_brokers = []
         for number in range(2, brokers + 1):
-            own = {"node.id": number, "listeners": f"PLAINTEXT://{free_address()}", "log.dirs": folder / str(number)}
+            own = {"node.id": number, "listeners": f"PLAINTEXT://{free_address()}", "log.dirs": directory / str(number)}
             self.other_brokers.append(start(own | {"process.roles": "broker"}))
         super().__init__({"bootstrap.servers": plain})
         self.until_ready()
@@ -167,14 +167,14 @@ class Store(Endpoint):
     """Members with users and plain names. As an `Endpoint`, it is the owner."""
 
     def __init__(self, stack, size=1, tls=True, wrapper=()):
-        self.folder = new_folder(stack)
-        authority, certificate, key = certificates(self.folder)
+        self.directory = new_directory(stack)
+        authority, certificate, key = certificates(self.directory)
         self.authority = authority if tls else None
         self.http, ports, peers = ([free_address() for _ in range(size)] for _ in range(3))
         self.bootstrap = ",".join(ports)
         self.members = []
         for number in range(size):
-            command = [*wrapper, TESSARIDB, self.folder / str(number), "--serve", self.http[number]]
+            command = [*wrapper, TESSARIDB, self.directory / str(number), "--serve", self.http[number]]
             command += ["--kafka", ports[number], "--kafka-plain-names", "--kafka-auto-create"]
             command += ["--retention-check-seconds=1"]
             if tls:

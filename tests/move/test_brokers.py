@@ -2,7 +2,7 @@
 
 from case import MoveCase
 from clients import TIMEOUT, numbered, until
-from servers import HERE, QUICK_JAVA, TOOL_JARS, Process, new_folder, properties_file
+from servers import HERE, QUICK_JAVA, TOOL_JARS, Process, new_directory, properties_file
 
 
 class ThreeBrokers(MoveCase):
@@ -37,7 +37,7 @@ class ThreeBrokers(MoveCase):
             self.fill(topic)
         settings = {"application.id": group, "group.protocol": "streams", "commit.interval.ms": 200}
         file = properties_file(self.stack, self.kafka.java_settings() | settings)
-        java = [*QUICK_JAVA, f"-Djava.io.tmpdir={new_folder(self.stack)}", "-cp", TOOL_JARS]
+        java = [*QUICK_JAVA, f"-Djava.io.tmpdir={new_directory(self.stack)}", "-cp", TOOL_JARS]
         streams = Process(self.stack, [*java, HERE.parent / "clients/ecosystem/OrderHistory.java", file])
         streams.until("Streams commits", lambda: self.kafka.position(group, "orders").offset == 10)
         streams.kill()

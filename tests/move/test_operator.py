@@ -92,7 +92,7 @@ class FullDisk(MoveCase):
         self.fill("orders")
         self.move("copy")
         self.kafka.produce("orders", numbered(100, size=10_000))
-        ballast = Path(f"/proc/{self.store.members[0].child.pid}/root{self.store.folder}/0/other-data")
+        ballast = Path(f"/proc/{self.store.members[0].child.pid}/root{self.store.directory}/0/other-data")
         disk = os.statvfs(ballast.parent)
         with ballast.open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, disk.f_bavail * disk.f_frsize - (150 << 20))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from case import MoveCase
 from clients import MOVER_ACLS, PASSWORD, acl, numbered
-from servers import HERE, QUICK_JAVA, TESSARIDB, TOOL_JARS, Process, new_folder, properties_file
+from servers import HERE, QUICK_JAVA, TESSARIDB, TOOL_JARS, Process, new_directory, properties_file
 
 
 class Page(MoveCase):
@@ -19,24 +19,24 @@ class Page(MoveCase):
         acls = [acl("billing", "READ", "TOPIC", "orders.v1"), acl("billing", "READ", "GROUP", "billing")]
         self.kafka.set_acls(acls)
 
-        folder = new_folder(self.stack)
-        shutil.copy(self.kafka.authority, folder / "kafka-ca.pem")
-        shutil.copy(self.store.authority, folder / "ca.pem")
-        shutil.copy(properties_file(self.stack, self.kafka.user("admin").java_settings()), folder / "admin.properties")
-        tool = folder / "kafka-acls.sh"
+        directory = new_directory(self.stack)
+        shutil.copy(self.kafka.authority, directory / "kafka-ca.pem")
+        shutil.copy(self.store.authority, directory / "ca.pem")
+        shutil.copy(properties_file(self.stack, self.kafka.user("admin").java_settings()), directory / "admin.properties")
+        tool = directory / "kafka-acls.sh"
         tool.write_text(f'#!/bin/sh\n{" ".join(QUICK_JAVA)} -cp "{TOOL_JARS}" org.apache.kafka.tools.AclCommand "$@"')
         tool.chmod(0o755)
         variables = {
-            "PATH": f"{folder}:{Path(TESSARIDB).parent}:{os.environ['PATH']}",
+            "PATH": f"{directory}:{Path(TESSARIDB).parent}:{os.environ['PATH']}",
             "KAFKA_PASSWORD": PASSWORD,
             "TESSARIDB_PASSWORD": PASSWORD,
         }
 
         page = (HERE.parents[1] / "docs/use/move.md").read_text()
         page = page.replace("kafka.example:9092", self.kafka.secured).replace("db-1.example:9080", self.store.http[0])
-        (folder / "move.toml").write_text(re.search("(?s)```toml\n(.*?)```", page)[1])
+        (directory / "move.toml").write_text(re.search("(?s)```toml\n(.*?)```", page)[1])
         for commands, shown in re.findall("(?s)```sh\n(.*?)```(?:\n\n```text\n(.*?)```)?", page):
-            shell = Process(self.stack, ["sh", "-ec", f"cd {folder}\n{commands}"], **variables)
+            shell = Process(self.stack, ["sh", "-ec", f"cd {directory}\n{commands}"], **variables)
             output = shell.ended(status=1 if "blocks" in shown else 0)
             # Two dots stand for any text.
             self.assert_lines(output, *(re.escape(line).replace(r"\.\.", ".*") for line in shown.splitlines()))

@@ -9,7 +9,7 @@ from collections import Counter
 
 from case import MoveCase
 from clients import COMPACTED, MOVER_ACLS, TIMEOUT, acl, numbered, until
-from servers import HERE, KAFKA_JARS, QUICK_JAVA, TOOL_JARS, Process, new_folder, properties_file
+from servers import HERE, KAFKA_JARS, QUICK_JAVA, TOOL_JARS, Process, new_directory, properties_file
 
 STREAMS_ID = "order.history"
 CUSTOMERS = 5
@@ -123,7 +123,7 @@ class Waves(MoveCase):
 
     def start_streams(self, cluster):
         """Starts Kafka Streams without local state."""
-        folder = new_folder(self.stack)
+        directory = new_directory(self.stack)
         settings = cluster.user("streams").java_settings() | {
             "application.id": STREAMS_ID,
             "commit.interval.ms": 200,
@@ -131,7 +131,7 @@ class Waves(MoveCase):
             "session.timeout.ms": 6000,
             "heartbeat.interval.ms": 1000,
         }
-        java = [*QUICK_JAVA, f"-Djava.io.tmpdir={folder}", "-cp", TOOL_JARS]
+        java = [*QUICK_JAVA, f"-Djava.io.tmpdir={directory}", "-cp", TOOL_JARS]
         program = HERE.parent / "clients/ecosystem/OrderHistory.java"
         return Process(self.stack, [*java, program, properties_file(self.stack, settings)])
 

@@ -8,9 +8,9 @@ const sr = need("@confluentinc/schemaregistry");
 const { createFileRegistry, createRegistry, fromBinary, fromJson } = need("@bufbuild/protobuf");
 const { FileDescriptorSetSchema } = need("@bufbuild/protobuf/wkt");
 
-const [url, folder, descriptors] = process.argv.slice(2);
+const [url, directory, descriptors] = process.argv.slice(2);
 const registry = new sr.SchemaRegistryClient({ baseURLs: [url] });
-const text = (name) => fs.readFileSync(path.join(folder, name), "utf8");
+const text = (name) => fs.readFileSync(path.join(directory, name), "utf8");
 const HEADER = { schemaIdSerializer: sr.HeaderSchemaIdSerializer };
 const LATEST = { useLatestVersion: true, autoRegisterSchemas: false };
 

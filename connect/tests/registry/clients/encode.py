@@ -1,9 +1,9 @@
 """Registers schemas and encodes records by Confluent's Python serializers.
 
-    encode.py REGISTRY_URL DATA_FOLDER DESCRIPTOR_SET
+    encode.py REGISTRY_URL DATA_DIRECTORY DESCRIPTOR_SET
 
 Prints a JSON object a line: the record's part, bytes and headers, and the JSON that they must decode to, either as it is or
-as the name of a file in DATA_FOLDER.
+as the name of a file in DATA_DIRECTORY.
 """
 
 import base64
@@ -20,13 +20,13 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 
-url, folder, descriptors = sys.argv[1], pathlib.Path(sys.argv[2]), pathlib.Path(sys.argv[3])
+url, directory, descriptors = sys.argv[1], pathlib.Path(sys.argv[2]), pathlib.Path(sys.argv[3])
 registry = SchemaRegistryClient({"url": url})
 HEADER = {"schema.id.serializer": header_schema_id_serializer}
 
 
 def text(name):
-    return (folder / name).read_text()
+    return (directory / name).read_text()
 
 
 def emit(name, serializer, value, expected, part=MessageField.VALUE):

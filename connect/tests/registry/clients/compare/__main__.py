@@ -8,7 +8,7 @@ accept the event.
 
     COMPARE_SCHEMAS  generated schemas of each format
     COMPARE_SEED     the same seed gives the same schemas and values
-    COMPARE_FOLDER   a folder with more .avsc files
+    COMPARE_DIRECTORY   a directory with more .avsc files
 """
 
 import base64

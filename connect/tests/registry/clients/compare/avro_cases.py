@@ -130,8 +130,8 @@ def typed(schema, named, written, read):
 
 def records(registry, count):
     schemas = [("avro-generated", schema_of(0, [])) for _ in range(count)]
-    for folder in [avro.__path__[0], os.environ.get("COMPARE_FOLDER")]:
-        files = sorted(pathlib.Path(folder).rglob("*.avsc")) if folder else []
+    for directory in [avro.__path__[0], os.environ.get("COMPARE_DIRECTORY")]:
+        files = sorted(pathlib.Path(directory).rglob("*.avsc")) if directory else []
         schemas += [("avro-published", json.loads(file.read_text())) for file in files]
     read = AvroDeserializer(registry)
     for number, (kind, schema) in enumerate(schemas):

@@ -127,10 +127,10 @@ def fill(message, packed, depth=0):
             setattr(message, field.name, scalar(field))
 
 
-def compiled(folder, names):
+def compiled(directory, names):
     """A pool with these files."""
-    out = folder / "descriptors"
-    paths = [f"-I{path}" for path in (folder, PACKAGES, INCLUDED)]
+    out = directory / "descriptors"
+    paths = [f"-I{path}" for path in (directory, PACKAGES, INCLUDED)]
     assert protoc.main(["protoc", *paths, "--include_imports", f"-o{out}", *names]) == 0
     pool = descriptor_pool.DescriptorPool()
     for file in descriptor_pb2.FileDescriptorSet.FromString(out.read_bytes()).file:
@@ -152,10 +152,10 @@ def records(registry, count):
     published = sorted(str(file.relative_to(PACKAGES)) for file in (PACKAGES / "google").rglob("*.proto"))
     # The package has this one a second time, as operations_proto.proto.
     published = [name for name in published if name != "google/longrunning/operations.proto"]
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for name, text in (generated | {"shared.proto": SHARED}).items():
-            (pathlib.Path(folder) / name).write_text(text)
-        pool = compiled(pathlib.Path(folder), [*generated, *published])
+            (pathlib.Path(directory) / name).write_text(text)
+        pool = compiled(pathlib.Path(directory), [*generated, *published])
     for number, name in enumerate([*generated, *random.sample(published, min(count, len(published)))]):
         topic = f"protobuf-{'generated' if name in generated else 'published'}-{number}"
         context, descriptors = SerializationContext(topic, MessageField.VALUE), pool.FindFileByName(name).message_types_by_name
