@@ -104,7 +104,7 @@ groups:
           description: Its log names the files and the reason. Check its disk, and that the other replicas are up.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
-      - alert: TessaridbDamagedFolder
+      - alert: TessaridbDamagedDataDir
         expr: tessaridb_damaged_data_dir == 1 or tessaridb_diverged_ranges > 0
         for: 5m
         labels: {severity: critical}

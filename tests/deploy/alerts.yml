@@ -42,7 +42,7 @@ tests:
           - {labels: '{alertname="TessaridbCertificateExpires"}', value: 1}
           - {labels: '{alertname="TessaridbConnectionsRefused"}', value: 1}
           - {labels: '{alertname="TessaridbConsumerLagGrows"}', value: 1}
-          - {labels: '{alertname="TessaridbDamagedFolder"}', value: 1}
+          - {labels: '{alertname="TessaridbDamagedDataDir"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedSegments"}', value: 1}
           - {labels: '{alertname="TessaridbDeadLettersStuck"}', value: 1}
           - {labels: '{alertname="TessaridbDiskAlmostFull"}', value: 1}
